@@ -74,7 +74,7 @@ class _Subject(NamedTuple):
 
 
 class _Project(NamedTuple):
-    """What `init` has written."""
+    """The peer and the files that `init` has written."""
 
     peer: PlannedPeer
     settings_files: Sequence[Path]

@@ -32,7 +32,7 @@ class TimelineEvent(ApiObject, frozen=True):
 
 
 class FindingDetails(ApiObject, frozen=True):
-    """Where a finding is in the code, and what happened in its trial. Whatever is not known is empty."""
+    """The source location of a finding, and the events of its trial. Whatever is not known is empty."""
 
     location: tuple[SourceLine, ...] = ()
     """The line that makes the call, followed by its callers."""

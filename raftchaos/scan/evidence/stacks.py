@@ -1,7 +1,7 @@
 """Finds the line of code that has made a call, from snapshots of the service's stacks.
 
 While a call is held, the code that made it is waiting. Its stack is therefore in the snapshot *during* the hold, but
-neither in the one *before* the request nor in the one *after* it. A wrong line costs more than none, so every doubt
+neither in the one *before* the request nor in the one *after* it. A wrong line costs more than none, so an ambiguity
 gives None.
 """
 

@@ -34,12 +34,12 @@ _RESPONSES: Final = {
 
 def timeline(calls: Sequence[Call], sent_at: float, outcome: Outcome, seconds: float) -> tuple[TimelineEvent, ...]:
     """Return the events of a send in order, or none if its calls are not known. `seconds` is its duration."""
-    shown = [call for call in calls if call.fault_ids or call.kind is not CallKind.HANDSHAKE]
-    if not shown:
+    listed_calls = [call for call in calls if call.fault_ids or call.kind is not CallKind.HANDSHAKE]
+    if not listed_calls:
         return ()
     result = outcome.status or _RESPONSES.get(outcome.kind, "failure")
     response = TimelineEvent(round(1000 * seconds), "", f"response: {result}")
-    events = sorted([*(_event(call, sent_at) for call in shown), response], key=lambda event: event.offset_ms)
+    events = sorted([*(_event(call, sent_at) for call in listed_calls), response], key=lambda event: event.offset_ms)
     return _shortened(_with_counts(events), response)
 
 
@@ -62,12 +62,12 @@ def _with_counts(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
 def _shortened(events: Sequence[TimelineEvent], response: TimelineEvent) -> tuple[TimelineEvent, ...]:
     """Keep the response and the calls around the first fault, and count the others."""
     fault_index = next((index for index, event in enumerate(events) if event.fault), 0)
-    kept = {
+    kept_indexes = {
         *sorted(range(len(events)), key=lambda index: abs(index - fault_index))[:_MAX_CALLS],
         events.index(response),
     }
     result = []
-    for is_kept, indexes in itertools.groupby(range(len(events)), kept.__contains__):
+    for is_kept, indexes in itertools.groupby(range(len(events)), kept_indexes.__contains__):
         run = [events[index] for index in indexes]
         if is_kept or len(run) == 1:
             result += run

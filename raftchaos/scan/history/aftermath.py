@@ -1,4 +1,4 @@
-"""What the trials record that compare a service after a fault with the same service before it."""
+"""The records of the trials that compare a service after a fault with the same service before it."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class ChangedResponse:
 
 @dataclass(frozen=True)
 class IdleAftermath:
-    """What was still different when the scan stopped waiting after a fault of the idle service."""
+    """The differences that remained when the scan stopped waiting after a fault of the idle service."""
 
     lost_subscriptions: tuple[str, ...] = ()
     stopped_calls: tuple[str, ...] = ()

@@ -59,7 +59,7 @@ class Content:
 
 @dataclass(frozen=True)
 class StableContent:
-    """What several normal responses to a request have in common."""
+    """The content that several normal responses to a request have in common."""
 
     hashes: Mapping[str, int] = field(default_factory=dict)
     """The values that were equal in all of them."""
