@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final, assert_never
 
 from raftchaos.cli.views.output import can_redraw, colorize, escape, output_width, print_note, raw_stream, sanitize
 from raftchaos.cli.views.progress import progress_bar
-from raftchaos.model.api.finding_details import details_of
+from raftchaos.model.api.finding_details import FindingDetails, details_of
 from raftchaos.model.api.scan_report import Need, Severity
 from raftchaos.report.scan.details import detail_lines
 from raftchaos.report.scan.findings import acceptance_notes, check_label, new_findings, replay_advice
@@ -81,7 +81,8 @@ class ScanDisplay:
                 self.print_line(f"The worker does {jobs_per_second:.1f} jobs per second.")
                 self._print_targets(f"Scanning it with backlogs of {count_of(backlog, 'job')}.", dependencies)
             case progress.TrialStarted():
-                self._fraction = event.finished_trials / max(event.planned_trials, 1)
+                # Trials reveal further trials, but a progress bar should not move backward.
+                self._fraction = max(self._fraction, event.finished_trials / max(event.planned_trials, 1))
                 checks = ", ".join(map(check_label, event.checks))
                 self._activity = f"Trying {site_label(event.site)}: {checks or 'outage'}"
                 self._print_status()
@@ -151,13 +152,15 @@ def scan_parts(report: ScanReport, replay_arguments: Sequence[str] | None = None
         replay_arguments: The arguments of the scan, if they are known and may be printed.
     """
     lines = []
+    earlier_details: list[FindingDetails] = []
     for number, finding in enumerate(new_findings(report), start=1):
         label = f"{number}. "
         indent = " " * len(label)
         severity = f"[{_SEVERITY_STYLES[finding.severity]}]{finding.severity}[/]"
         lines += ["", f"{label}[bold]{escape(_one_line(finding.title))}[/] ({severity})"]
         lines += map(escape, _wrap(finding.text, indent, indent))
-        lines += (escape(indent + _one_line(line)) for line in detail_lines(details_of(finding)))
+        lines += (escape(indent + _one_line(line)) for line in detail_lines(details_of(finding), earlier_details))
+        earlier_details.append(details_of(finding))
         lines += map(escape, _wrap(f"Fix: {finding.fix}", indent, indent))
         if replay_arguments is None:
             lines += map(escape, _wrap(f"Replay: {replay_advice(finding)}", indent, indent))

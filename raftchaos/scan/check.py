@@ -71,6 +71,10 @@ class BaseCheck:
     """Whether the check also judges trials whose faults missed their call, and damage that is noticed later."""
     judges_verification: bool = False
     """Whether the check judges the result of the user's own verification, which follows every kind of trial."""
+    required_option: str = ""
+    """The option of the scan without which the check applies to nothing, so that a replay would always pass."""
+    explains: tuple[str, ...] = ()
+    """The checks whose findings are only symptoms of this one's, if all of their trials show this one too."""
     compares_requests: bool = False
     """Whether the check looks at other requests than that of its trial, so that a replay must learn them too."""
     compares_trials: bool = False
@@ -102,7 +106,8 @@ class JobCheck(BaseCheck):
 class DeploymentCheck(BaseCheck):
     """A check of the way in which an HTTP service starts, stops, or reports that it is ready."""
 
-    event: DeploymentEvent
+    event: DeploymentEvent | None = None
+    """The event that the check tests, or None if it tests all of them."""
     judge: Callable[[Any, ScanSettings], Judgment]
     """Judges the trials of the event, each of which has that event's kind of `DeploymentHistory`."""
     compares_requests: bool = True

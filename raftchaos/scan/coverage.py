@@ -6,6 +6,7 @@ for it, and every planned trial has been judged as passed. Whatever is forgotten
 
 from __future__ import annotations
 
+import itertools
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -94,19 +95,36 @@ class Coverage:
         self, dependencies: Sequence[Dependency], details: Mapping[str, FindingDetails] | None = None
     ) -> tuple[Finding, ...]:
         """Return one finding for each root cause, the most severe first. `details` is keyed by fingerprint."""
+        findings = {
+            key: _finding(sightings, dependencies, (details or {}).get(key, FindingDetails()), self.errors)
+            for key, sightings in self._by_fingerprint().items()
+        }
+        for symptom_key, cause_key in self._causes().items():
+            findings[cause_key] = _with_symptom(findings[cause_key], findings.pop(symptom_key))
+        return tuple(sorted(findings.values(), key=lambda finding: list(Severity).index(finding.severity)))
+
+    def _by_fingerprint(self) -> dict[str, list[_Sighting]]:
         by_fingerprint: defaultdict[str, list[_Sighting]] = defaultdict(list)
         for sightings in self._sightings.values():
             for key, sighting in sightings.items():
                 by_fingerprint[key].append(sighting)
-        findings = [
-            _finding(sightings, dependencies, (details or {}).get(key, FindingDetails()), self.errors)
-            for key, sightings in by_fingerprint.items()
-        ]
-        return tuple(sorted(findings, key=lambda finding: list(Severity).index(finding.severity)))
+        return by_fingerprint
+
+    def _causes(self) -> dict[str, str]:
+        """Return the fingerprint of the root cause for that of each symptom. A symptom never counts as a cause."""
+        pairs = itertools.permutations(self._by_fingerprint().items(), 2)
+        causes = {
+            symptom_key: cause_key for (symptom_key, symptom), (cause_key, cause) in pairs if _explains(cause, symptom)
+        }
+        return {symptom_key: cause_key for symptom_key, cause_key in causes.items() if cause_key not in causes}
 
     def cases(self, unfinished: Gap = Gap.CANCELED) -> tuple[Case, ...]:
         """Return all cases. `unfinished` is the reason for the trials that have not been judged."""
-        return tuple(self._case(check, site, plan, unfinished) for (check, site), plan in self._plans.items())
+        causes = self._causes()
+        cases = (self._case(check, site, plan, unfinished) for (check, site), plan in self._plans.items())
+        return tuple(
+            replace(case, fingerprints=tuple(causes.get(key, key) for key in case.fingerprints)) for case in cases
+        )
 
     def _case(self, check: str, site: Site, plan: _CasePlan, unfinished: Gap) -> Case:
         failed_trials = [trial for key, trial in plan.trials.items() if (check, key) in self._sightings]
@@ -128,6 +146,17 @@ class Coverage:
             return Case(check, site, CaseStatus.NOT_TESTED, reason=reason)
         status = CaseStatus.NOT_TESTED if gaps else CaseStatus.NOT_APPLICABLE
         return Case(check, site, status, reason=reason.code, explanation=reason.explanation)
+
+
+def _explains(cause: Sequence[_Sighting], symptom: Sequence[_Sighting]) -> bool:
+    if symptom[0].check.name not in cause[0].check.explains:
+        return False
+    return {sighting.trial.key for sighting in symptom} <= {sighting.trial.key for sighting in cause}
+
+
+def _with_symptom(cause: Finding, symptom: Finding) -> Finding:
+    severity = min(cause.severity, symptom.severity, key=list(Severity).index)
+    return replace(cause, severity=severity, symptoms=(*cause.symptoms, symptom.description))
 
 
 def _finding(

@@ -80,7 +80,9 @@ class DetailCollector:
         caller = None
         if self._inspector is not None and self._inspector.can_locate:
             caller = find_caller(stacks, self._inspector.command_words)
-            if caller is None and timeline:
+            site = history.trial.site
+            # Around a start or a stop, and in the background, a logged trace may belong to any other work.
+            if caller is None and timeline and site.request and not site.event:
                 logged = map(self._inspector.source_line, logged_frames(lines))
                 location = [line for line in logged if line is not None and not os.path.isabs(line.file)]
             elif caller is not None:

@@ -103,7 +103,7 @@ class Engine:
         findings = self._coverage.findings(dependencies)
         if stopped_by is None and self._coverage.errors.failed_checks:
             stopped_by = Gap.CHECK_FAILED
-        if stopped_by is None and self._has_unexplained_damage(findings):
+        if stopped_by is None and self._has_unexplained_damage(cases):
             stopped_by = Gap.UNEXPLAINED_DAMAGE
         self.remaining_seconds = max(0.0, self.remaining_seconds - (now() - started_at))
         if findings and stopped_by is not Gap.CANCELED:
@@ -119,8 +119,8 @@ class Engine:
         )
         return self._workload.complete(self._agenda.complete(result))
 
-    def _has_unexplained_damage(self, findings: Sequence[Finding]) -> bool:
-        is_explained = any(finding.check in self._aftermath_checks for finding in findings)
+    def _has_unexplained_damage(self, cases: Sequence[Case]) -> bool:
+        is_explained = any(case.fingerprints for case in cases if case.check in self._aftermath_checks)
         return bool(self._aftermath_checks) and self._workload.has_seen_damage() and not is_explained
 
     async def _run_within(self, seconds: float, work: Coroutine[None, None, Gap | None]) -> Gap | None:
@@ -254,8 +254,9 @@ class Engine:
             self._workload.note_damage(history)
         if is_new:
             self._collector.note_finding(key, history, judgment)
-            findings = self._coverage.findings(self._workload.dependencies())
-            self._on_event(FindingConfirmed(next(finding for finding in findings if finding.fingerprint == key)))
+            for finding in self._coverage.findings(self._workload.dependencies()):
+                if finding.fingerprint == key:  # A symptom of an earlier finding is not among them.
+                    self._on_event(FindingConfirmed(finding))
 
     # ---- Confirming
 

@@ -43,6 +43,8 @@ class Finding(Record, frozen=True, kw_only=True):
     """The ID that selects the first trial in another scan."""
     description: Description = Description("", "", "")
     """The result of the check's `describe`."""
+    symptoms: tuple[Description, ...] = ()
+    """The weaknesses that other checks saw in the same trials, and that this one explains."""
     details: FindingDetails = FindingDetails()
 
     @property

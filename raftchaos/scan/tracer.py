@@ -10,8 +10,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.core.ports.scan import ScanSession
+from raftchaos.model.api.finding_details import TimelineEvent
 from raftchaos.model.calls import Call, CallProtocol, ProxyClient
 from raftchaos.model.scan.trials import TrialFault
+from raftchaos.scan.evidence.timeline import Milestone, timeline
 from raftchaos.scan.planning.background import BackgroundLog
 from raftchaos.system.clock import SystemClock
 
@@ -33,6 +35,8 @@ class Tracer:
         self._fault_numbers = itertools.count(1)
         self._faults: list[TrialFault] = []
         self._calls: dict[int, Call] = {}
+        self._milestones: list[Milestone] = []
+        self._started_at = now()
         self._affected: dict[str, int] = {}
         self._effective_faults: set[str] = set()
         self.clients: dict[str, ProxyClient] = {}
@@ -104,6 +108,18 @@ class Tracer:
     def calls_affected_by(self, fault: TrialFault) -> list[Call]:
         return [call for call in self._calls.values() if fault.id in call.fault_ids]
 
+    def affected_calls(self) -> tuple[Call, ...]:
+        """Return the calls that have met any fault, in order."""
+        return tuple(call for call in self.calls_since(0.0) if call.fault_ids)
+
+    def add_milestone(self, text: str, *, is_fault: bool = False, at: float | None = None) -> None:
+        """Add an event that the proxies cannot see to the `timeline`. By default, it happens now."""
+        self._milestones.append(Milestone(now() if at is None else at, text, is_fault))
+
+    def timeline(self) -> tuple[TimelineEvent, ...]:
+        """Return the calls and the milestones since `forget`, shortened for a report."""
+        return timeline(self.calls_since(self._started_at), self._milestones, self._started_at)
+
     def has_affected_traffic(self, fault: TrialFault) -> bool:
         return self._affected.get(fault.id, 0) > 0
 
@@ -113,6 +129,8 @@ class Tracer:
 
     def forget(self) -> None:
         """Discard the trace so far."""
+        self._started_at = now()
         self._calls.clear()
+        self._milestones.clear()
         self._affected.clear()
         self._effective_faults.clear()

@@ -115,9 +115,10 @@ class Scan:
                 f"the replay needs the check {self._replay.check}, which this scan does not run",
                 hint="pass the same options as in the scan that reported the finding",
             )
-        verifying_checks = [check.name for check in self._selection.checks if check.judges_verification]
-        if self._replay and self._replay.check in verifying_checks and plan.verify is None:
-            raise UsageError("this replay needs --verify", hint="pass it as in the scan that reported the finding")
+        for check in self._selection.checks:
+            if self._replay and self._replay.check == check.name and plan.lacks_option(check.required_option):
+                hint = "pass it as in the scan that reported the finding"
+                raise UsageError(f"this replay needs {check.required_option}", hint=hint)
         self._verifier = None if plan.verify is None else Verifier(plan.verify, plan.settings.recovery_seconds)
         self._created_at = now()
         self._application = None if plan.application is None else plan.application.spec

@@ -10,12 +10,19 @@ from raftchaos.model.api.finding_details import FindingDetails, SourceLine, Time
 _MAX_TEXT_LENGTH: Final = 72
 
 
-def detail_lines(details: FindingDetails) -> list[str]:
-    """Return the location, the timelines and the log. The text comes from the service, and is not escaped."""
+def detail_lines(details: FindingDetails, earlier: Sequence[FindingDetails] = ()) -> list[str]:
+    """Return the location, the timelines and the log. The text comes from the service, and is not escaped.
+
+    Args:
+        earlier: The details of the numbered findings above this one, whose normal timelines are not repeated.
+    """
     lines = location_lines(details.location)
     if details.timeline:
         lines += ["With the fault:", *_timeline_lines(details.timeline)]
-    if details.normal_timeline:
+    earlier_timelines = [other.normal_timeline for other in earlier]
+    if details.normal_timeline and details.normal_timeline in earlier_timelines:
+        lines.append(f"Normally: as in finding {earlier_timelines.index(details.normal_timeline) + 1}")
+    elif details.normal_timeline:
         lines += ["Normally:", *_timeline_lines(details.normal_timeline)]
     return lines + [f"Service log: {line}" for line in details.log_lines]
 

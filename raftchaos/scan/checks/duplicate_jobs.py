@@ -33,4 +33,5 @@ CHECK = JobCheck(
     summary="With `--exactly-once`, no job is done more than once.",
     judge=judge,
     describe=describe,
+    required_option="--exactly-once",
 )

@@ -6,6 +6,7 @@ rejects it or changes nothing, or if the first attempt was never committed.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from raftchaos.model.api.scan_report import Severity
@@ -21,6 +22,7 @@ from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Procedure
+from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.report.libraries import client_advice
 from raftchaos.scan.report.wording import format_times, paragraph, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
@@ -54,9 +56,8 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         if all(_is_idempotent(write, profile) for write in point.writes):
             yield _IDEMPOTENT
         else:
-            yield faults.single_failure(profile, point.call, "lose_reply", {}, **point.selector)
-            if not point.selector and point.call.count > 1:  # Writes of one name often come from different code.
-                yield faults.single_failure(profile, point.call, "lose_reply", {}, number=point.call.count)
+            lost_reply = partial(faults.single_failure, profile, point.call, "lose_reply", {}, **point.selector)
+            yield from [lost_reply()] if point.selector else faults.at_each_position(point.call, lost_reply)
             if _succeeds_without_reply(profile, point.call, knowledge):
                 first = next(each for each in profile.last_calls if call_key(each) == point.call.key)
                 yield interruptions.late_reply(profile, first)
@@ -107,7 +108,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         times_sent = 1 + sum(other.digest == write.digest for other in others)
         surplus = max(times_sent - normal.max_repetitions, 1 + len(others) - normal.max_count)
         if surplus > 0 and any(other.id > write.id for other in others):
-            if not surely_writes(write, profile):
+            if not surely_writes(write, profile) or _is_query_of_readers(write, knowledge):
                 judgment = MAY_BE_REPEATABLE
                 continue
             evidence = WriteRepeated(1 + surplus, has_changed_key=bool(write.idempotency_key_digest))
@@ -115,6 +116,12 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
             is_reading = profile.is_concurrent and not profile.writes
             return Weakness(Severity.LOW if is_reading else Severity.HIGH, evidence, write.name)
     return judgment
+
+
+def _is_query_of_readers(write: Call, knowledge: Knowledge) -> bool:
+    """Return whether a request that only reads makes the same HTTP call, which suggests that the call only reads."""
+    readers = (other for other in knowledge.working_profiles if other.is_concurrent and not other.writes)
+    return traits_of(write.protocol).is_http and any(reader.distinct_call(write) for reader in readers)
 
 
 def _further_attempts(write: Call, history: History) -> list[Call]:

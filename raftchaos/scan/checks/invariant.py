@@ -5,26 +5,18 @@ Damaged data stays damaged, so a repetition would prove nothing. The control is 
 
 from __future__ import annotations
 
-from typing import Final
-
 from raftchaos.model.api.scan_report import Severity
-from raftchaos.scan.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
+from raftchaos.scan.history.verification import NO_INVARIANT
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
 from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
-
-ALREADY_BROKEN: Final = NotTested(
-    "already_broken", "`--verify` was already failing. Fix its finding, restore the data, and scan again"
-)
-_NOT_VERIFIED: Final = NotTested("not_verified", "`--verify` timed out, was refused, or could not be run")
-_NO_VERDICT: Final = (OutcomeKind.NO_RESPONSE, OutcomeKind.NO_CONNECTION, OutcomeKind.EXCEPTION)
-_NO_INVARIANT: Final = NotApplicable("no_invariant", "the scan has no `--verify`")
 
 
 class InvariantBroken(Evidence, frozen=True, tag="invariant_broken"):
@@ -37,7 +29,7 @@ class InvariantBroken(Evidence, frozen=True, tag="invariant_broken"):
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
     if not knowledge.has_invariant:
-        yield _NO_INVARIANT
+        yield NO_INVARIANT
         return
     yield from faults.resets(profile, call)
     transactions = interruptions.transactions_at(profile, call)
@@ -51,12 +43,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     verification = history.verification
     if verification is None:
         return Gap.SERVICE_DOWN if knowledge.has_invariant else None
-    if verification.after.is_good:
-        return None
-    if not verification.before.is_good:
-        return ALREADY_BROKEN
-    if verification.after.is_rate_limited or verification.after.kind in _NO_VERDICT:
-        return _NOT_VERIFIED
+    if verification.after.is_good or verification.gap:
+        return verification.gap
     evidence = InvariantBroken(verification.after, history.outcome, history.trial.has_fault("lose_reply", "blackhole"))
     return Weakness(Severity.HIGH, evidence, profile.name)
 
@@ -83,4 +71,5 @@ CHECK = Check(
     needs_reproduction=False,
     judges_aftermath=True,
     judges_verification=True,
+    required_option="--verify",
 )

@@ -89,7 +89,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
             committed = names_of(write for write in stored_writes(transaction.calls) if write.id in own_ids)
             evidence = TransactionInherited(committed, history.outcome, history.trial.procedure is Procedure.REPLY_LATE)
             severity = Severity.MEDIUM if transaction.is_aborted else Severity.HIGH
-            return Weakness(severity, evidence, profile.name, BACKGROUND_WORK_SECONDS)
+            return Weakness(severity, evidence, grace_seconds=BACKGROUND_WORK_SECONDS)
     return NOT_USED_AGAIN if has_abandoned_transaction(history) else None
 
 
@@ -102,7 +102,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         fault = f"the reply to {finding.site.call} came after the client's timeout"
     result = f"committed its {format_names(evidence.committed)}" if evidence.committed else "ran within it"
     return Description(
-        title=f"Leaked transaction when {name} fails: {without_backticks(finding.cause)}",
+        title=f"Leaked transaction when {name} fails",
         text=f"When {fault}, {request} {describe_outcome(evidence.outcome)} and left its transaction open. "
         f"The next user of the connection {result}.",
         fix="Roll back after every error, and close the connection unless the rollback succeeds. With node-postgres, "
@@ -116,4 +116,5 @@ CHECK = Check(
     plan=plan,
     judge=judge,
     describe=describe,
+    explains=("partial_write", "recovery"),
 )

@@ -60,7 +60,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     always_guarded -= {_signature(each) for each in normal if not each.is_guarded}
     for transaction in Effects.of(history).committed if interrupted else ():
         if not transaction.is_guarded and _signature(transaction) in always_guarded:
-            return Weakness(Severity.HIGH, CommittedWithoutGuard(names_of(transaction.writes)), profile.name)
+            return Weakness(Severity.HIGH, CommittedWithoutGuard(names_of(transaction.writes)))
     return None
 
 
@@ -73,7 +73,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     name = without_backticks(dependency.name)
     evidence: CommittedWithoutGuard = finding.evidence
     return Description(
-        title=f"Lost guard at {name}: {without_backticks(finding.cause)}",
+        title=f"Lost guard at {name}",
         text=f"When the connection broke after WATCH, {request} ran EXEC with {format_names(evidence.writes)} on a new "
         "one, which watched nothing. That overwrites what another client has stored meanwhile.",
         fix="Give the transaction its own client that does not reconnect, such as ioredis with "

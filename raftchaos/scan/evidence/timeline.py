@@ -1,24 +1,32 @@
-"""The calls and the response of one send, shortened to what a reader needs."""
+"""The calls and the other events of a trial, shortened to what a reader needs."""
 
 from __future__ import annotations
 
 import itertools
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from raftchaos.model.api.finding_details import TimelineEvent
 from raftchaos.model.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.transactions import split_transactions
+from raftchaos.scan.planning.learning import RequestProfile
+from raftchaos.scan.planning.trials import Procedure
 
 _MAX_CALLS: Final = 12
+_MAX_BYSTANDERS: Final = 3
+_RESOLUTION_SECONDS: Final = 0.001
 _FAULT_LABELS: Final = {
     "reset_peer": "connection reset",
     "lose_reply": "reply lost",
     "blackhole": "no reply",
     "half_open": "no reply",
     "latency": "delayed",
+    "connection_refused": "refused",
+    "redis_error": "cache miss",
 }
 _CALL_RESULTS: Final = {
     CallOutcome.ERROR: "error",
@@ -32,22 +40,73 @@ _RESPONSES: Final = {
 }
 
 
-def timeline(calls: Sequence[Call], sent_at: float, outcome: Outcome, seconds: float) -> tuple[TimelineEvent, ...]:
-    """Return the events of a send in order, or none if its calls are not known. `seconds` is its duration."""
-    listed_calls = [call for call in calls if call.fault_ids or call.kind is not CallKind.HANDSHAKE]
-    if not listed_calls:
-        return ()
+class Milestone(NamedTuple):
+    """An event that is not a call, such as a response or a signal. Its time is on the clock of the calls."""
+
+    at: float
+    text: str
+    is_fault: bool = False
+
+
+def response_text(outcome: Outcome, request: str = "") -> str:
+    """Return the text of a response's milestone. It names the request if a trial has several."""
     result = outcome.status or _RESPONSES.get(outcome.kind, "failure")
-    response = TimelineEvent(round(1000 * seconds), "", f"response: {result}")
-    events = sorted([*(_event(call, sent_at) for call in listed_calls), response], key=lambda event: event.offset_ms)
-    return _shortened(_with_counts(events), response)
+    return f"response to {request}: {result}" if request else f"response: {result}"
+
+
+def timeline(calls: Sequence[Call], milestones: Sequence[Milestone], started_at: float) -> tuple[TimelineEvent, ...]:
+    """Return the events in order, with their times since `started_at`."""
+    events = [_event(call, started_at) for call in calls if call.fault_ids or call.kind is not CallKind.HANDSHAKE]
+    events += [
+        TimelineEvent(round(1000 * (at - started_at)), "", text, "by the scan" if is_fault else "")
+        for at, text, is_fault in milestones
+    ]
+    return _shortened(_with_counts(sorted(events, key=lambda event: event.offset_ms)))
+
+
+def normal_timeline(profile: RequestProfile) -> tuple[TimelineEvent, ...]:
+    """Return the events of a request without faults."""
+    response = Milestone(profile.last_responded_at, response_text(profile.outcome))
+    return timeline(profile.last_calls, [response], profile.last_sent_at)
+
+
+def trial_timeline(history: History) -> tuple[TimelineEvent, ...]:
+    """Return the events of a request's trial, or none if its calls are not known."""
+    calls = history.calls or history.reported_calls
+    if not calls:
+        return ()
+    sent_at = history.sent_at or calls[0].started_at
+    response = response_text(history.outcome)
+    if history.trial.procedure in (Procedure.KEEP_SENDING, Procedure.FAIL_REPEATEDLY):
+        response = f"last {response}"
+    milestones = [Milestone(sent_at + history.seconds, response)]
+    if history.trial.procedure is Procedure.IDLE:
+        milestones = []
+    elif history.bystanders:
+        milestones = [
+            Milestone(other.sent_at + other.seconds, response_text(other.outcome, other.request))
+            for other in history.bystanders
+            if not other.outcome.is_good
+        ][:_MAX_BYSTANDERS]
+    if later_calls := _later_calls_in_transaction(history):
+        milestones.append(Milestone(later_calls[0].started_at - _RESOLUTION_SECONDS, "next user of the connection"))
+    return timeline([*calls, *later_calls], milestones, sent_at)
+
+
+def _later_calls_in_transaction(history: History) -> list[Call]:
+    """Return the calls after the trial that belong to a transaction which its request had begun."""
+    own_ids = {call.id for call in history.calls}
+    later_ids = {call.id for call in history.later_calls}
+    transactions = split_transactions((*history.trace, *history.later_calls))
+    own_transactions = (each for each in transactions if any(call.id in own_ids for call in each.calls))
+    return [call for transaction in own_transactions for call in transaction.calls if call.id in later_ids]
 
 
 def _event(call: Call, sent_at: float) -> TimelineEvent:
     fault = ""
     if call.fault_ids:
         fault_type = call.fault_ids[0].rpartition("-")[0]
-        fault = _FAULT_LABELS.get(fault_type, "error reply" if call.outcome is CallOutcome.ERROR else "changed reply")
+        fault = "error reply" if call.outcome is CallOutcome.ERROR else _FAULT_LABELS.get(fault_type, "changed reply")
     text = call.statement or call.name
     if result := call.status or (None if fault else _CALL_RESULTS.get(call.outcome)):
         text += f" -> {result}"
@@ -59,12 +118,12 @@ def _with_counts(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
     return [replace(run[0], count=len(run)) for run in runs]
 
 
-def _shortened(events: Sequence[TimelineEvent], response: TimelineEvent) -> tuple[TimelineEvent, ...]:
-    """Keep the response and the calls around the first fault, and count the others."""
+def _shortened(events: Sequence[TimelineEvent]) -> tuple[TimelineEvent, ...]:
+    """Keep the milestones and the calls around the first fault, and count the others."""
     fault_index = next((index for index, event in enumerate(events) if event.fault), 0)
     kept_indexes = {
         *sorted(range(len(events)), key=lambda index: abs(index - fault_index))[:_MAX_CALLS],
-        events.index(response),
+        *(index for index, event in enumerate(events) if not event.dependency),
     }
     result = []
     for is_kept, indexes in itertools.groupby(range(len(events)), kept_indexes.__contains__):

@@ -9,6 +9,7 @@ from raftchaos.model.api.scan_report import Need
 from raftchaos.records.record import Finite, Integer, Record, Text, Texts, pack
 from raftchaos.scan.cases import Gap, Site
 from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.history.verification import Verification
 
 
 class DeploymentEvent(StrEnum):
@@ -55,6 +56,7 @@ class DeploymentHistory(Record, frozen=True, kw_only=True):
 
     trial: DeploymentTrial
     gap: Gap | None = None
+    verification: Verification | None = None
 
     @property
     def took_effect(self) -> bool:

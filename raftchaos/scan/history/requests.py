@@ -10,6 +10,7 @@ from raftchaos.scan.cases import Gap
 from raftchaos.scan.history.aftermath import IdleAftermath, RepeatedFailures
 from raftchaos.scan.history.content import Content
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.verification import Verification
 from raftchaos.scan.planning.trials import Trial
 
 
@@ -20,6 +21,7 @@ class Response:
     request: str
     outcome: Outcome
     seconds: float
+    sent_at: float = 0.0
 
 
 @dataclass(frozen=True)
@@ -54,14 +56,6 @@ class Recovery:
 
 
 @dataclass(frozen=True)
-class Verification:
-    """How the user's own check of their data ended before and after a trial."""
-
-    before: Outcome
-    after: Outcome
-
-
-@dataclass(frozen=True)
 class History:
     """The events of one trial."""
 
@@ -85,8 +79,8 @@ class History:
     wrong_responses: tuple[Response, ...] | None = None
     """The responses that were still wrong after the time to recover, or None if none could be compared."""
     verification: Verification | None = None
-    calls_until_held: tuple[Call, ...] = ()
-    """If requests overlapped, the calls up to the held one. They are only good enough for the report."""
+    reported_calls: tuple[Call, ...] = ()
+    """The calls that the report shows if `calls` is empty. They are not attributed well enough for a judgment."""
     bystanders: tuple[Response, ...] = ()
     recovery: Recovery = Recovery()
     failed_sends: int = 0

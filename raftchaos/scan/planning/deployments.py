@@ -7,7 +7,6 @@ from http import HTTPStatus
 from typing import Final
 
 from raftchaos.model.api.scan_report import Need
-from raftchaos.model.calls import CallKind, CallProtocol
 from raftchaos.scan.cases import Exemption, NotApplicable, NotTested, Site
 from raftchaos.scan.history.deployments import DeploymentEvent, DeploymentTrial
 from raftchaos.scan.history.writes import words_of
@@ -110,17 +109,10 @@ def overall_need(dependency: str, knowledge: Knowledge) -> Need:
     profiles = _working_requests(knowledge)
     needs = {_need(profile, dependency, knowledge) for profile in profiles}
     if needs - {Need.UNUSED} == {Need.OPTIONAL}:
-        # A response does not show whether its write has been stored.
-        calls = (call for profile in profiles if profile.writes for call in profile.calls_to(dependency))
-        may_lose_data = any(call.kind is CallKind.WRITE and not _may_update_cache(call) for call in calls)
-        return Need.UNKNOWN if may_lose_data else Need.OPTIONAL
+        return Need.OPTIONAL
     if any(traits_of(call.protocol).is_database for profile in profiles for call in profile.calls_to(dependency)):
         needs.discard(Need.UNUSED)
     return Need.REQUIRED if needs == {Need.REQUIRED} else Need.UNKNOWN
-
-
-def _may_update_cache(call: DistinctCall) -> bool:
-    return call.protocol is CallProtocol.REDIS and call.example.is_idempotent
 
 
 def _required_calls(profile: RequestProfile, knowledge: Knowledge) -> list[DistinctCall]:

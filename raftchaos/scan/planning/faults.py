@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final
 
 from raftchaos.model.calls import AMQP_PUBLISH_CALL, CallKind, CallProtocol
 from raftchaos.model.scan.trials import TrialFault
+from raftchaos.scan.cases import Gap
 from raftchaos.scan.planning.learning import DistinctCall, Occurrence, RequestProfile
 from raftchaos.scan.planning.trials import Preparation, Procedure, Stage, Trial
 from raftchaos.scan.protocols import traits_of
 
 _COMMAND_SAMPLE_SIZE: Final = 3
+MAX_CALLS_PER_NAME: Final = 5
+"""More calls of one name usually come from a loop. Only some of them are tried, so their case cannot pass."""
 CONCURRENT_REQUESTS: Final = 12
 """The number of requests that saturate a service. It fills the common pools of up to ten."""
 _OVERLAP_DELAY_MS: Final = 30
@@ -77,14 +81,25 @@ def lasting_failures(profile: RequestProfile, call: DistinctCall, **selector: st
     ]
 
 
-def resets(profile: RequestProfile, call: DistinctCall) -> list[Trial]:
+def at_each_position(call: DistinctCall, make_trial: Callable[..., Trial]) -> list[Trial | Gap]:
+    """Return a trial for each call of one name, such as GET in Redis, since each may come from other code.
+
+    Args:
+        make_trial: Takes the call's `number` as a keyword argument, and no argument for the first call.
+    """
+    if call.count > MAX_CALLS_PER_NAME:
+        return [make_trial(), make_trial(number=call.count), Gap.TOO_MANY_CALLS]
+    return [make_trial(), *(make_trial(number=number) for number in range(call.count, 1, -1))]
+
+
+def resets(profile: RequestProfile, call: DistinctCall) -> list[Trial | Gap]:
     """Return the mildest trials in which the connection of a call is reset."""
     if not call.is_regular:
-        return lasting_failures(profile, call)[:1]
-    return [single_failure(profile, call, "reset_peer", {}, **selector) for selector in _first_and_last(call)]
+        return [lasting_failures(profile, call)[0]]
+    return at_each_position(call, partial(single_failure, profile, call, "reset_peer", {}))
 
 
-def held_calls(profile: RequestProfile, call: DistinctCall) -> list[Trial]:
+def held_calls(profile: RequestProfile, call: DistinctCall) -> list[Trial | Gap]:
     """Return the trials in which a call gets no reply. For a connect, the server accepts and then stays silent."""
     if call.kind is CallKind.CONNECT:
         # Such a server holds the first step of the handshake, so the two share their trial.
@@ -92,15 +107,15 @@ def held_calls(profile: RequestProfile, call: DistinctCall) -> list[Trial]:
         call = next((step for step in steps if step.dependency == call.dependency), call)
     if call.occurrence is not Occurrence.ALWAYS:
         return [trial_at(profile, call, fault_at(call, "blackhole", {}), Stage.SLOW)]
+    if not profile.is_concurrent and call.count > 1:
+        return [_held_call(profile, call), Gap.NOT_SAMPLED]
+    return at_each_position(call, partial(_held_call, profile, call))
+
+
+def _held_call(profile: RequestProfile, call: DistinctCall, **selector: int) -> Trial:
     stage = Stage.HELD_CALL if profile.is_concurrent else Stage.SLOW
-    selectors = _first_and_last(call) if profile.is_concurrent else [{}]
-    faults = [fault_at(call, "blackhole", {}, count=1, **selector) for selector in selectors]
-    return [Trial(profile.name, call.dependency, (fault,), stage, call.name, Procedure.HOLD) for fault in faults]
-
-
-def _first_and_last(call: DistinctCall) -> list[dict[str, int]]:
-    """Return their selectors. Calls of one name, such as GET in Redis, often come from different places in the code."""
-    return [{}, {"number": call.count}] if call.count > 1 else [{}]
+    fault = fault_at(call, "blackhole", {}, count=1, **selector)
+    return Trial(profile.name, call.dependency, (fault,), stage, call.name, Procedure.HOLD)
 
 
 def outage(profile: RequestProfile, dependencies: Sequence[str]) -> Trial:

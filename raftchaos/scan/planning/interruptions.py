@@ -18,8 +18,6 @@ from raftchaos.scan.planning.learning import CallKey, DistinctCall, RequestProfi
 from raftchaos.scan.planning.trials import Procedure, Stage, Trial
 from raftchaos.scan.protocols import FaultTemplate, traits_of
 
-_MAX_STATEMENTS_PER_NAME: Final = 5
-"""More statements of one name usually come from a loop, whose middle is like its beginning."""
 _MAX_RELAY_REQUESTS: Final = 3
 """A request that gives the relay no work costs a whole timeout."""
 
@@ -38,8 +36,8 @@ def at_each_statement(
 ) -> Iterator[Trial | Gap]:
     """Yield the trials in which one statement with the name of a call gets a reset, an error, or loses its reply."""
     statements = [statement for transaction in transactions for statement in _statements(transaction, call)]
-    if len(statements) > _MAX_STATEMENTS_PER_NAME:
-        del statements[_MAX_STATEMENTS_PER_NAME - 1 : -1]
+    if len(statements) > faults.MAX_CALLS_PER_NAME:
+        del statements[faults.MAX_CALLS_PER_NAME - 1 : -1]
         yield Gap.TOO_MANY_CALLS
     for statement in statements:
         selector = _selector(profile, statement)

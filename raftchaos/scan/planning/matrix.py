@@ -6,10 +6,11 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftchaos.model.api.scan_report import Need
+from raftchaos.model.calls import CallKind, CallProtocol
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.planning.faults import outage
 from raftchaos.scan.planning.knowledge import Knowledge, PastTrial
-from raftchaos.scan.planning.learning import Occurrence, RequestProfile
+from raftchaos.scan.planning.learning import DistinctCall, Occurrence, RequestProfile
 from raftchaos.scan.planning.minimal_sets import FaultSet, SearchState, SetResult, search_minimal_sets
 from raftchaos.scan.planning.trials import Stage, Trial
 from raftchaos.scan.results import DependencyNeed
@@ -33,15 +34,31 @@ def _need(profile: RequestProfile, dependency: str, outage: PastTrial | None, kn
     occurrences = {call.occurrence for call in profile.all_calls.values() if call.dependency == dependency}
     if outage is None:
         if not occurrences and profile.outcome.is_good:
-            return DependencyNeed(dependency, Need.UNUSED)
+            is_fallback = _follows_cache_miss(profile, dependency, knowledge)
+            return DependencyNeed(dependency, Need.FALLBACK if is_fallback else Need.UNUSED)
         return DependencyNeed(dependency, Need.FALLBACK if Occurrence.AS_FALLBACK in occurrences else Need.UNKNOWN)
     if outage.outcome.kind is OutcomeKind.NO_RESPONSE and outage.seconds < knowledge.settings.timeout_seconds:
         need = Need.UNKNOWN
     elif not outage.outcome.is_good:
         need = Need.REQUIRED
+    elif outage.outcome.lacks_content or (profile.writes and any(map(_stores_data, profile.calls_to(dependency)))):
+        need = Need.DEGRADED
     else:
-        need = Need.DEGRADED if outage.outcome.lacks_content else Need.OPTIONAL
+        need = Need.OPTIONAL
     return DependencyNeed(dependency, need, outage.outcome, outage.seconds)
+
+
+def _stores_data(call: DistinctCall) -> bool:
+    may_update_cache = call.protocol is CallProtocol.REDIS and call.example.is_idempotent
+    return call.kind is CallKind.WRITE and not may_update_cache
+
+
+def _follows_cache_miss(profile: RequestProfile, dependency: str, knowledge: Knowledge) -> bool:
+    return any(
+        past.trial.has_fault("redis_error") and past.outcome.is_good and dependency in past.reached_dependencies
+        for past in knowledge.past.values()
+        if past.trial.request == profile.name
+    )
 
 
 def failing_combinations(profile: RequestProfile, knowledge: Knowledge) -> tuple[FaultSet, ...]:

@@ -267,6 +267,8 @@ class WorkerTrialRunner:
         elif await self._signal_in_phase(phase, send_signal):
             self._missed_phases.discard(phase)
             self._may_have_missed_jobs = bool(self._missed_phases)
+        signal_name = "SIGKILL" if fault is WorkerFault.KILL else self._settings.stop_signal.name
+        self._tracer.add_milestone(signal_name, is_fault=True)
         if fault is WorkerFault.STOP:
             await finish_shutdown(command, self._tracer, self._settings.stop_grace_seconds)
         await self._worker.start_again()

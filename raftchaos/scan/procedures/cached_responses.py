@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import Final
@@ -11,7 +10,7 @@ from raftchaos.scan.history.content import StableContent
 from raftchaos.scan.history.requests import History, Response
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.trials import Procedure, Trial
-from raftchaos.scan.procedures.in_flight import Sends
+from raftchaos.scan.procedures.in_flight import send_once
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.tracer import Tracer, now
 
@@ -101,8 +100,6 @@ class CachedResponses:
         return StableContent.of(response.outcome.content for response in responses)
 
     async def _send(self, name: str) -> Response:
-        async with Sends(self._tracer) as sends:
-            send = sends.start(self._requests[name], self._knowledge.settings.timeout_seconds)
-            await sends.wait([send], math.inf)
+        response = await send_once(self._tracer, self._requests[name], self._knowledge.settings.timeout_seconds)
         await self._tracer.watch(2 * self._knowledge.profiles[name].linger_seconds)
-        return send.response()
+        return response

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import math
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
@@ -15,7 +14,7 @@ from raftchaos.scan.history.requests import Recovery
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import RequestProfile
 from raftchaos.scan.planning.trials import Stage, Trial
-from raftchaos.scan.procedures.in_flight import Sends
+from raftchaos.scan.procedures.in_flight import send_once
 from raftchaos.scan.procedures.request import ScanRequest, set_up_fixtures
 from raftchaos.scan.progress import ScanEvent, ServiceRestarting
 from raftchaos.scan.protocols import traits_of
@@ -210,10 +209,7 @@ class Health:
 
     async def _send(self, profile: RequestProfile, timeout: float) -> Outcome:
         await set_up_fixtures(self._requests[profile.name])
-        async with Sends(self._tracer) as sends:
-            send = sends.start(self._requests[profile.name], timeout)
-            await sends.wait([send], math.inf)
-        return send.response().outcome
+        return (await send_once(self._tracer, self._requests[profile.name], timeout)).outcome
 
     async def _still_unused(self, profile: RequestProfile, dependencies: set[str], since: float) -> set[str]:
         """Return those of the dependencies that have not replied to any of the request's calls."""

@@ -137,7 +137,7 @@ class HeldCalls:
             response.outcome,
             response.seconds,
             took_effect=True,
-            calls_until_held=tuple(call for call in calls if held_call is not None and call.id <= held_call.id),
+            reported_calls=tuple(call for call in calls if held_call is not None and call.id <= held_call.id),
             sent_at=launch.send.sent_at,
             has_pending_call=self._is_call_pending(launch),
             was_repeated=launch.repetition is not None and not launch.repetition.send.has_ended,

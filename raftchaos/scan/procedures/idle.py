@@ -17,7 +17,7 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import CallKey, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Trial
 from raftchaos.scan.procedures.health import CIRCUIT_BREAKER_FACTOR, Health
-from raftchaos.scan.procedures.in_flight import Sends
+from raftchaos.scan.procedures.in_flight import send_once
 from raftchaos.scan.procedures.learn import WarmUp
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.tracer import Tracer, now
@@ -148,11 +148,9 @@ class IdleService:
 
     async def _send(self, profiles: Iterable[RequestProfile]) -> dict[str, Outcome]:
         outcomes = {}
-        async with Sends(self._tracer) as sends:
-            for profile in profiles:
-                send = sends.start(self._requests[profile.name], profile.patience_seconds)
-                await sends.wait([send], math.inf)
-                outcomes[profile.name] = send.response().outcome
+        for profile in profiles:
+            response = await send_once(self._tracer, self._requests[profile.name], profile.patience_seconds)
+            outcomes[profile.name] = response.outcome
         return outcomes
 
     async def _await_work(self, work: Sequence[BackgroundCall], extra_seconds: float = 0.0) -> list[BackgroundCall]:

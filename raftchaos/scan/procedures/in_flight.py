@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Iterable
 from typing import Final, Self
 
@@ -25,7 +26,7 @@ class Send:
 
     async def _send(self, request: ScanRequest, timeout: float) -> Response:
         outcome = await request.send(timeout)
-        return Response(self._name, outcome, now() - self.sent_at)
+        return Response(self._name, outcome, now() - self.sent_at, self.sent_at)
 
     @property
     def has_ended(self) -> bool:
@@ -35,7 +36,7 @@ class Send:
         """Return the response or, if there is none yet, the time that the request has waited."""
         if self.has_ended:
             return self.task.result()
-        return Response(self._name, Outcome(OutcomeKind.NO_RESPONSE), now() - self.sent_at)
+        return Response(self._name, Outcome(OutcomeKind.NO_RESPONSE), now() - self.sent_at, self.sent_at)
 
 
 class Sends:
@@ -65,3 +66,11 @@ class Sends:
             _, tasks = await asyncio.wait(tasks, timeout=min(_REFRESH_SECONDS, deadline - now()))
             if tasks:
                 await self._tracer.refresh()
+
+
+async def send_once(tracer: Tracer, request: ScanRequest, timeout: float) -> Response:
+    """Send a request, and keep reading the trace until it has ended, or has given up after `timeout` seconds."""
+    async with Sends(tracer) as sends:
+        send = sends.start(request, timeout)
+        await sends.wait([send], math.inf)
+    return send.response()

@@ -53,7 +53,15 @@ async def fail_repeatedly(trial: Trial, request: ScanRequest, tracer: Tracer, kn
     # In a control, one success shows that the load alone has exhausted nothing.
     outcome = max((send.response().outcome for send in wave), key=lambda outcome: outcome.is_good)
     totals = RepeatedFailures(failed_calls, added_connections(), is_exhaustive)
-    return History(trial, outcome, now() - started_at, failed_calls > 0, repeated_failures=totals)
+    return History(
+        trial,
+        outcome,
+        now() - started_at,
+        failed_calls > 0,
+        repeated_failures=totals,
+        sent_at=started_at,
+        reported_calls=tracer.affected_calls(),
+    )
 
 
 def _is_rate_limited(sends: Sequence[Send]) -> bool:

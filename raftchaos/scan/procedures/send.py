@@ -21,7 +21,7 @@ from raftchaos.scan.procedures.cached_responses import CachedResponses
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.hold import HeldCalls
 from raftchaos.scan.procedures.idle import IdleService
-from raftchaos.scan.procedures.in_flight import Send, Sends
+from raftchaos.scan.procedures.in_flight import Send, Sends, send_once
 from raftchaos.scan.procedures.learn import WarmUp
 from raftchaos.scan.procedures.repeated_failures import fail_repeatedly
 from raftchaos.scan.procedures.request import ScanRequest, set_up_fixtures
@@ -63,7 +63,8 @@ class TrialRunner:
         if trial.procedure is Procedure.HOLD and trial.faults:
             return (await self.run_overlapping([trial], grace_seconds)).histories[trial.key]
         if trial.procedure is Procedure.IDLE:
-            return await self.idle_service.run(trial)
+            history = await self.idle_service.run(trial)
+            return replace(history, reported_calls=self._tracer.affected_calls())
         # A grace period means that the trial reproduces later failures, which have used up the pool's connections.
         breaks_pool = trial.stage is Stage.OUTAGE or trial.preparation is Preparation.RECONNECT
         is_first_outage = trial.stage is Stage.OUTAGE and trial.dependency not in self._filled_pools
@@ -235,9 +236,7 @@ class TrialRunner:
         profile = self._knowledge.profiles[trial.request]
         settings = self._knowledge.settings
         # These faults affect only open connections, and a pool may have closed its idle ones.
-        async with Sends(self._tracer) as sends:
-            send = sends.start(self._requests[trial.request], settings.timeout_seconds + profile.seconds)
-            await sends.wait([send], math.inf)
+        await send_once(self._tracer, self._requests[trial.request], settings.timeout_seconds + profile.seconds)
         await self._tracer.watch(2 * profile.linger_seconds)
         faults = await self._tracer.inject(trial.faults)
         started_at = now()
@@ -299,7 +298,14 @@ class TrialRunner:
             response = waiting[0].response()
         responses = tuple(send.response() for send in bystanders)
         return History(
-            trial, response.outcome, response.seconds, took_effect, bystanders=responses, concurrent_sends=len(waiting)
+            trial,
+            response.outcome,
+            response.seconds,
+            took_effect,
+            bystanders=responses,
+            concurrent_sends=len(waiting),
+            sent_at=waiting[0].sent_at,
+            reported_calls=self._tracer.affected_calls(),
         )
 
 

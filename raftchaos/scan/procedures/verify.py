@@ -11,10 +11,12 @@ import aiohttp
 from raftchaos.jobs.commands import RunningCommand, user_command
 from raftchaos.network.http_client import describe_request_error, http_session
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.history.requests import Verification
+from raftchaos.scan.history.verification import Verification
 from raftchaos.scan.tracer import now
 
 _TIMEOUT_SECONDS: Final = 60.0
+_MAX_TIMEOUTS: Final = 2
+"""A verification that hangs this often is not run again, since it would use up the time of the scan."""
 _RETRY_PAUSE_SECONDS: Final = 0.25
 _CHUNK_BYTES: Final = 64 * 1024
 
@@ -30,6 +32,7 @@ class Verifier:
     def __init__(self, source: str | tuple[str, ...], patience_seconds: float) -> None:
         self._source = source
         self._patience_seconds = patience_seconds
+        self._timeout_count = 0
         self.latest = Outcome(OutcomeKind.GOOD)
         self.error_line = ""
         """What the latest failure said. It may contain data, so it belongs in no report."""
@@ -46,12 +49,15 @@ class Verifier:
 
     async def _attempt(self) -> Outcome:
         self.error_line = ""
+        if self._timeout_count >= _MAX_TIMEOUTS:
+            return Outcome(OutcomeKind.NO_RESPONSE)
         try:
             async with asyncio.timeout(_TIMEOUT_SECONDS):
                 if isinstance(self._source, str):
                     return await self._request(self._source)
                 return await self._run(self._source)
         except TimeoutError:
+            self._timeout_count += 1
             return Outcome(OutcomeKind.NO_RESPONSE)
         except aiohttp.ClientError as error:
             self.error_line = describe_request_error(error)

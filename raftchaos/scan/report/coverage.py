@@ -28,7 +28,7 @@ _MAX_LISTED_OWN_PORTS: Final = 2
 _NOTABLE_CALL_COUNT: Final = 10
 _LEGEND: Final = (
     "A request fails without a required dependency, and works without an optional one. "
-    "Degraded: it succeeds, but its response loses content. Fallback: it is called while another one is down."
+    "Degraded: it succeeds, but loses content or a write. Fallback: it is called if another one is down or misses."
 )
 
 _GAPS: Final = {
@@ -38,7 +38,8 @@ _GAPS: Final = {
     Gap.NOT_REPRODUCED: "a problem showed once, but could not be confirmed",
     Gap.UNREADABLE_PROTOCOL: "raftchaos cannot read this protocol, so it cannot tell which calls write",
     Gap.ENCRYPTED: "TLS hides the calls. Turn it off for the scan, as with `sslmode=disable` for PostgreSQL",
-    Gap.COLD_CALL: "the call is not made every time. Turn off the cache, or vary the request with `${unique}`",
+    Gap.COLD_CALL: "only some sends make the call, such as the first after a start. If a cache is the reason, "
+    "turn it off, or vary the request with `${unique}`",
     Gap.UNATTRIBUTED_CALL: "the calls may be background traffic. Stop pollers and other clients during the scan",
     Gap.NOT_SAMPLED: "a test gets these faults at only three calls, and at no connect. Name requests with `--url`",
     Gap.NOT_PLANNED: "the check planned nothing. Let its `plan` yield a trial or a reason",

@@ -94,7 +94,7 @@ def with_result(report: ScanReport, result: ScanResult) -> ReportWithResult:
 
 
 def _describe(finding: Finding, accepted: AcceptedFinding | None) -> ReportedFinding:
-    text = finding.description.text
+    text = " ".join(description.text for description in (finding.description, *finding.symptoms))
     if other_requests := [request_label(name) for name in finding.requests[1:]]:
         text += f" This also affects {format_names(other_requests)}."
     return ReportedFinding(

@@ -5,8 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
+from raftchaos.model.api.finding_details import TimelineEvent
 from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested, ScanStopped, Site
 from raftchaos.scan.check import DeploymentCheck, Judgment
+from raftchaos.scan.evidence.timeline import normal_timeline
 from raftchaos.scan.history.deployments import (
     DeploymentEvent,
     DeploymentHistory,
@@ -14,6 +18,7 @@ from raftchaos.scan.history.deployments import (
     RestartHistory,
     StopHistory,
 )
+from raftchaos.scan.history.verification import NO_INVARIANT, Verification
 from raftchaos.scan.planning.deployments import plan_trials
 from raftchaos.scan.procedures.deployment.readiness import ask_during_outage
 from raftchaos.scan.procedures.deployment.service import DeployedService
@@ -40,6 +45,7 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
         self.tracer = service.tracer
         self._service = service
         self._stopped_by = stopped_by
+        self._timelines: dict[bytes, Sequence[TimelineEvent]] = {}
         self._plans = plan_trials(service.knowledge, sorted(self.tracer.clients), sequences)
         if isinstance(target, ServiceTarget):
             self._start = StartProcedure(service, target)
@@ -55,14 +61,33 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
         return self._plans
 
     def plan(self, check: DeploymentCheck, site: Site) -> Iterable[DeploymentTrial | Exemption]:
-        return [self._plans[site] if site.event == check.event else _OTHER_EVENT]
+        return [self._why_not_applicable(check, site) or self._plans[site]]
+
+    def _why_not_applicable(self, check: DeploymentCheck, site: Site) -> NotApplicable | None:
+        if check.judges_verification and self._service.verifier is None:
+            return NO_INVARIANT
+        return None if check.event in (None, site.event) else _OTHER_EVENT
 
     def attempts_allowed(self, trial: DeploymentTrial) -> int:
         """Allow a second attempt, which knows the values that any start changes, or may have more luck in timing."""
         return 2
 
     async def run(self, batch: Sequence[DeploymentTrial]) -> Sequence[DeploymentHistory]:
-        return [await self._run(trial, 0.0) for trial in batch]
+        (trial,) = batch
+        await self._verify(trial)  # Otherwise this trial would get the blame for the repetition of an earlier one.
+        history = await self._run(trial, 0.0)
+        self._timelines[trial.key] = self.tracer.timeline()
+        return [replace(history, verification=await self._verify(trial))]
+
+    async def _verify(self, trial: DeploymentTrial) -> Verification | None:
+        """Run the user's verification, if there is one. It may need the service, which must work first."""
+        if self._service.verifier is None:
+            return None
+        try:
+            await self._service.ensure_working(trial.request)
+        except ScanStopped:  # The history must still be judged. The next trial raises it again.
+            return None
+        return await self._service.verifier.verify()
 
     async def _run(self, trial: DeploymentTrial, grace_seconds: float) -> DeploymentHistory:
         match DeploymentEvent(trial.site.event):
@@ -76,9 +101,8 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
                 return await self._stop.stop_during_request(trial)
 
     def judge(self, check: DeploymentCheck, history: DeploymentHistory) -> Judgment:
-        if history.trial.site.event != check.event:
-            return _OTHER_EVENT
-        return history.gap or check.judge(history, self._service.knowledge.settings)
+        exemption = self._why_not_applicable(check, history.trial.site) or history.gap
+        return exemption or check.judge(history, self._service.knowledge.settings)
 
     async def passes_control(self, history: DeploymentHistory) -> bool:
         if isinstance(history, StopHistory):
@@ -90,3 +114,7 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
 
     async def repeat(self, history: DeploymentHistory, grace_seconds: float) -> DeploymentHistory:
         return await self._run(history.trial, grace_seconds)
+
+    def timelines(self, history: DeploymentHistory) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
+        trial = history.trial
+        return self._timelines[trial.key], normal_timeline(self._service.knowledge.profiles[trial.request])

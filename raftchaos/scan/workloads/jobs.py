@@ -13,6 +13,7 @@ from raftchaos.core.ports.scan import ScanSession
 from raftchaos.errors import RaftchaosError, UsageError
 from raftchaos.jobs.errors import JobLedgerError
 from raftchaos.jobs.tracker import JobTracker
+from raftchaos.model.api.finding_details import TimelineEvent
 from raftchaos.model.calls import Call, CallOutcome
 from raftchaos.scan.cases import Gap, ScanStopped, Site
 from raftchaos.scan.check import JobCheck, Judgment
@@ -85,6 +86,7 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
         self._worker = Worker(command, jobs, self.tracer, self._settings.recovery_seconds, plan.start_timeout)
         self._started_at = now()
         self._plans: dict[Site, WorkerTrial | Gap] = {}
+        self._timelines: dict[bytes, Sequence[TimelineEvent]] = {}
         self._finished: list[_FinishedTrial] = []
 
     async def prepare(self) -> None:
@@ -149,6 +151,7 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
                 await self._blame_previous_trial(first_number)
                 return ()
             result = await self._runner.run(trial)
+            self._timelines[trial.key] = self.tracer.timeline()
             self._finished.append(_FinishedTrial(result, self._worker.numbers_from(first_number)))
             if result.has_damage:
                 await self._replace_worker()
@@ -165,6 +168,10 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
 
     def judge(self, check: JobCheck, history: WorkerTrialResult) -> Judgment:
         return check.judge(history, self._settings) if history.took_effect else history.gap
+
+    def timelines(self, history: WorkerTrialResult) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
+        """Return only the events of the trial. Its calls before the fault show how jobs are normally done."""
+        return self._timelines[history.trial.key], ()
 
     def complete(self, result: ScanResult) -> ScanResult:
         trials = self._results()

@@ -18,7 +18,7 @@ from raftchaos.model.calls import Call, CallKind
 from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested, ScanStopped, Site
 from raftchaos.scan.check import Check, Judgment, Plan
 from raftchaos.scan.evidence.stacks import Stack
-from raftchaos.scan.evidence.timeline import timeline
+from raftchaos.scan.evidence.timeline import normal_timeline, trial_timeline
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.planning import faults, interruptions, matrix
@@ -368,20 +368,14 @@ class RequestWorkload(Workload[Check, Trial, History]):
 
     def deployment(self, sequences: Collection[str], stopped_by: Gap | None) -> DeploymentWorkload:
         """Return the workload that continues with what this one has learned."""
-        service = DeployedService(self._requests, self.tracer, self._health, self._knowledge, self._service.warm_up)
+        service = DeployedService(
+            self._requests, self.tracer, self._health, self._knowledge, self._service.warm_up, self._service.verifier
+        )
         return DeploymentWorkload(service, self._service.target, sequences, stopped_by)
 
     def timelines(self, history: History) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
-        if history.trial.procedure is Procedure.IDLE:
-            return (), ()
-        profile = self._knowledge.profiles[history.trial.request]
-        calls = history.calls or history.calls_until_held
-        sent_at = history.sent_at or min((call.started_at for call in calls), default=0.0)
-        normal_seconds = profile.last_responded_at - profile.last_sent_at
-        return (
-            timeline(calls, sent_at, history.outcome, history.seconds),
-            timeline(profile.last_calls, profile.last_sent_at, profile.outcome, normal_seconds),
-        )
+        request = history.trial.site.request
+        return trial_timeline(history), normal_timeline(self._knowledge.profiles[request]) if request else ()
 
     async def waiting_stacks(self, history: History, call: Call | None, inspector: Inspector) -> Sequence[Stack]:
         name = history.trial.request

@@ -100,6 +100,11 @@ class Service:
         await asyncio.sleep(_WORK_SECONDS)
         await self.redis.srem("running", name)
 
+    async def finished(self) -> object:
+        if await self.redis.scard("running"):
+            raise web.HTTPConflict
+        return "ok"
+
     async def handle(self, request: web.Request) -> web.Response:
         try:
             body = await getattr(self, request.match_info["handler"])()

@@ -58,6 +58,7 @@ def test_a_weakness_replays_until_it_is_repaired(
 ) -> None:
     (finding,) = scan(mode, requests, f"--check={fingerprint.partition(':')[0]}").findings
     assert finding.fingerprint == fingerprint
+    assert any(event.fault for event in finding.details.timeline)
     assert scan(mode, requests, f"--replay={finding.replay}").has_replayed_finding
     repaired = scan(repaired_mode, requests, f"--replay={finding.replay}")
     assert repaired.passed
@@ -94,3 +95,14 @@ def test_a_value_that_each_login_changes_costs_no_further_start(tmp_path: Path) 
         result = run_scan(peer, f"--application={application_file}", "--check=startup", "--", *command)
     assert [case.check for case in result.passed] == ["startup"]
     assert (tmp_path / "starts").read_text().count("start") == 2
+
+
+@pytest.mark.parametrize(("mode", "fingerprints"), [("abandons-work", ["deployment_invariant:restart"]), ("sound", [])])
+def test_the_users_verification_follows_a_restart(tmp_path: Path, mode: str, fingerprints: list[str]) -> None:
+    port = free_port()
+    options = [f"--url=POST http://127.0.0.1:{port}/exports", f"--verify=http://127.0.0.1:{port}/finished"]
+    with running_peer(tmp_path) as peer, redis(tmp_path) as redis_port:
+        command = [sys.executable, deployed_service.__file__, str(port), str(redis_port), mode]
+        result = run_scan(peer, *options, "--check=deployment_invariant", "--", *command)
+    assert [finding.fingerprint for finding in result.findings] == fingerprints
+    assert result.passed

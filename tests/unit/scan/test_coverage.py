@@ -50,3 +50,13 @@ def test_one_root_cause_is_one_finding():
         coverage.conclude(timeout.CHECK, dataclasses.replace(FIRST, request=request), WEAKNESS)
     (finding,) = coverage.findings([])
     assert (finding.fingerprint, finding.requests) == ("timeout:redis", ("GET /product", "GET /cart"))
+
+
+@pytest.mark.parametrize(("symptom_trials", "checks"), [([FIRST], ["cause"]), ([FIRST, LAST], ["cause", "timeout"])])
+def test_a_symptom_joins_its_cause_unless_it_also_occurs_alone(symptom_trials, checks):
+    coverage = Coverage()
+    coverage.conclude(dataclasses.replace(timeout.CHECK, name="cause", explains=("timeout",)), FIRST, WEAKNESS)
+    for trial in symptom_trials:
+        coverage.conclude(timeout.CHECK, trial, WEAKNESS)
+    assert [finding.check for finding in coverage.findings([])] == checks
+    assert {key for case in coverage.cases() for key in case.fingerprints} == {f"{check}:redis" for check in checks}

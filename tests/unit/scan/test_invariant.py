@@ -8,7 +8,8 @@ from raftchaos.scan.checks import (
     invariant,
 )
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.history.requests import History, Verification
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.verification import ALREADY_BROKEN, Verification
 from raftchaos.scan.planning import faults
 from raftchaos.scan.procedures.verify import Verifier
 from tests.support.scan_traces import (
@@ -27,7 +28,7 @@ ORDER = profile("POST /orders", [call("postgresql", "INSERT orders")])
     [
         (good(), good(), None),
         (good(), bad(500), invariant.InvariantBroken(bad(500), bad(), False)),
-        (bad(500), bad(500), invariant.ALREADY_BROKEN),
+        (bad(500), bad(500), ALREADY_BROKEN),
     ],
 )
 def test_only_the_trial_that_breaks_the_invariant_is_blamed(before, after, expected):
@@ -48,3 +49,12 @@ async def test_the_output_of_a_failed_command_stays_out_of_the_result():
 
 async def test_a_missing_command_fails(tmp_path):
     assert not (await Verifier((str(tmp_path / "missing"),), 0.0).verify()).after.is_good
+
+
+async def test_a_verification_that_keeps_hanging_is_given_up(monkeypatch):
+    verifier = Verifier(("true",), 0.0)
+    with monkeypatch.context() as patch:
+        patch.setattr("raftchaos.scan.procedures.verify._TIMEOUT_SECONDS", 0.0)
+        await verifier.verify()
+        await verifier.verify()
+    assert (await verifier.verify()).gap.code == "not_verified"

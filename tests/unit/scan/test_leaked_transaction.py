@@ -9,6 +9,7 @@ import pytest
 from raftchaos.scan.checks import (
     leaked_transaction,
 )
+from raftchaos.scan.evidence.timeline import trial_timeline
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning import faults, interruptions
@@ -64,3 +65,8 @@ def test_a_late_reply_needs_a_client_with_a_timeout(outcome, is_skipped):
     knowledge.remember(History(faults.held_calls(ORDER, ORDER.calls[0])[0], outcome, 1.0, took_effect=True))
     trial = interruptions.late_reply(ORDER, ORDER.last_calls[1])
     assert interruptions.has_no_timeout_to_exceed(trial, knowledge) is is_skipped
+
+
+@pytest.mark.parametrize(("later", "last_event"), [(NORMAL, "COMMIT"), (ELSEWHERE, "response: 503")])
+def test_the_timeline_follows_only_an_inherited_transaction(later, last_event):
+    assert trial_timeline(interrupted(ORDER, ABANDONED, bad(), later=later))[-1].text == last_event

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
@@ -10,9 +9,10 @@ from typing import Final
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.procedures.health import Health
-from raftchaos.scan.procedures.in_flight import Sends
+from raftchaos.scan.procedures.in_flight import send_once
 from raftchaos.scan.procedures.learn import WarmUp
 from raftchaos.scan.procedures.request import ScanRequest
+from raftchaos.scan.procedures.verify import Verifier
 from raftchaos.scan.tracer import Tracer
 
 RESEND_PAUSE_SECONDS: Final = 0.25
@@ -28,6 +28,7 @@ class DeployedService:
     health: Health
     knowledge: Knowledge
     warm_up: WarmUp
+    verifier: Verifier | None = None
     needs_start: bool = False
     """Whether a trial has left the service stopped, or in a doubtful state."""
 
@@ -43,7 +44,4 @@ class DeployedService:
         """Send a request once. By default, it may take as long as the timeout check allows."""
         if timeout is None:
             timeout = self.knowledge.settings.timeout_seconds + self.knowledge.profiles[name].seconds
-        async with Sends(self.tracer) as sends:
-            send = sends.start(self.requests[name], timeout)
-            await sends.wait([send], math.inf)
-        return send.response().outcome
+        return (await send_once(self.tracer, self.requests[name], timeout)).outcome

@@ -55,6 +55,7 @@ class StartProcedure:
         self._tracer.forget()
         await self._tracer.inject([TrialFault("connection_refused", dependency, "connection_refused")])
         started_at = now()
+        self._tracer.add_milestone("start")
         await self._target.start()
         limit = _START_FACTOR * service.warm_up.seconds + self._knowledge.settings.recovery_seconds
         outage_limit = limit + grace_seconds if trial.need is Need.OPTIONAL else limit
@@ -63,6 +64,7 @@ class StartProcedure:
             await self._tracer.watch(service.warm_up.boot_seconds)
         history = StartHistory(trial=trial, came_up=came_up and self._is_running(), outage_seconds=now() - started_at)
         await self._tracer.revert_all()
+        self._tracer.add_milestone(f"{dependency} is back")
         return await self._add_aftermath(history, limit + grace_seconds)
 
     def _is_running(self) -> bool:
@@ -113,6 +115,7 @@ class StartProcedure:
         self._service.needs_start = bool(wrong) or is_disconnected
         if not wrong:
             return history
+        self._tracer.add_milestone("normal start, for comparison")
         cured = await self._cured_by_normal_start(wrong)
         if not cured:  # The writes and the connection have not been examined.
             return replace(history, gap=Gap.CHANGES_AT_START)

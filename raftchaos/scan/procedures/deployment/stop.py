@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.model.calls import Call
 from raftchaos.scan.cases import Gap
+from raftchaos.scan.evidence.timeline import response_text
 from raftchaos.scan.history.deployments import DeploymentHistory, DeploymentTrial, RestartHistory, StopHistory
 from raftchaos.scan.history.requests import Response
 from raftchaos.scan.history.writes import may_be_essential, resource_of, stored_writes
@@ -22,8 +23,6 @@ from raftchaos.scan.tracer import now
 
 _MAX_WORK_SECONDS: Final = 5.0
 """How long the writes that follow a response are watched."""
-_HEARTBEAT_SHARE: Final = 0.25
-"""A write in this last part of such a time without requests is taken for a periodic one."""
 _MAX_SIGNAL_DELAY_SECONDS: Final = 0.3
 """The time in which accepted work begins, and makes the write that marks it as running."""
 
@@ -39,6 +38,12 @@ class _AcceptedWork(NamedTuple):
         """Return whether the last write is among these as often as usual."""
         key = call_key(self.writes[-1])
         return [*map(call_key, writes)].count(key) >= [*map(call_key, self.writes)].count(key)
+
+
+def _destination(write: Call) -> tuple[str, str]:
+    """Return the table or the path of a write. Without one, as in Redis, only the command tells writes apart."""
+    dependency, resource = resource_of(write)
+    return dependency, resource or write.name
 
 
 class StopProcedure:
@@ -66,16 +71,19 @@ class StopProcedure:
         await self._service.ensure_working(trial.request)
         development_server = await self._target.development_server()
         grace_seconds = self._settings.stop_grace_seconds
+        self._tracer.forget()
         async with Sends(self._tracer) as sends:
             send = await self._send_with_held_call(trial, sends, sends_signal=True)
             if send is None:
                 return DeploymentHistory(trial=trial, gap=Gap.CALL_NOT_HIT)
             has_ended = await finish_shutdown(self._target, self._tracer, grace_seconds)
             await sends.wait([send], math.inf)
+        response = send.response()
+        self._tracer.add_milestone(response_text(response.outcome), at=response.sent_at + response.seconds)
         return StopHistory(
             trial=trial,
             signal=self._settings.stop_signal.name,
-            outcome=send.response().outcome,
+            outcome=response.outcome,
             has_ended=has_ended,
             grace_seconds=grace_seconds,
             development_server=development_server,
@@ -117,6 +125,7 @@ class StopProcedure:
 
     async def _signal(self) -> None:
         self._service.needs_start = True
+        self._tracer.add_milestone(self._settings.stop_signal.name, is_fault=True)
         await self._target.signal(self._settings.stop_signal)
 
     # ---- Accepted work
@@ -130,8 +139,11 @@ class StopProcedure:
         if work is None:
             return DeploymentHistory(trial=trial, gap=Gap.NO_LATER_WRITE)
         development_server = await self._target.development_server()
+        tracer.forget()
         sent_at = now()
-        if not (await self._service.send(trial.request)).is_good:
+        outcome = await self._service.send(trial.request)
+        tracer.add_milestone(response_text(outcome))
+        if not outcome.is_good:
             return DeploymentHistory(trial=trial, gap=Gap.CALL_NOT_HIT)
         await tracer.watch(min(work.seconds / 2, _MAX_SIGNAL_DELAY_SECONDS))
         signaled_at = now()
@@ -140,13 +152,15 @@ class StopProcedure:
         restarted_at = now()
         await tracer.refresh()
         resources = set(map(resource_of, work.writes))
+        destinations = set(map(_destination, work.writes))
 
         def was_written() -> bool:
-            return not resources.isdisjoint(map(resource_of, self._writes_since(signaled_at)))
+            return not destinations.isdisjoint(map(_destination, self._writes_since(signaled_at)))
 
         if not was_written():
             if work.is_finished_by(self._writes_since(sent_at)):
                 return DeploymentHistory(trial=trial, gap=Gap.NO_LATER_WRITE)
+            tracer.add_milestone("start")
             await self._service.health.restart()
             await tracer.wait_until(was_written, self._settings.recovery_seconds + grace_seconds)
         later_calls = [call for call in tracer.calls_since(restarted_at) if call.kind not in SETUP_KINDS]
@@ -169,12 +183,15 @@ class StopProcedure:
         await self._service.ensure_working(name)
         work_seconds = min(_MAX_WORK_SECONDS, self._settings.recovery_seconds)
         await self._tracer.watch(work_seconds)  # The work of earlier sends ends meanwhile.
-        heartbeats = set(map(resource_of, self._writes_since(now() - _HEARTBEAT_SHARE * work_seconds)))
         sent_at = now()
         await self._service.send(name)
         responded_at = now()
         await self._tracer.watch(work_seconds)
-        writes = [write for write in self._writes_since(sent_at) if resource_of(write) not in heartbeats]
+        idle_since = now()
+        if self._writes_since(responded_at):  # Writes that go on without a request are periodic ones.
+            await self._tracer.watch(work_seconds)
+        heartbeats = set(map(_destination, self._writes_since(idle_since)))
+        writes = [write for write in self._writes_since(sent_at) if _destination(write) not in heartbeats]
         if not writes or writes[-1].started_at <= responded_at:
             return None
         return _AcceptedWork(writes, writes[-1].started_at - responded_at)

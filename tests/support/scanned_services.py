@@ -1,0 +1,162 @@
+"""Small services in this process for the tests of the scan engine. Their dependencies are behind real proxies.
+
+Everything runs on one event loop in virtual time, so a busy machine cannot make a healthy call time out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import socket
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import aiohttp
+from msgspec.structs import replace
+
+from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec, encode_for_proxy
+from raftchaos.core.ports.scan import ScanCommand, ScanSession
+from raftchaos.model.scan.trials import Trace, TrialFault
+from raftchaos.model.validation.trial_faults import parse_trial_fault
+from raftchaos.proxy.runtime.data_plane import DataPlane
+from raftchaos.scan.check import BaseCheck, Check
+from raftchaos.scan.engine import Engine
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.registry import select_checks
+from raftchaos.scan.results import ScanResult
+from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.targets.base import Target
+from raftchaos.scan.workloads.requests import RequestWorkload, Service
+
+RUN = "s/1/0/n1/1#0"
+SETTINGS = ScanSettings(timeout_seconds=1.0, recovery_seconds=2.0)
+CLIENT_TIMEOUT_SECONDS = 0.2
+
+
+class Dependencies:
+    """The HTTP dependencies "a" and "b" behind the proxies of a data plane, and a scan session on that data plane."""
+
+    def __init__(self, plane: DataPlane, client: aiohttp.ClientSession) -> None:
+        self._plane = plane
+        self._client = client
+        self._addresses: dict[str, str] = {}
+        self._sequence = itertools.count(1)
+        self.faults: Sequence[TrialFault] = ()
+
+    async def open(self, upstream: str) -> None:
+        for name in "ab":
+            listener = socket.create_server(("127.0.0.1", 0))
+            listener.setblocking(False)
+            self._addresses[name] = await self._plane.add_proxy(ProxySpec(name, "127.0.0.1:0", upstream), listener)
+            self._plane.inject(FaultSpec(f"{RUN}@{name}", "scan", name, {}, 1, self._plane.clock.boot() + 1000))
+        self._plane.exchange_scan(ScanCommand(RUN, self._plane.clock.boot(), True))
+
+    async def exchange(self, faults: Sequence[TrialFault]) -> Trace:
+        self.faults = tuple(replace(fault, parameters=encode_for_proxy(parse_trial_fault(fault))) for fault in faults)
+        command = ScanCommand(RUN, self._plane.clock.boot(), sequence=next(self._sequence), faults=self.faults)
+        return self._plane.exchange_scan(command).trace
+
+    async def call(self, name: str, timeout: float | None = CLIENT_TIMEOUT_SECONDS, query: str = "") -> bool:
+        """Call a dependency once, and return whether that succeeded."""
+        async with asyncio.TaskGroup() as tasks:
+            call = tasks.create_task(self._post(f"http://{self._addresses[name]}/items{query}"))
+            await asyncio.wait([call], timeout=timeout)
+            call.cancel()
+        return not call.cancelled() and call.result()
+
+    async def _post(self, url: str) -> bool:
+        with contextlib.suppress(aiohttp.ClientError):
+            async with self._client.post(url) as response:
+                return response.ok
+        return False
+
+
+@dataclass
+class Endpoint:
+    """A request whose handler returns a status."""
+
+    name: str
+    handler: Callable[[], Awaitable[int]]
+    writes: bool = False
+    is_concurrent: bool = True
+
+    async def prepare(self) -> None:
+        """Do nothing, because there is no login."""
+
+    async def send(self, timeout: float) -> Outcome:
+        try:
+            status = await asyncio.wait_for(self.handler(), timeout)
+        except TimeoutError:
+            return Outcome(OutcomeKind.NO_RESPONSE)
+        return Outcome(OutcomeKind.GOOD if status == 200 else OutcomeKind.BAD_STATUS, status)
+
+
+class FragileService:
+    """A service that exits when a call fails."""
+
+    def __init__(self, dependencies: Dependencies) -> None:
+        self._dependencies = dependencies
+        self._exit_code: int | None = None
+
+    def exit_code(self) -> int | None:
+        return self._exit_code
+
+    async def restart(self) -> None:
+        self._exit_code = None
+
+    async def handle(self) -> int:
+        if self._exit_code is None and not await self._dependencies.call("a"):
+            self._exit_code = 1
+        return 200 if self._exit_code is None else 503
+
+
+def engine_for(
+    session: ScanSession,
+    endpoints: Sequence[Endpoint],
+    target: Target | None = None,
+    settings: ScanSettings = SETTINGS,
+    checks: Sequence[BaseCheck] = (),
+    **options: Any,
+) -> Engine:
+    workload = RequestWorkload(session, Service(endpoints, target), settings)
+    return Engine(workload, checks or select_checks(Check).checks, settings.budget_seconds, **options)
+
+
+def passed(result: ScanResult) -> set[tuple[str, str, str]]:
+    return {(case.check, case.site.request, case.site.dependency) for case in result.passed}
+
+
+def fingerprints(result: ScanResult) -> set[str]:
+    return {finding.fingerprint for finding in result.findings}
+
+
+class BreakableService:
+    """A service whose handlers can break it until it is restarted."""
+
+    is_broken = False
+
+    def exit_code(self) -> int | None:
+        return None
+
+    async def restart(self) -> None:
+        self.is_broken = False
+
+
+class CachingService:
+    """A service that asks "b" only once after each start, and has no timeout for that."""
+
+    def __init__(self, dependencies: Dependencies) -> None:
+        self._dependencies = dependencies
+        self._is_cached = False
+
+    def exit_code(self) -> int | None:
+        return None
+
+    async def restart(self) -> None:
+        self._is_cached = False
+
+    async def handle(self) -> int:
+        self._is_cached = self._is_cached or await self._dependencies.call("b", timeout=None)
+        return 200 if self._is_cached and await self._dependencies.call("a") else 503

@@ -1,0 +1,32 @@
+"""The dependencies of the scanned services, in virtual time."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+
+import pytest
+
+from raftchaos.network.http_client import http_session
+from raftchaos.proxy.runtime import data_plane, timers
+from raftchaos.proxy.runtime.data_plane import DataPlane
+from raftchaos.scan import engine, tracer
+from raftchaos.scan.procedures import health, idle, in_flight, learn, repeated_failures, send
+from raftchaos.scan.workloads import requests
+from tests.support.scanned_services import (
+    Dependencies,
+)
+from tests.support.services.ok_service import ok_service
+from tests.support.virtual_time import VirtualClock
+
+
+@pytest.fixture
+async def dependencies(virtual_clock: VirtualClock, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Dependencies]:
+    for module in (engine, health, idle, in_flight, learn, repeated_failures, requests, send, tracer):
+        monkeypatch.setattr(module, "now", virtual_clock.boot)
+    monkeypatch.setattr(data_plane, "create_timer_heap", timers._EventLoopTimerHeap)  # A timerfd runs in real time.
+    plane = DataPlane(virtual_clock)
+    async with ok_service() as upstream, http_session() as client:
+        opened = Dependencies(plane, client)
+        await opened.open(upstream)
+        yield opened
+        await plane.stop()

@@ -1,0 +1,186 @@
+"""The findings of whole scans, and the dependencies that they blame."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import itertools
+from pathlib import Path
+
+import pytest
+
+from raftchaos.model.api.scan_report import Need, Severity
+from raftchaos.scan import tracer
+from raftchaos.scan.cases import Gap
+from raftchaos.scan.check import Check
+from raftchaos.scan.engine import Engine
+from raftchaos.scan.procedures.learn import Period, WarmUp
+from raftchaos.scan.registry import load_check_file, select_checks
+from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.workloads.requests import RequestWorkload, Service
+from tests.support.scanned_services import (
+    CLIENT_TIMEOUT_SECONDS,
+    SETTINGS,
+    CachingService,
+    Dependencies,
+    Endpoint,
+    engine_for,
+    fingerprints,
+    passed,
+)
+
+
+async def test_each_missing_timeout_is_blamed_on_its_own_dependency(dependencies: Dependencies) -> None:
+    async def cart() -> int:
+        await dependencies.call("a", timeout=None)
+        return 200 if await dependencies.call("b", timeout=None) else 503
+
+    result = await engine_for(dependencies, [Endpoint("GET /cart", cart)]).run()
+
+    assert fingerprints(result) == {"timeout:a", "timeout:b"}
+    assert [cell.need for cell in result.requests[0].needs] == [Need.OPTIONAL, Need.REQUIRED]
+    assert result.is_complete
+
+
+async def test_a_request_that_is_queued_behind_a_held_call_is_not_blamed(dependencies: Dependencies) -> None:
+    lock = asyncio.Lock()
+
+    async def careful() -> int:
+        await dependencies.call("a")
+        async with lock:
+            return 200
+
+    async def careless() -> int:
+        async with lock:
+            return 200 if await dependencies.call("b", timeout=None) else 503
+
+    endpoints = [Endpoint("GET /careful", careful), Endpoint("GET /careless", careless)]
+    result = await engine_for(dependencies, endpoints).run()
+
+    assert fingerprints(result) == {"timeout:b", "isolation:b"}
+    assert ("timeout", "GET /careful", "a") in passed(result)
+
+
+async def test_a_call_that_only_a_cold_cache_makes_is_tested_after_a_restart(dependencies: Dependencies) -> None:
+    target = CachingService(dependencies)
+    sent_at = tracer.now()
+    await target.handle()  # Waiting for the service to be ready fills its cache before the engine starts.
+    warm_up = WarmUp(first_sends={"GET /cart": Period(sent_at, tracer.now())})
+    workload = RequestWorkload(dependencies, Service([Endpoint("GET /cart", target.handle)], target, warm_up), SETTINGS)
+    result = await Engine(workload, select_checks(Check).checks, SETTINGS.budget_seconds).run()
+    assert fingerprints(result) == {"timeout:b"}
+
+
+async def test_a_new_connection_without_a_timeout_is_found(dependencies: Dependencies) -> None:
+    is_connected = False
+
+    async def cart() -> int:
+        nonlocal is_connected
+        is_connected = await dependencies.call("a", timeout=CLIENT_TIMEOUT_SECONDS if is_connected else None)
+        return 200 if is_connected else 503
+
+    (finding,) = (await engine_for(dependencies, [Endpoint("GET /cart", cart)]).run()).findings
+    assert (finding.fingerprint, finding.calls) == ("timeout:a", ("connect",))
+
+
+async def test_a_slow_error_is_awaited_and_a_users_check_can_report_it(dependencies: Dependencies) -> None:
+    async def cart() -> int:
+        if await dependencies.call("a", timeout=None):
+            return 200
+        await asyncio.sleep(2)
+        return 503
+
+    example = load_check_file(Path(__file__).parents[4] / "examples/plugins/checks/slow_failure.py")
+    checks = select_checks(Check, [example], only=["timeout", "slow_failure"]).checks
+    result = await engine_for(
+        dependencies, [Endpoint("GET /cart", cart)], settings=ScanSettings(3.0), checks=checks
+    ).run()
+    assert fingerprints(result) == {"timeout:a", "slow_failure:a"}
+    assert result.requests[0].needs[0].outcome.status == 503
+
+
+@pytest.mark.parametrize("function", ["plan", "judge", "describe"])
+async def test_an_error_in_a_check_names_it_and_loses_no_finding(
+    dependencies: Dependencies, caplog: pytest.LogCaptureFixture, function: str
+) -> None:
+    async def cart() -> int:
+        return 200 if await dependencies.call("a", timeout=None) else 503
+
+    (timeout,) = select_checks(Check, only=["timeout"]).checks
+    broken = dataclasses.replace(timeout, name="mine", **{function: lambda: None})
+    result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], checks=[broken, timeout]).run()
+    assert "timeout:a" in fingerprints(result)
+    assert result.stopped_by is Gap.CHECK_FAILED
+    assert caplog.text.count("The check mine raised") == 1
+    assert dependencies.faults == ()
+
+
+async def test_a_request_that_retries_only_timeouts_but_without_limit_is_found(dependencies: Dependencies) -> None:
+    async def cart() -> int:
+        while True:
+            with contextlib.suppress(TimeoutError):
+                return 200 if await asyncio.wait_for(dependencies.call("a", timeout=None), 0.1) else 503
+
+    checks = select_checks(Check, only=["timeout"]).checks
+    result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], checks=checks).run()
+    assert "POST /items" not in {case.site.call for case in result.passed}
+    assert fingerprints(result) == {"timeout:a"}
+
+
+async def test_a_retry_with_new_content_must_respect_retry_after(dependencies: Dependencies) -> None:
+    numbers = itertools.count()
+
+    async def cart() -> int:
+        for _ in range(2):
+            if await dependencies.call("a", query=f"?attempt={next(numbers)}"):
+                return 200
+        return 503
+
+    checks = select_checks(Check, only=["retry_storm"]).checks
+    result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], checks=checks).run()
+    assert fingerprints(result) == {"retry_storm:a:retry_after_ignored"}
+
+
+@pytest.mark.parametrize(("timeout", "severity"), [(11.5, Severity.LOW), (None, Severity.MEDIUM)])
+async def test_a_slightly_longer_timeout_is_told_from_none(
+    dependencies: Dependencies, timeout: float | None, severity: Severity
+) -> None:
+    async def cart() -> int:
+        return 200 if await dependencies.call("a", timeout) else 503
+
+    checks = select_checks(Check, only=["timeout"]).checks
+    result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], settings=ScanSettings(), checks=checks).run()
+    assert [finding.severity for finding in result.findings] == [severity]
+
+
+async def test_a_post_that_a_reading_request_also_makes_may_be_repeated(dependencies: Dependencies) -> None:
+    async def price() -> int:
+        return 200 if await dependencies.call("a") or await dependencies.call("a") else 503
+
+    endpoints = [Endpoint("POST /orders", price, writes=True), Endpoint("GET /cart", price)]
+    checks = select_checks(Check, only=["duplicate_write"]).checks
+    result = await engine_for(dependencies, endpoints, checks=checks).run()
+    assert not result.findings
+    assert not result.passed
+
+
+async def test_a_dependency_whose_write_is_lost_is_not_called_optional(dependencies: Dependencies) -> None:
+    async def order() -> int:
+        await dependencies.call("a")
+        return 200
+
+    checks = select_checks(Check, only=["wrong_status"]).checks
+    result = await engine_for(dependencies, [Endpoint("POST /orders", order, writes=True)], checks=checks).run()
+    assert [cell.need for cell in result.requests[0].needs] == [Need.DEGRADED]
+
+
+async def test_the_last_of_several_writes_with_one_name_loses_its_reply_too(dependencies: Dependencies) -> None:
+    async def order() -> int:
+        if not await dependencies.call("a", query="?first"):
+            return 503
+        return 200 if await dependencies.call("a") or await dependencies.call("a") else 503
+
+    checks = select_checks(Check, only=["duplicate_write"]).checks
+    result = await engine_for(dependencies, [Endpoint("POST /orders", order, writes=True)], checks=checks).run()
+    assert fingerprints(result) == {"duplicate_write:a:POST /items"}

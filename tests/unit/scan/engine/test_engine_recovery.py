@@ -1,0 +1,193 @@
+"""Services that exit, stay broken or need time after a fault."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+
+import pytest
+
+from raftchaos.scan.cases import Gap
+from raftchaos.scan.check import Check
+from raftchaos.scan.registry import select_checks
+from raftchaos.scan.replay import Replay
+from raftchaos.scan.settings import ScanSettings
+from tests.support.scanned_services import (
+    SETTINGS,
+    BreakableService,
+    Dependencies,
+    Endpoint,
+    FragileService,
+    engine_for,
+    fingerprints,
+    passed,
+)
+from tests.support.virtual_time import VirtualClock
+
+
+async def test_a_client_that_keeps_using_a_silent_connection_never_recovers(dependencies: Dependencies) -> None:
+    connection = asyncio.Lock()
+
+    async def call_on_single_connection() -> bool:
+        async with connection:
+            return await dependencies.call("a", timeout=None)
+
+    async with asyncio.TaskGroup() as calls:
+
+        async def cart() -> int:
+            call = calls.create_task(call_on_single_connection())
+            await asyncio.wait([call], timeout=0.4)
+            return 200 if call.done() and call.result() else 503
+
+        settings = ScanSettings(timeout_seconds=2.0, recovery_seconds=0.6)
+        result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], settings=settings).run()
+        replay = Replay.parse(result.findings[0].replay)
+        checks = select_checks(Check, only=["recovery"]).checks
+        replayed = await engine_for(
+            dependencies, [Endpoint("GET /cart", cart)], settings=settings, checks=checks, replay=replay
+        ).run()
+
+    assert fingerprints(result) == fingerprints(replayed) == {"recovery:a:half_open"}
+
+
+async def test_a_pool_that_only_concurrent_requests_fill_is_found_to_keep_broken_connections(
+    dependencies: Dependencies,
+) -> None:
+    pool_size = 4
+    idle_connections: list[bool] = []  # Each entry says whether the connection still works.
+
+    async def cart() -> int:
+        if any(fault.type == "reset_peer" and not fault.parameters.get("call") for fault in dependencies.faults):
+            idle_connections[:] = [False] * len(idle_connections)
+        is_connected = idle_connections.pop() if idle_connections else True
+        if not is_connected or not await dependencies.call("a"):
+            return 503
+        if len(idle_connections) < pool_size:
+            idle_connections.append(True)
+        return 200
+
+    result = await engine_for(dependencies, [Endpoint("GET /cart", cart)]).run()
+
+    assert fingerprints(result) == {"recovery:a:later_requests_failed"}
+
+
+@pytest.mark.parametrize("culprit", ["a", "b"])
+async def test_each_of_the_overlapping_trials_has_its_recovery_measured(
+    dependencies: Dependencies, culprit: str
+) -> None:
+    service = BreakableService()
+
+    def endpoint(name: str) -> Endpoint:
+        async def handle() -> int:
+            try:
+                is_good = await asyncio.wait_for(dependencies.call(name, timeout=None), 0.8)
+            except TimeoutError:
+                service.is_broken |= name == culprit
+                return 503
+            return 200 if is_good and not service.is_broken else 503
+
+        return Endpoint(f"GET /{name}", handle)
+
+    checks = select_checks(Check, only=["recovery"]).checks
+    result = await engine_for(
+        dependencies, [endpoint("a"), endpoint("b")], service, ScanSettings(1.0, 0.3), checks
+    ).run()
+    assert fingerprints(result) == {f"recovery:{culprit}:never_recovered"}
+
+
+async def test_a_service_that_exits_is_restarted(dependencies: Dependencies) -> None:
+    service = FragileService(dependencies)
+    result = await engine_for(dependencies, [Endpoint("GET /cart", service.handle)], service, SETTINGS).run()
+    assert fingerprints(result) == {"recovery:a:exited"}
+    assert result.is_complete
+
+
+async def test_a_service_that_cannot_be_restarted_ends_the_scan(dependencies: Dependencies) -> None:
+    endpoint = Endpoint("GET /cart", FragileService(dependencies).handle)
+    result = await engine_for(dependencies, [endpoint], settings=ScanSettings(1.0, recovery_seconds=0.3)).run()
+    assert fingerprints(result) == {"recovery:a:never_recovered"}
+    assert result.stopped_by is Gap.SERVICE_DOWN
+    assert ("timeout", "GET /cart", "a") not in passed(result)
+
+
+async def test_a_circuit_breaker_is_no_leak(dependencies: Dependencies, virtual_clock: VirtualClock) -> None:
+    failures = 0
+    open_until = 0.0
+
+    async def guarded() -> int:
+        nonlocal failures, open_until
+        if virtual_clock.boot() < open_until:
+            return 503
+        failures = 0 if await dependencies.call("a") else failures + 1
+        if failures >= 20:
+            open_until = virtual_clock.boot() + 6 * SETTINGS.recovery_seconds
+        return 503 if failures else 200
+
+    result = await engine_for(dependencies, [Endpoint("GET /cart", guarded)]).run()
+
+    assert open_until
+    assert not result.findings
+
+
+@pytest.mark.parametrize("can_restart", [True, False])
+async def test_a_stock_that_the_scan_uses_up_is_no_finding(dependencies: Dependencies, can_restart: bool) -> None:
+    orders = itertools.count()
+
+    async def order() -> int:
+        if not await dependencies.call("a"):
+            return 503
+        return 200 if next(orders) < 10 else 409
+
+    target = FragileService(dependencies) if can_restart else None
+    result = await engine_for(dependencies, [Endpoint("POST /orders", order)], target).run()
+    assert (result.findings, result.stopped_by) == ((), Gap.REQUEST_REJECTED)
+
+
+async def test_an_exit_that_does_not_happen_again_prevents_a_pass(dependencies: Dependencies) -> None:
+    service = FragileService(dependencies)
+    has_exited = False
+
+    async def cart() -> int:
+        nonlocal has_exited
+        if has_exited:
+            return 200 if await dependencies.call("a") else 503
+        status = await service.handle()
+        has_exited = service.exit_code() is not None
+        return status
+
+    checks = select_checks(Check, only=["recovery"]).checks
+    result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], service, checks=checks).run()
+    assert (result.findings, result.stopped_by) == ((), Gap.UNEXPLAINED_DAMAGE)
+
+
+async def test_a_dependency_that_is_never_called_again_has_not_recovered(dependencies: Dependencies) -> None:
+    is_up = True
+
+    async def cart() -> int:
+        nonlocal is_up
+        is_up = is_up and await dependencies.call("a")
+        return 200
+
+    checks = select_checks(Check, only=["recovery"]).checks
+    result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], checks=checks).run()
+    assert "not_called_again" in {case.reason for case in result.not_tested}
+
+
+async def test_a_limit_on_failed_requests_is_no_leak(dependencies: Dependencies) -> None:
+    class LimitedService(FragileService):
+        failures = 0
+
+        async def restart(self) -> None:
+            self.failures = 0
+
+        async def handle(self) -> int:
+            if self.failures > 50:
+                return 429
+            has_succeeded = await dependencies.call("a")
+            self.failures += not has_succeeded
+            return 200 if has_succeeded else 503
+
+    service = LimitedService(dependencies)
+    checks = select_checks(Check, only=["leak", "recovery"]).checks
+    result = await engine_for(dependencies, [Endpoint("GET /cart", service.handle)], service, checks=checks).run()
+    assert (result.findings, result.stopped_by) == ((), None)
