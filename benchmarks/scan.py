@@ -3,6 +3,7 @@
     git clone . /tmp/earlier && git -C /tmp/earlier checkout f775a555
     python benchmarks/scan.py [--beside /tmp/earlier] [--rounds 3] [--only WORDS]...
     python benchmarks/scan.py --prefect 503952c2 [--rounds 3]
+    python benchmarks/scan.py --locations [--rounds 3]
 
 The services are the sample shops of the tests, and all settings are the defaults. Both durations are those of a whole
 command with a peer that is already running. A scan's duration includes starting the service. The experiments' duration
@@ -11,6 +12,8 @@ this one. With it, a round takes about ten minutes.
 
 `--prefect` instead scans 30 operations of Prefect with an earlier commit and with the working tree, in turns, and
 replays the first finding. A round takes about five minutes.
+
+`--locations` instead scans the weak shops with and without source locations, in turns.
 """
 
 from __future__ import annotations
@@ -165,6 +168,37 @@ def compare_on_prefect(commit: str, rounds: int) -> None:
     show({"machine": machine(), "prefect": figures}, table(("", f"beside {commit}"), rows))
 
 
+def measure_locating(language: str) -> dict[str, float]:
+    """Measure one round, and exit unless both scans have the same findings."""
+    seconds = []
+    fingerprints = []
+    for options in (["--no-locations"], []):
+        with (
+            tempfile.TemporaryDirectory() as folder,
+            running_dependencies(Path(folder)) as ports,
+            running_peer(Path(folder)) as peer,
+        ):
+            shop = shop_command(language, ports, repaired=False)
+            started_at = time.monotonic()
+            result = run_scan(peer, *options, *shop.url_options(), "--", *shop.arguments)
+            seconds.append(time.monotonic() - started_at)
+        fingerprints.append({finding.fingerprint for finding in result.findings})
+    if difference := fingerprints[0] ^ fingerprints[1]:
+        raise SystemExit(f"Expected the same findings in both scans, but only one has {sorted(difference)}.")
+    return {
+        "without_s": round(seconds[0], 1),
+        "with_s": round(seconds[1], 1),
+        "ratio": round(seconds[1] / seconds[0], 2),
+    }
+
+
+def compare_locating(rounds: int) -> None:
+    """Measure the cost of source locations in each runtime, and print a table."""
+    results = {name: spread([measure_locating(name) for _ in range(rounds)]) for name in ("python", "node", "java")}
+    rows = [(name, *map(cell, figures.values())) for name, figures in results.items()]
+    show({"machine": machine(), "locations": results}, table(("", *results["python"]), rows))
+
+
 def main() -> None:
     """Measure the cases, and print a table."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -172,7 +206,11 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--only", action="append", default=[], help="measure only what has these words in its name")
     parser.add_argument("--prefect", metavar="COMMIT", help="compare with this commit on Prefect")
+    parser.add_argument("--locations", action="store_true", help="measure the cost of source locations")
     options = parser.parse_args()
+    if options.locations:
+        compare_locating(options.rounds)
+        return
     if options.prefect:
         compare_on_prefect(options.prefect, options.rounds)
         return
