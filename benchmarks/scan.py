@@ -40,7 +40,7 @@ from raftchaos.subprocesses.local_peer import responds_ok
 from raftchaos.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.services.real_servers import running_server
-from tests.support.services.sample_shops.catalog import POSTGRESQL, REDIS
+from tests.support.services.sample_shops.catalog import POSTGRESQL, REDIS, SHOPS
 from tests.support.services.sample_shops.deployment import running_dependencies, shop_command
 from tests.support.services.sample_shops.scans import run_scan, running_peer
 
@@ -180,7 +180,7 @@ def measure_locating(language: str) -> dict[str, float]:
         ):
             shop = shop_command(language, ports, repaired=False)
             started_at = time.monotonic()
-            result = run_scan(peer, *options, *shop.url_options(), "--", *shop.arguments)
+            result = run_scan(peer, *options, *shop.url_options(SHOPS[language].requests), "--", *shop.arguments)
             seconds.append(time.monotonic() - started_at)
         fingerprints.append({finding.fingerprint for finding in result.findings})
     if difference := fingerprints[0] ^ fingerprints[1]:
