@@ -87,6 +87,7 @@ class ReplayAgenda(Agenda):
         self, workload: Workload[Any, Any, Any], checks: Sequence[BaseCheck], coverage: Coverage, replay: Replay
     ) -> None:
         super().__init__(workload, checks, coverage)
+        workload.note_replay()
         self._replay = replay
         self._has_found_trial = False
         (self._check,) = (check for check in checks if check.name == replay.check)

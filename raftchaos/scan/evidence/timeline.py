@@ -107,6 +107,8 @@ def _event(call: Call, sent_at: float) -> TimelineEvent:
     if call.fault_ids:
         fault_type = call.fault_ids[0].rpartition("-")[0]
         fault = "error reply" if call.outcome is CallOutcome.ERROR else _FAULT_LABELS.get(fault_type, "changed reply")
+        if fault_type == "blackhole" and call.outcome is CallOutcome.ANSWERED:
+            fault = "late reply"
     text = call.statement or call.name
     if result := call.status or (None if fault else _CALL_RESULTS.get(call.outcome)):
         text += f" -> {result}"

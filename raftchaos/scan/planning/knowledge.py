@@ -41,6 +41,7 @@ class Knowledge:
     """The profile of each request, by its name."""
     client_libraries: dict[str, str] = field(default_factory=dict)
     """The client library of each dependency, as far as its handshake has revealed it."""
+    is_replay: bool = False
     has_invariant: bool = False
     """Whether the user's own verification follows each trial."""
     past: dict[bytes, PastTrial] = field(default_factory=dict)

@@ -21,6 +21,8 @@ _SENDS_AT_ONCE: Final = 8
 _MIN_SENDS: Final = 48
 _MAX_SECONDS: Final = 4.0
 """A slow request is sent only until both of these are reached, which still empties most pools."""
+_MAX_REPLAY_SECONDS: Final = 120.0
+"""A replay can pass only after all sends."""
 _CLOSING_SECONDS: Final = 0.3
 """How long the service gets to close its surplus connections."""
 
@@ -32,10 +34,11 @@ async def fail_repeatedly(trial: Trial, request: ScanRequest, tracer: Tracer, kn
     faults = await tracer.inject(trial.faults)
     connections_before = len(tracer.open_connections(trial.dependency))
     started_at = now()
+    deadline = started_at + (_MAX_REPLAY_SECONDS if knowledge.is_replay else _MAX_SECONDS)
     failed_calls = 0
     is_exhaustive = False
     async with Sends(tracer) as sends:
-        while not is_exhaustive and (len(sends.started) < _MIN_SENDS or now() - started_at < _MAX_SECONDS):
+        while not is_exhaustive and (len(sends.started) < _MIN_SENDS or now() < deadline):
             wave = [sends.start(request, timeout) for _ in range(_SENDS_AT_ONCE)]
             await sends.wait(wave, math.inf)
             await tracer.refresh()

@@ -68,6 +68,9 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
         """Return the trials that checks plan only if measurements give a reason. A replay needs no such reason."""
         return ()
 
+    def note_replay(self) -> None:
+        """Take into account that only one finding is tested, so that its trial need not leave time for others."""
+
     def next_batch(self, pending: Sequence[TrialT]) -> Sequence[TrialT]:
         """Choose the next trial, or several that can run at the same time."""
         return pending[:1]

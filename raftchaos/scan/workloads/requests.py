@@ -183,6 +183,9 @@ class RequestWorkload(Workload[Check, Trial, History]):
         at_call = interruptions.conditional_trials(profile, (site.dependency, site.call), self._knowledge)
         return [*at_call, faults.hang(profile, site.dependency), faults.half_open(profile, site.dependency)]
 
+    def note_replay(self) -> None:
+        self._knowledge.is_replay = True
+
     def next_batch(self, pending: Sequence[Trial]) -> Sequence[Trial]:
         batch = self._schedule.next_batch(pending)
         verifier = self._service.verifier

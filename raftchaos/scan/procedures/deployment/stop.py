@@ -114,12 +114,15 @@ class StopProcedure:
             lambda: bool(profile.own_calls(tracer.calls_affected_by(fault), self._knowledge.background)),
             profile.patience_seconds,
         )
+        release_at = now() + hold_seconds
         # If a poller has made the call, the service must still have time to accept the request.
         await tracer.watch(min(2 * profile.seconds, hold_seconds / 2))
         is_waiting = is_held and not send.has_ended
         if is_waiting and sends_signal:
             await self._signal()
-        await sends.wait([send], hold_seconds)
+            # Finding the processes takes time, in which the client may have given up and responded.
+            is_waiting = send.response().outcome.status is None
+        await sends.wait([send], max(release_at - now(), hold_seconds / 2))
         await tracer.revert_all()
         return send if is_waiting else None
 

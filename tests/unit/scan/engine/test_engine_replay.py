@@ -12,13 +12,16 @@ import pytest
 from raftchaos.model.state.statuses import Verdict
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import Check
+from raftchaos.scan.checks import leak
 from raftchaos.scan.planning.faults import hang, outage
+from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.registry import select_checks
 from raftchaos.scan.replay import Replay
 from raftchaos.scan.report.summary import build_scan_report
-from tests.support.scan_traces import profile
+from tests.support.scan_traces import call, profile
 from tests.support.scanned_services import (
     CLIENT_TIMEOUT_SECONDS,
+    SETTINGS,
     BreakableService,
     Dependencies,
     Endpoint,
@@ -159,3 +162,15 @@ async def test_a_replay_fails_until_the_finding_is_fixed(
     replay = Replay.parse(finding.replay)
     result = await engine_for(dependencies, [cart(later_dependency, later_timeout)], replay=replay).run()
     assert (build_scan_report(result).verdict, result.trials) == (verdict, 1)
+
+
+async def test_the_replay_of_a_leak_passes_even_if_the_repaired_request_is_slow(dependencies: Dependencies) -> None:
+    async def report() -> int:
+        await asyncio.sleep(0.5)
+        return 200 if await dependencies.call("a") else 503
+
+    request = profile("GET /report", [call("payments", "POST /items", proxy="a")])
+    trial, *_ = leak.plan(request, request.calls[0], Knowledge(SETTINGS))
+    result = await engine_for(dependencies, [Endpoint(request.name, report)], replay=Replay.of("leak", trial, "")).run()
+    assert result.passed
+    assert result.is_complete
