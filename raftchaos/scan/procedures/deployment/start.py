@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from raftchaos.model.api.scan_report import Need
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.scan.cases import Gap
+from raftchaos.scan.evidence.timeline import response_text
 from raftchaos.scan.history.content import Content, StableContent
 from raftchaos.scan.history.deployments import DeploymentTrial, StartHistory, WrongResponse
 from raftchaos.scan.history.outcomes import Outcome
@@ -55,7 +56,7 @@ class StartProcedure:
         self._tracer.forget()
         await self._tracer.inject([TrialFault("connection_refused", dependency, "connection_refused")])
         started_at = now()
-        self._tracer.add_milestone("start")
+        self._tracer.add_milestone(f"start without {dependency}", is_fault=True)
         await self._target.start()
         limit = _START_FACTOR * service.warm_up.seconds + self._knowledge.settings.recovery_seconds
         outage_limit = limit + grace_seconds if trial.need is Need.OPTIONAL else limit
@@ -115,6 +116,7 @@ class StartProcedure:
         self._service.needs_start = bool(wrong) or is_disconnected
         if not wrong:
             return history
+        self._tracer.add_milestone(f"wrong {response_text(wrong[0].outcome, wrong[0].request)}")
         self._tracer.add_milestone("normal start, for comparison")
         cured = await self._cured_by_normal_start(wrong)
         if not cured:  # The writes and the connection have not been examined.

@@ -8,6 +8,7 @@ import dataclasses
 import itertools
 
 import pytest
+from msgspec.structs import replace
 
 from raftchaos.model.state.statuses import Verdict
 from raftchaos.scan.cases import Gap
@@ -169,7 +170,7 @@ async def test_the_replay_of_a_leak_passes_even_if_the_repaired_request_is_slow(
         await asyncio.sleep(0.5)
         return 200 if await dependencies.call("a") else 503
 
-    request = profile("GET /report", [call("payments", "POST /items", proxy="a")])
+    request = profile("GET /report", [replace(call("payments", "POST /items"), proxy="a")])
     trial, *_ = leak.plan(request, request.calls[0], Knowledge(SETTINGS))
     result = await engine_for(dependencies, [Endpoint(request.name, report)], replay=Replay.of("leak", trial, "")).run()
     assert result.passed
