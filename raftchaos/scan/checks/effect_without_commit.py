@@ -91,7 +91,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
             is_proven = history.has_failed and _creates(effect) and knowledge.needs(profile.name, effect)
         if is_proven and _is_sure_effect(effect, profile):
             evidence = EffectNotRecorded(effect.proxy, effect.name, follows_commit)
-            return Weakness(Severity.HIGH, evidence, profile.name, BACKGROUND_WORK_SECONDS)
+            premature_call = None if follows_commit else effect
+            return Weakness(Severity.HIGH, evidence, profile.name, BACKGROUND_WORK_SECONDS, call=premature_call)
     return MAY_BE_HARMLESS
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from raftchaos.model.calls import Call
+from raftchaos.model.calls import Call, CallOutcome
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.scan.history.jobs import FailedWrite, WorkerTrial
 from raftchaos.scan.history.writes import stored_writes
@@ -19,6 +19,8 @@ from raftchaos.scan.tracer import Tracer, now
 
 _SETTLE_SECONDS: Final = 0.3
 """The time in which a job that waits for nothing ends. It is shorter than the usual timeouts of clients."""
+_MAX_DELAYED_JOBS: Final = 3
+"""On a busy machine, the client may give up on a delayed write before the scan has looked at its job."""
 _FAILURE_SECONDS: Final = 1.0
 """How long the write keeps failing. This outlasts immediate retries."""
 
@@ -37,25 +39,32 @@ async def fail_write(
         return stored_writes(tracer.calls_since(start))
 
     async def disturb_job(fault: TrialFault, seconds: float) -> bool:
+        """Return whether the fault has met a new job. The fault stays active."""
         (injected,) = await tracer.inject([fault])
         await worker.enqueue(1)
         await worker.wait_until(lambda: are_jobs_done() or tracer.has_affected_traffic(injected))
         await tracer.watch(seconds)
         await worker.poll()
-        await tracer.revert_all()
         return tracer.has_affected_traffic(injected)
 
-    delayed_at = now()
-    if not await disturb_job(worker_trials.held_call(trial), _SETTLE_SECONDS):
-        return None
-    is_awaited = not are_jobs_done()
-    await worker.wait_until(are_jobs_done)
+    for _ in range(_MAX_DELAYED_JOBS):
+        delayed_at = now()
+        is_delayed = await disturb_job(worker_trials.held_call(trial), _SETTLE_SECONDS)
+        is_awaited = not are_jobs_done()  # The revert lets the job end at once.
+        await tracer.revert_all()
+        if not is_delayed:
+            return None
+        await worker.wait_until(are_jobs_done)
+        if is_awaited or not any(call.outcome is CallOutcome.CLIENT_CLOSED for call in tracer.calls_since(delayed_at)):
+            break
     await tracer.watch(_SETTLE_SECONDS)
     usual_keys = {*use.usual_calls, *map(call_key, stored_since(0.0))}
     normal_writes = [call_key(call) for call in stored_since(delayed_at) if call_key(call) in use.job_writes]
 
     failed_at = now()
-    if not await disturb_job(faults[0], _FAILURE_SECONDS):
+    is_rejected = await disturb_job(faults[0], _FAILURE_SECONDS)
+    await tracer.revert_all()
+    if not is_rejected:
         return None
     is_job_done = await worker.wait_until(are_jobs_done)
     await tracer.watch(_SETTLE_SECONDS)
