@@ -65,7 +65,7 @@ class Writer:
 
     async def run(self) -> None:
         """Write until cancelled."""
-        path = f"/nodes/{self._peer.name}/undrain"
+        path = f"/nodes/{self._peer.name}/uncordon"
         while True:
             with contextlib.suppress(aiohttp.ClientError, TimeoutError):
                 async with request(self._session, self._peer, "POST", path, json={}) as answer:

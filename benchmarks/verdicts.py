@@ -20,7 +20,7 @@ from numpy.typing import NDArray
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.report import machine, show, table
-from raftchaos.core.evaluation.sequential_test import ALPHA, DEFAULT_HICCUP_SECONDS
+from raftchaos.core.evaluation.sequential_test import ALPHA, DEFAULT_MAX_OUTAGE_SECONDS
 from raftchaos.core.evaluation.slo import objectives_for
 from raftchaos.core.evaluation.window_stats import Measurement
 from raftchaos.model.state.resolved import ResolvedProbe
@@ -38,8 +38,8 @@ RNG = np.random.default_rng(7)
 class ObjectiveMonitor:
     """The leader's evaluation of an error-share objective during a step (`core/evaluation/slo.py`)."""
 
-    def __init__(self, hiccup: int = DEFAULT_HICCUP_SECONDS) -> None:
-        probe = ResolvedProbe("shop", "traffic", {}, {"errorShareBelow": ALLOWED_ERROR_SHARE}, hiccup_seconds=hiccup)
+    def __init__(self, hiccup: int = DEFAULT_MAX_OUTAGE_SECONDS) -> None:
+        probe = ResolvedProbe("shop", "traffic", {}, {"maxErrorRate": ALLOWED_ERROR_SHARE}, max_outage_seconds=hiccup)
         (self._objective,) = objectives_for(probe, None, ALPHA)
         self._ms = 0
 
@@ -174,9 +174,9 @@ def delays(runs: int) -> str:
 
 
 def hiccups(runs: int) -> str:
-    """Tabulate the effect of `hiccupSeconds` on false alarms and delays, at 50 requests a second."""
+    """Tabulate the effect of `maxOutageSeconds` on false alarms and delays, at 50 requests a second."""
     rows = []
-    for hiccup in (1, 2, 3, DEFAULT_HICCUP_SECONDS, 10):
+    for hiccup in (1, 2, 3, DEFAULT_MAX_OUTAGE_SECONDS, 10):
         make_monitor = partial(ObjectiveMonitor, hiccup)
         healthy = [
             our_alarm_times(*traffic(kind, 50, ALLOWED_ERROR_SHARE / 2, runs), make_monitor)

@@ -5,7 +5,7 @@ when the experiment starts. If the *task* (the submitted experiment) ends withou
 *corrections*, which are hints on what to fix. They cover the usual causes: a service that bypasses its proxies, a
 probed page that does not need the dependency, and a dependency that is down.
 
-A fault's *touched* counter is the number of requests, connections or other units that the fault has affected.
+A fault's *affected* counter is the number of requests, connections or other units that the fault has affected.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from typing import TYPE_CHECKING, Final
 from raftchaos.cli.views.output import print_note, sanitize
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.faults.proxy import PROXY_FAULTS
-from raftchaos.model.state.runs import TOUCHED_COUNTER
+from raftchaos.model.state.runs import AFFECTED_COUNTER
 from raftchaos.model.state.statuses import ReasonCategory, Verdict
 from raftchaos.network.address import describe_address_change
 
 if TYPE_CHECKING:
     from raftchaos.client import Client
-    from raftchaos.model.api.tasks import FaultView, PreviewAnswer, TaskView
+    from raftchaos.model.api.tasks import FaultView, PreviewResponse, TaskView
 
 _FIRST_CALL_TIMEOUT_SECONDS: Final = 4.0
 """How long to wait before warning about an unused proxy. This gives all nodes time to learn of a proxy's first use.
@@ -39,14 +39,13 @@ _UpstreamErrors = dict[tuple[str, str], int]
 """The number of failed upstream connections, by proxy name and upstream address."""
 
 
-async def unused_proxy_warnings(client: Client, plan: TaskView | PreviewAnswer) -> list[str]:
+async def unused_proxy_warnings(client: Client, plan: TaskView | PreviewResponse) -> list[str]:
     """Return a warning for each targeted proxy that no client uses, with the address to connect to."""
     faults = [fault for step in plan.steps for fault in step.faults if fault.type in PROXY_FAULTS]
     if not faults:
         return []
     nodes = [node for node in await client.nodes() if node.name in plan.targets]
-    # `node.called` holds the names of the node's proxies that clients have used recently.
-    used_proxies = {name for node in nodes for name in node.called}
+    used_proxies = {name for node in nodes for name in node.recently_used_proxies}
     unused_names: set[str] = set()
     for fault in faults:
         proxy_names = fault.common.proxies or [name for node in nodes for name in node.proxies]
@@ -57,7 +56,7 @@ async def unused_proxy_warnings(client: Client, plan: TaskView | PreviewAnswer) 
     for name in sorted(unused_names):
         proxy = local_proxies.get(name)
         advice = f": point your service at {describe_address_change(proxy.listen, proxy.upstream)}" if proxy else ""
-        if proxy and proxy.own_certificate:
+        if proxy and proxy.generated_certificate:
             advice = ": start your service with `raftchaos exec`"
         if proxy and proxy.temporary:
             advice = ""  # The service is already captured.
@@ -106,7 +105,7 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
                 return [f"{warning}, and probe a page that needs it" for warning in warnings]
             if proxy_hints := unreached_request_hints(view) or await _bypassed_proxy_hints(client, view):
                 return proxy_hints
-        return ["the fault touched nothing: make sure that your service uses its target (see `raftchaos proxy list`)"]
+        return ["the fault affected nothing: make sure that your service uses its target (see `raftchaos proxy list`)"]
     if category is ReasonCategory.UNHEALTHY_BASELINE:
         errors_before = await initial_errors
         errors_after = await _fetch_upstream_errors(client)
@@ -128,7 +127,7 @@ def unreached_request_hints(view: TaskView) -> list[str]:
         if reason.code in ("dependencyNotUsed", "dependencyUseNotShown"):
             proxies = " or ".join(reason.facts["proxies"]["first"])
             return [f"probe a page that needs {proxies} (if this one does, your service bypasses the proxy)"]
-        if reason.code in ("faultTouchedNothing", "onlyOtherCallsMatched"):
+        if reason.code in ("faultAffectedNothing", "onlyOtherCallsMatched"):
             faults = (fault for step in view.steps if step.name == reason.facts["step"] for fault in step.faults)
             if any(fault.type == reason.facts["fault"] and _affects_only_writes(fault) for fault in faults):
                 return ["the fault affects only writes: use a request that writes, such as one with `method: POST`"]
@@ -148,16 +147,16 @@ async def _bypassed_proxy_hints(client: Client, view: TaskView) -> list[str]:
     ineffective_steps = (
         step
         for step in view.steps
-        if not any(effect.get(TOUCHED_COUNTER) for run in step.runs for effect in run.effects)
+        if not any(effect.get(AFFECTED_COUNTER) for run in step.runs for effect in run.effects)
     )
     proxy_names = [name for step in ineffective_steps for fault in step.faults for name in fault.common.proxies]
     return [
-        f"the fault at the proxy {proxy.name} touched nothing: point your service at "
+        f"the fault at the proxy {proxy.name} affected nothing: point your service at "
         f"{describe_address_change(proxy.listen, proxy.upstream)}, and probe a page that needs it"
         for proxy in await client.proxies()
         if proxy.name in proxy_names
         and not (proxy.stats and proxy.stats.active)
-        and not (proxy.own_certificate or proxy.temporary)
+        and not (proxy.generated_certificate or proxy.temporary)
     ]
 
 

@@ -187,7 +187,7 @@ def print_trials(draft: ApplicationDraft) -> None:
     """Print the response and the latency limit of each request that works."""
     for trial, entry in zip(draft.trials, draft.document["spec"]["requests"], strict=True):
         if trial.is_good:
-            limit = entry["expect"]["belowMs"]
+            limit = entry["expect"]["maxLatencyMs"]
             print_note(sanitize(f"{_describe(trial)} in {trial.milliseconds:.0f} ms; its limit is {limit} ms"))
 
 

@@ -112,14 +112,14 @@ def _parse_selection(text: str, suggestions: Sequence[Dependency]) -> list[tuple
 
 def prompt_health_criteria(service: Service, given: HealthCriteria) -> HealthCriteria:
     """Prompt for the status and the response time of a healthy service, unless the options have `given` the latter."""
-    if given.below_ms is not None:
+    if given.max_latency_ms is not None:
         return given
     _echo_stderr("3. When is the service healthy?")
     status = given.status
     if service.url and status is None:
         status = _prompt("   expected HTTP status", _parse_optional_status, _AS_BEFORE_FAULT)
-    below_ms = _prompt("   maximum response time, in ms", _parse_optional_milliseconds, _AUTOMATIC)
-    return HealthCriteria(status, below_ms)
+    max_latency_ms = _prompt("   maximum response time, in ms", _parse_optional_milliseconds, _AUTOMATIC)
+    return HealthCriteria(status, max_latency_ms)
 
 
 def _parse_optional_status(text: str) -> int | str | None:

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _CANCEL_TIMEOUT_SECONDS: Final = 60.0
-"""The time to wait for a canceled task to end. Reverting its faults has separate timeouts and is much faster."""
+"""The time to wait for a cancelled task to end. Reverting its faults has separate timeouts and is much faster."""
 _CLEANUP_GRACE_SECONDS: Final = 2.0
 """How long cleanup may continue after a second Ctrl-C. This is enough to finish a submission and cancel its task."""
 _SIGNAL_EXIT_BASE: Final = 128
@@ -134,7 +134,7 @@ async def owned_tasks(client: Client, submission: TaskSubmission, task_ids: list
     """Submit tasks, append their IDs to `task_ids`, and yield a list of their views.
 
     The caller removes each task from the yielded list once the task has ended. If asyncio cancels the caller during the
-    submission or inside the `async with` block, the tasks still in the list are canceled on the cluster. The
+    submission or inside the `async with` block, the tasks still in the list are cancelled on the cluster. The
     `CancelledError` propagates only after their faults have been reverted.
     """
     current_asyncio_task = asyncio.current_task()
@@ -162,8 +162,8 @@ async def submit_and_wait(
 ) -> list[TaskView]:
     """Submit tasks, show their progress until all have ended, and return them. Their IDs go into `task_ids`.
 
-    The tasks do not outlive the wait. They are canceled if one of them exceeds `timeout` seconds, if this coroutine is
-    canceled, or if the progress can no longer be written. The exception propagates only after their faults have been
+    The tasks do not outlive the wait. They are cancelled if one of them exceeds `timeout` seconds, if this coroutine is
+    cancelled, or if the progress can no longer be written. The exception propagates only after their faults have been
     reverted.
     """
     from raftchaos.cli.views.progress import task_display
@@ -256,7 +256,7 @@ class WaitOptions(NamedTuple):
     """The time limit in seconds for each task, or for all of them if they run together."""
     keep_running: bool
     """Whether the tasks keep running if the command stops waiting for them."""
-    together: bool
+    parallel: bool
     """Whether the experiments run at the same time instead of one after another."""
     reports: tuple[Path, ...]
     """The files to which the reports are written."""
@@ -269,7 +269,8 @@ def check_reports(files: Sequence[Path], experiment_count: int) -> None:
         if experiment_count > 1 and file.suffix != _JUNIT_SUFFIX:
             raise UsageError(
                 f"the report {file} can hold only one experiment, but there are {experiment_count}",
-                hint="use JUnit (.xml), or write other formats afterward with `raftchaos report NAME --output FILE`",
+                hint="use JUnit (.xml), or write other formats afterward with `raftchaos report NAME "
+                "--output-file FILE`",
             )
 
 
@@ -280,7 +281,7 @@ async def run_experiments(
     options: WaitOptions,
     finished: list[TaskView],
 ) -> None:
-    """Run the experiments, sequentially unless `options.together` is set, and append their tasks to `finished`.
+    """Run the experiments, sequentially unless `options.parallel` is set, and append their tasks to `finished`.
 
     The reports are written even if the wait is interrupted, so that CI can show partial results. A JUnit report then
     also lists the experiments that were refused or never submitted.
@@ -292,7 +293,7 @@ async def run_experiments(
     }
     ran_to_end = False
     try:
-        groups = [experiments] if options.together else [[experiment] for experiment in experiments]
+        groups = [experiments] if options.parallel else [[experiment] for experiment in experiments]
         for group in groups:
             await _run_group(client, group, documents, options, finished, reports)
         ran_to_end = True

@@ -9,9 +9,9 @@ spec:
     - name: the shop answers
       type: http
       parameters: {url: "http://web.shop/"}
-      expect: {belowMs: 500}
+      expect: {maxLatencyMs: 500}
       failureThreshold: 15 # a few bad answers end nothing: the assertion judges them together
-  assertions: [{probe: the shop answers, holdsForShare: 0.8}]
+  assertions: [{probe: the shop answers, minSuccessRate: 0.8}]
   steps:
     - {name: cut off, scenario: partition, durationSeconds: 20}
   safety: {maxPods: 1}

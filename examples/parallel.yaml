@@ -11,7 +11,7 @@ spec:
   steadyState:                    # what must be true of the service; if it breaks, all faults are reverted at once
     - name: most payments work
       type: traffic               # watches the real traffic through the proxies of all nodes
-      expect: {errorShareBelow: 0.3}
+      expect: {maxErrorRate: 0.3}
   steps:
     - name: slow payments
       scenario: latency           # a fault type: `raftchaos fault types` lists them

@@ -8,15 +8,15 @@ spec:
   steadyState:
     - name: few requests fail     # among all requests that the peers' proxies relay
       type: traffic
-      expect: {errorShareBelow: 0.01}
+      expect: {maxErrorRate: 0.01}
     - name: checkout answers
       type: http                  # docs/probes.md lists the types
       parameters: {url: "http://127.0.0.1:8080/checkout"}
       expect:
         status: 200
-        belowMs: 800
+        maxLatencyMs: 800
         body: {jsonPath: $.status, equals: ok}
-  recoverWithinSeconds: 30        # after the last fault; default 60
+  recoveryTimeoutSeconds: 30        # after the last fault; default 60
   steps:
     - name: slow payments
       scenario: latency

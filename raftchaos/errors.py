@@ -187,7 +187,7 @@ class HostEnvironmentError(RaftchaosError):
     """This machine cannot run the peer, for example because a port is taken or a directory is not writable."""
 
     spec = ErrorSpec(
-        "machine-unusable",
+        "host-environment",
         500,
         5,
         True,
@@ -229,7 +229,7 @@ class ScanEndCause(StrEnum):
     FINISHED = "finished"
     """The client has delivered the result."""
     HALTED = "halted"
-    CANCELED = "canceled"
+    CANCELLED = "cancelled"
     DEADLINE = "deadline"
     CLIENT_LOST = "clientLost"
     """The client did not renew the scan in time."""

@@ -112,7 +112,7 @@ MAX_SERVICE_REASON_BYTES: Final = 400
 MAX_RUN_REASON_BYTES: Final = 96
 MAX_EFFECT_COUNTERS: Final = 12
 """The maximum number of counters that one fault reports."""
-MAX_EFFECT_NAME_LENGTH: Final = 16
+MAX_EFFECT_NAME_LENGTH: Final = 24
 MAX_RETARGETS: Final = 5
 """The maximum number of times that a run switches from lost targets to their replacements."""
 MAX_PAUSED_RUNS: Final = 32

@@ -187,7 +187,7 @@ def _names_within(path: str, info: inspect.Type) -> Iterator[str]:
         yield from _names_within(path, info.item_type)
 
 
-def _catalogue() -> dict[str, str]:
+def _catalog() -> dict[str, str]:
     """Describe the names of faults, probes and parameters, which resolved experiments store as plain strings."""
     parts: dict[str, str] = {}
     for name, fault in FAULTS.items():
@@ -203,11 +203,13 @@ def _commands() -> dict[str, str]:
     parts = describe("envelope", commands._CommandEnvelope) | describe("caller", Caller)
     for kind, command in commands.KINDS.items():
         parts |= describe(kind, command)
-    return parts | _catalogue()
+    return parts | _catalog()
 
 
 def _undo_journal() -> dict[str, str]:
-    record = journal_records.UndoRecord("run", 0, "continuous", ({"do": "step"},), done=True, effects=({"touched": 1},))
+    record = journal_records.UndoRecord(
+        "run", 0, "continuous", ({"do": "step"},), done=True, effects=({"affected": 1},)
+    )
     parts: dict[str, str] = {}
     for _, body in checksummed.iter_records(journal_records.encode_record(record), 0):
         entry = msgpack.unpackb(body)
@@ -250,7 +252,7 @@ def current_schemas() -> dict[str, Schema]:
     return {
         **{file_format.name: Schema(file_format.version, parts) for file_format, parts in files.items()},
         "commands": Schema(commands.VERSION, _commands()),
-        "snapshot": Schema(snapshot.VERSION, state | _catalogue()),
+        "snapshot": Schema(snapshot.VERSION, state | _catalog()),
     }
 
 

@@ -3,7 +3,7 @@
 Three real peers run on loopback, each with two days of per-minute data. Their analysts fit continuously, because they
 are asked for one forecast after another. The benchmark compares this with idle peers: the latency of `GET
 /api/v1/status`, the lateness of the Raft timer that drives heartbeats and elections
-(`raftchaos_raft_tick_late_seconds`), and whether the term changed.
+(`raftchaos_raft_tick_lag_seconds`), and whether the term changed.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ MINUTES = 2 * 1_440
 MODULE = "raftchaos.analytics.analyst"
 METRICS = ("requests", "latency_p95", "error_ratio")
 HORIZONS = range(20, 220)
-TICK = re.compile(r'^raftchaos_raft_tick_late_seconds_bucket\{le="([^"]+)"\} (\S+)$', re.MULTILINE)
+TICK = re.compile(r'^raftchaos_raft_tick_lag_seconds_bucket\{le="([^"]+)"\} (\S+)$', re.MULTILINE)
 
 
 def main(arguments: list[str]) -> None:

@@ -192,8 +192,7 @@ def health(peers: str, output: str) -> None:
             points = f"{factor.points:.0f}"
             weight = f"{100 * factor.weight:.0f} %"
             rows.add_row(factor.component, f"{factor.value:.4g}", points, weight, f"{factor.impact:+.2f}")
-        # `unknown` names the components that could not be measured.
-        without_data = ", ".join(_MISSING_DATA_LABELS.get(name, name) for name in health_score.unknown)
+        without_data = ", ".join(_MISSING_DATA_LABELS.get(name, name) for name in health_score.unmeasured_components)
         rows.title = f"{escape(health_score.target)}: {format_health(health_score)}"
         if without_data:
             rows.title += f"; no data: {without_data}"
@@ -227,7 +226,7 @@ def impact(task: str, peers: str, output: str) -> None:
     rows = table("metric", "during the task", "afterwards")
     for metric_impact in response.impact:
         rows.add_row(
-            escape(metric_impact.metric), escape(metric_impact.sentence), escape(format_lasting_effect(metric_impact))
+            escape(metric_impact.metric), escape(metric_impact.summary), escape(format_lasting_effect(metric_impact))
         )
     empty_message = "no requests were recorded during the task, or there is no fault-free baseline before it"
     _show_table_or_message(output, response, rows, empty_message)
@@ -238,11 +237,11 @@ def format_lasting_effect(metric_impact: Impact) -> str:
 
     The interval usually contains 0. Without the interval, the estimate would suggest an effect that may not exist.
     """
-    if metric_impact.lasting is None:
+    if metric_impact.lasting_effect is None:
         return ""
-    estimate = f"{metric_impact.lasting.value:+.3g} {metric_impact.unit}"
-    low = metric_impact.lasting.low
-    high = metric_impact.lasting.high
+    estimate = f"{metric_impact.lasting_effect.value:+.3g} {metric_impact.unit}"
+    low = metric_impact.lasting_effect.low
+    high = metric_impact.lasting_effect.high
     if low is None or high is None:
         return f"{estimate} (too little data for an interval)"
     return f"{estimate} (95 % CI: {low:.3g} to {high:.3g})"
@@ -299,16 +298,16 @@ def forecast(source: SeriesSource, horizon: float | None, peers: str, output: st
         prediction = source.load().forecast(horizon)
         data = {"forecast": prediction}
     rows = table("time", "expected", "80 %", "95 %", "naive", right=("expected", "naive"))
-    stride = math.ceil(len(prediction.expected) / _MAX_FORECAST_ROWS)
-    for point in prediction.expected[stride - 1 :: stride]:
+    stride = math.ceil(len(prediction.points) / _MAX_FORECAST_ROWS)
+    for point in prediction.points[stride - 1 :: stride]:
         interval_80 = f"{point.low80:.5g} to {point.high80:.5g}"
         interval_95 = f"{point.low95:.5g} to {point.high95:.5g}"
         rows.add_row(format_utc(point.at), f"{point.value:.5g}", interval_80, interval_95, f"{point.naive:.5g}")
     failures = [f"{name} could not be fitted: {reason}" for name, reason in prediction.failures.items()]
-    notes = [escape(line) for line in (*prediction.notes, *failures, f"Model: {prediction.models}")]
+    notes = [escape(line) for line in (*prediction.notes, *failures, f"Model: {prediction.model}")]
     notes.append("The naive forecast, for comparison, repeats the last season or the last value.")
     if stride > 1:
-        notes.append(f"These are {rows.row_count} of {len(prediction.expected):,} steps. Use -o json for all.")
+        notes.append(f"These are {rows.row_count} of {len(prediction.points):,} steps. Use -o json for all.")
     show(output, data, rows, *notes, *_unit_note(prediction.unit))
 
 
@@ -344,8 +343,7 @@ def trend(source: SeriesSource, peers: str, output: str) -> None:
         interval,
         f"{estimate.p_value:.2g}",
         str(estimate.readings),
-        # `independent` is the effective sample size.
-        f"{estimate.independent:.0f}",
+        f"{estimate.effective_sample_size:.0f}",
     )
     changes = [
         f"changed at {format_utc(change.at)}: {change.before:.4g} before, {change.after:.4g} after"
@@ -354,7 +352,7 @@ def trend(source: SeriesSource, peers: str, output: str) -> None:
     show(
         output,
         data,
-        *map(escape, (estimate.sentence, *changes)),
+        *map(escape, (estimate.summary, *changes)),
         *([] if estimate.test == "none" else [rows]),
         *_unit_note(unit_of(source.name) if source.is_recorded else ""),
     )
@@ -362,9 +360,11 @@ def trend(source: SeriesSource, peers: str, output: str) -> None:
 
 @click.command("decompose")
 @series_options()
-@click.option("--out", metavar="FILE", type=click.Path(path_type=Path), help="Also write every step to this CSV file.")
+@click.option(
+    "--output-file", metavar="FILE", type=click.Path(path_type=Path), help="Also write every step to this CSV file."
+)
 @client_options
-def decompose(source: SeriesSource, out: Path | None, peers: str, output: str) -> None:
+def decompose(source: SeriesSource, output_file: Path | None, peers: str, output: str) -> None:
     """Split a series into trend, seasons and remainder. A season needs more than two of its periods.
 
     The series is one of a peer's metrics (by default its last week), a .csv file of `timestamp,value` (`-` is standard
@@ -373,12 +373,12 @@ def decompose(source: SeriesSource, out: Path | None, peers: str, output: str) -
     \b
     Example:
       raftchaos analytics decompose latency_p95
-      raftchaos analytics decompose requests.csv --period 24h --period 7d --out components.csv
+      raftchaos analytics decompose requests.csv --period 24h --period 7d --output-file components.csv
       raftchaos analytics decompose 'sum(rate(http_requests_total[5m]))' --prometheus http://localhost:9090
     """
     data, result = _decompose(source, peers)
-    if out is not None:
-        _write_csv(result, out)
+    if output_file is not None:
+        _write_csv(result, output_file)
     _show_decomposition(output, data, result)
 
 
@@ -411,7 +411,8 @@ def _show_decomposition(output: str, data: object, result: Decomposition) -> Non
     ]
     if len(steps) > _MAX_DECOMPOSITION_ROWS:
         summary.append(
-            f"These are the last {_MAX_DECOMPOSITION_ROWS} of {len(steps):,} steps. Use --out or -o json for all."
+            f"These are the last {_MAX_DECOMPOSITION_ROWS} of {len(steps):,} steps. Use --output-file "
+            "or -o json for all."
         )
     show(output, data, rows, *map(escape, summary), *_unit_note(result.unit))
 
@@ -423,7 +424,9 @@ def _write_csv(result: Decomposition, file: Path) -> None:
     try:
         file.write_text("\n".join(lines) + "\n", encoding="utf-8")
     except OSError as error:
-        raise UsageError(f"cannot write {file}: {error.strerror}", hint="name another file with --out") from error
+        raise UsageError(
+            f"cannot write {file}: {error.strerror}", hint="name another file with --output-file"
+        ) from error
 
 
 def _column_names(result: Decomposition) -> tuple[str, ...]:
@@ -455,9 +458,12 @@ for _command in (anomalies, insights, health, impact, forecast, trend, decompose
 @command.command("detect")
 @click.argument("file", metavar="FILE.csv", type=click.Path(path_type=Path))
 @click.option(
-    "--out", metavar="FILE", type=click.Path(path_type=Path), help="Write the scores into this file instead of stdout."
+    "--output-file",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="Write the scores into this file instead of stdout.",
 )
-def detect(file: Path, out: Path | None) -> None:
+def detect(file: Path, output_file: Path | None) -> None:
     """Score every row of FILE.csv (`timestamp,value`) from 0 to 1; 0.5 and above is an anomaly.
 
     Writes `timestamp,value,anomaly_score`, one row for each input row, in the same order. No score depends on a later
@@ -465,20 +471,22 @@ def detect(file: Path, out: Path | None) -> None:
 
     \b
     Example:
-      raftchaos analytics detect requests.csv --out scores.csv
+      raftchaos analytics detect requests.csv --output-file scores.csv
     """
     with open_input(file) as source:
-        if out is None:
+        if output_file is None:
             with checked_stdout() as target:
                 write_scores(parse_readings(source, str(file)), target)
             return
-        temporary_file = out.with_name(f".{out.name}.{os.getpid()}")
+        temporary_file = output_file.with_name(f".{output_file.name}.{os.getpid()}")
         try:
             with open(temporary_file, "w", encoding="utf-8") as target:
                 write_scores(parse_readings(source, str(file)), target)
-            os.replace(temporary_file, out)
+            os.replace(temporary_file, output_file)
         except OSError as error:
-            raise UsageError(f"cannot write {out}: {error.strerror}", hint="name another file with --out") from error
+            raise UsageError(
+                f"cannot write {output_file}: {error.strerror}", hint="name another file with --output-file"
+            ) from error
         finally:
             temporary_file.unlink(missing_ok=True)
 

@@ -33,13 +33,11 @@ def show_authority(pem: bool, peers: str, output: str) -> None:
     if pem:
         click.echo("".join(authority.certificate for authority in response.authorities), nl=False)
         return
-    # `signs` marks the CA that signs new certificates.
     lines = [
-        f"{authority.fingerprint}  signs" if authority.signs else authority.fingerprint
+        f"{authority.fingerprint}  signs" if authority.is_signer else authority.fingerprint
         for authority in response.authorities
     ]
-    # `behind` maps each node that has not switched to the newest CA to a description of what the node still lacks.
-    lagging_nodes = response.behind
+    lagging_nodes = response.pending_nodes
     lines += [f"[yellow]{escape(name)}[/] {escape(reason)}" for name, reason in lagging_nodes.items()]
     show(output, response, *(lines or ["this cluster has no CA of its own"]))
 

@@ -116,6 +116,6 @@ async def _check_peer(address: str, required: bool, start_command: str) -> Check
     except RaftchaosError as error:
         return Check(check_name, "limited", str(error), _AFFECTED_WITHOUT_PEER, str(error.hint))
     description = f"{status.name} ({status.role}, {status.version})"
-    if start_blockers := status.unsafe:  # The reasons why no experiment may start now.
+    if start_blockers := status.unsafe_reasons:  # The reasons why no experiment may start now.
         return Check(check_name, "limited", description, ("new experiments",), "; ".join(start_blockers))
     return Check(check_name, "ok", description)

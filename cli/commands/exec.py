@@ -93,11 +93,13 @@ def _exec_without_capture(program: Sequence[str], proxies: Sequence[ProxyView], 
     for proxy in wildcard_proxies:
         note(f"the proxy {proxy.name} is not used, because /etc/hosts cannot hold a wildcard; add one for each host")
     proxies = [proxy for proxy in proxies if proxy not in wildcard_proxies]
-    # Exclude the proxies that were created through the toxiproxy-compatible API (`of_toxiproxy`). That API has no
-    # authentication, so any local user could use it to redirect a host to their own listener. `own_certificate` is the
-    # certificate that the peer issued for `--certificate auto`, or empty.
+    # Exclude the proxies that were created through the toxiproxy-compatible API (`managed_by_toxiproxy`). That API has
+    # no authentication, so any local user could use it to redirect a host to their own listener.
+    # `generated_certificate` is the certificate that the peer issued for `--certificate auto`, or empty.
     usable_proxies = [
-        proxy for proxy in proxies if not proxy.of_toxiproxy and (proxy.own_certificate or _can_relay_whole_host(proxy))
+        proxy
+        for proxy in proxies
+        if not proxy.managed_by_toxiproxy and (proxy.generated_certificate or _can_relay_whole_host(proxy))
     ]
     if not usable_proxies:
         for proxy in proxies:
@@ -120,7 +122,7 @@ def _exec_without_capture(program: Sequence[str], proxies: Sequence[ProxyView], 
                 f"the proxies for {host} must share one address, but listen at {overrides[host]} and at {listen_host}",
                 hint=f"remove the proxy {proxy.name}, and add it again at {overrides[host]} with its own port",
             )
-    exec_with_overrides(program, overrides, [proxy.own_certificate for proxy in usable_proxies], ca_files)
+    exec_with_overrides(program, overrides, [proxy.generated_certificate for proxy in usable_proxies], ca_files)
 
 
 def _upstream_host(proxy: ProxyView) -> str:

@@ -23,7 +23,7 @@ from raftchaos.cli.views.task import task_exit_code, task_parts
 from raftchaos.errors import InvalidDocument, NotFound, RaftchaosError, Refused, RevertFailed, UsageError
 from raftchaos.hints import InspectWith
 from raftchaos.model.api.faults import ObservedFault
-from raftchaos.model.state.runs import TOUCHED_COUNTER
+from raftchaos.model.state.runs import AFFECTED_COUNTER
 from raftchaos.system.files import absolute_path
 
 if TYPE_CHECKING:
@@ -87,15 +87,14 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
       raftchaos fault list --node node-2
     """
     active_faults, errors_by_node = call_peer(peers, lambda client: _fetch_active_faults(client, nodes))
-    columns = ["node", "run", "fault", "target", "set by", "journal", "mark", "affected"]
-    rows = table(*columns, no_wrap=["node", "fault", "set by", "mark"])
+    columns = ["node", "run", "fault", "target", "set by", "journal", "drift", "affected"]
+    rows = table(*columns, no_wrap=["node", "fault", "set by", "drift"])
     for node, fault in active_faults:
         cells = map(escape, (node, fault.run, fault.fault, fault.target, fault.origin))
         # The number of requests, processes or resources that the fault has affected.
-        affected_count = fault.effect.get(TOUCHED_COUNTER, "-")
-        # `fault.mark` is the state of the fault. It is empty if the fault is active and the undo journal agrees.
-        mark = {"": "active", ObservedFault.UNREADABLE: "cannot be read back"}.get(fault.mark, fault.mark)
-        rows.add_row(*cells, "yes" if fault.journal else "no", escape(mark), str(affected_count))
+        affected_count = fault.effect.get(AFFECTED_COUNTER, "-")
+        mark = {"": "active", ObservedFault.UNREADABLE: "cannot be read back"}.get(fault.drift_state, fault.drift_state)
+        rows.add_row(*cells, "yes" if fault.in_journal else "no", escape(mark), str(affected_count))
     error_lines = [f"{escape(node)} did not respond: {escape(problem)}" for node, problem in errors_by_node.items()]
     data = {"faults": [{"node": node, **to_builtins(fault)} for node, fault in active_faults], "silent": errors_by_node}
     if active_faults:
@@ -103,7 +102,7 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     else:
         conclusion = "it is unknown whether it has active faults" if errors_by_node else "no active faults"
         show(output, data, *error_lines, conclusion)
-    if any(fault.mark == ObservedFault.LEFT_OVER for _, fault in active_faults):
+    if any(fault.drift_state == ObservedFault.LEFT_OVER for _, fault in active_faults):
         return RevertFailed.spec.exit_code
     return _EXIT_NODE_UNREACHABLE if errors_by_node else 0
 
@@ -127,11 +126,11 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     "value as JSON or text; NAME may be a path such as pulse.activeSeconds. Repeatable.",
 )
 @click.option(
-    "--disarm",
-    "disarmed",
+    "--disable-safeguard",
+    "disabled_safeguards",
     multiple=True,
     metavar="NET",
-    help="A safety net to switch off, as in `safety: {disarm: [selfHarm]}`; repeatable.",
+    help="A safeguard to switch off, as in `safety: {disableSafeguards: [selfHarm]}`; repeatable.",
 )
 @click.option("--environment", metavar="NAME", help="The environment of the nodes, if their peers have one.")
 @click.option(
@@ -144,7 +143,7 @@ def inject(
     type_: str,
     nodes: tuple[str, ...],
     settings: tuple[str, ...],
-    disarmed: tuple[str, ...],
+    disabled_safeguards: tuple[str, ...],
     environment: str | None,
     duration: float | None,
     wait: bool,
@@ -164,8 +163,8 @@ def inject(
     if duration is not None:
         step["durationSeconds"] = duration
     spec: Json = {"targetNodes": {"names": list(nodes)}, "steps": [step]}
-    if disarmed:
-        spec["safety"] = {"disarm": list(disarmed)}
+    if disabled_safeguards:
+        spec["safety"] = {"disableSafeguards": list(disabled_safeguards)}
     if environment:
         spec["environment"] = environment
     document = {

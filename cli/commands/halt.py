@@ -19,7 +19,7 @@ from raftchaos.hints import RunCommand
 
 if TYPE_CHECKING:
     from raftchaos.identity.unix_socket import LocalPeer
-    from raftchaos.model.api.cluster import HaltAnswer
+    from raftchaos.model.api.cluster import HaltResponse
 
 
 @click.command("halt")
@@ -49,11 +49,10 @@ def command(reason: str, peers: str, output: str) -> None:
         hint_text = f"{error.hint}; to revert the faults of a machine without its peer"
         error.hint = RunCommand(hint_text, "raftchaos fault revert --all")
         raise
-    # `told` lists the peers to which the halt was sent directly.
-    notified_peers = ", ".join(response.told)
+    notified_peers = ", ".join(response.notified_peers)
     log_status = (
         "the halt is in the log, so every peer obeys it"
-        if response.logged
+        if response.committed
         else "[yellow]there is no quorum: the halt will be logged as soon as the quorum is back[/]"
     )
     headline = "halted: every fault is reverted, and nothing starts until `raftchaos resume`"
@@ -62,7 +61,7 @@ def command(reason: str, peers: str, output: str) -> None:
         print_note(f"note: you run peers at {', '.join(addresses)}; halt those of other clusters with --peer")
 
 
-def _halt_peer_and_scans(running_peers: list[LocalPeer], reason: str) -> HaltAnswer:
+def _halt_peer_and_scans(running_peers: list[LocalPeer], reason: str) -> HaltResponse:
     """Halt the user's peer, and also those of all scans, whose addresses the user has not chosen and may not know."""
     from raftchaos.cli.contexts import local_address
 
@@ -81,7 +80,7 @@ def _halt_peer_and_scans(running_peers: list[LocalPeer], reason: str) -> HaltAns
                     print_note(f"note: halted the scan at {peer.address}")
 
 
-def _halt_local_peer(address: str, reason: str) -> HaltAnswer:
+def _halt_local_peer(address: str, reason: str) -> HaltResponse:
     """Halt the cluster of the user's running peer, even if a login or a token is unusable: its socket needs neither."""
     from raftchaos.cli.contexts import credentials_for, read_contexts
 
@@ -97,12 +96,12 @@ def _halt_local_peer(address: str, reason: str) -> HaltAnswer:
     return _halt_as_local_user(address, reason)
 
 
-def _halt_as_local_user(address: str, reason: str) -> HaltAnswer:
+def _halt_as_local_user(address: str, reason: str) -> HaltResponse:
     import asyncio
 
     from raftchaos.client import Client
 
-    async def halt() -> HaltAnswer:
+    async def halt() -> HaltResponse:
         async with Client(address) as client:
             return await client.halt(reason)
 

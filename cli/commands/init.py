@@ -138,6 +138,7 @@ class _CommandWithProgram(click.Command):
 )
 @click.option(
     "--below-ms",
+    "max_latency_ms",
     metavar="N",
     type=Milliseconds(1, 59_000),
     help="Maximum response time, in milliseconds; default: one second plus three times the measured time.",
@@ -156,7 +157,7 @@ class _CommandWithProgram(click.Command):
 def command(
     folder: Path,
     depends_on: tuple[str, ...],
-    below_ms: float | None,
+    max_latency_ms: float | None,
     status: str | None,
     force: bool,
     program: tuple[str, ...],
@@ -191,7 +192,9 @@ def command(
     from raftchaos.onboarding.experiments import HealthCriteria, parse_status
 
     options = ApplicationOptions(**application_options)
-    criteria = HealthCriteria(parse_status(status) if status else None, None if below_ms is None else round(below_ms))
+    criteria = HealthCriteria(
+        parse_status(status) if status else None, None if max_latency_ms is None else round(max_latency_ms)
+    )
     if not (program or options.has_requests or depends_on) and _has_terminal():
         _check_overwrite([folder / _CONFIG_FILE_NAME], force)
         program = prompt_command()

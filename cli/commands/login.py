@@ -31,7 +31,8 @@ if TYPE_CHECKING:
     help="File with the token; default: RAFTCHAOS_TOKEN, or a prompt.",
 )
 @click.option(
-    "--ca",
+    "--ca-file",
+    "ca",
     metavar="FILE",
     type=click.Path(path_type=Path),
     help="File with the cluster's CA; default: identified by the token.",
@@ -41,7 +42,7 @@ if TYPE_CHECKING:
     metavar="FILE",
     type=click.Path(path_type=Path),
     help="File with a certificate and its "
-    "key from `raftchaos token create --certificate`, instead of a token; with --ca.",
+    "key from `raftchaos token create --certificate`, instead of a token; with --ca-file.",
 )
 @output_option
 def command(
@@ -62,7 +63,7 @@ def command(
     peer_addresses = require_addresses(peers)
     if certificate is not None and ca is None:
         raise UsageError(
-            "--certificate requires --ca", hint="`raftchaos ca show --pem` on a peer's machine prints the CA"
+            "--certificate requires --ca-file", hint="`raftchaos ca show --pem` on a peer's machine prints the CA"
         )
     certificate_path = certificate.absolute() if certificate is not None else None
     token = _read_token(token_file) if certificate_path is None else ""

@@ -20,7 +20,7 @@ from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options, output_option
 from raftchaos.cli.views.nodes import nodes_table
 from raftchaos.cli.views.output import escape, format_value, show, split_camel_case, table, to_builtins
-from raftchaos.errors import Refused, UsageError
+from raftchaos.errors import Refused
 from raftchaos.system.files import absolute_path
 
 if TYPE_CHECKING:
@@ -107,7 +107,7 @@ def _confirm_data_loss(candidate: RecoveryCandidate) -> None:
 
 @click.group("node", cls=CommandGroup)
 def command() -> None:
-    """List, show, drain, promote and remove nodes; create a cluster from a survivor."""
+    """List, show, drain, uncordon, promote and remove nodes; create a cluster from a survivor."""
 
 
 command.add_command(force_new_cluster_command)
@@ -146,23 +146,17 @@ def show_(name: str, peers: str, output: str) -> None:
 
 @command.command("drain")
 @NODE_ARGUMENT
-@click.option("--undo", is_flag=True, help="Allow new runs again.")
 @click.option("--wait", is_flag=True, help="Wait until the node has no runs, so that its peer can be stopped.")
 @client_options
-def drain(name: str, undo: bool, wait: bool, peers: str, output: str) -> None:
+def drain(name: str, wait: bool, peers: str, output: str) -> None:
     """Stop giving the node NAME new runs; its current runs continue.
 
     \b
     Example:
       raftchaos node drain node-2 --wait
-      raftchaos node drain node-2 --undo
     """
-    if undo and wait:
-        raise UsageError("--undo and --wait cannot be used together")
 
     async def request(client: Client) -> NodeView:
-        if undo:
-            return await client.undrain(name)
         node = await client.drain(name)
         while wait and node.live_runs:
             await asyncio.sleep(_DRAIN_POLL_SECONDS)
@@ -170,13 +164,22 @@ def drain(name: str, undo: bool, wait: bool, peers: str, output: str) -> None:
         return node
 
     node = call_peer(peers, request)
-    if undo:
-        message_ending = "runs again"
-    elif wait:
-        message_ending = "no new runs, and has no active runs"
-    else:
-        message_ending = "no new runs"
-    show(output, node, f"{escape(name)} accepts {message_ending}")
+    suffix = ", and has no active runs" if wait else ""
+    show(output, node, f"{escape(name)} accepts no new runs{suffix}")
+
+
+@command.command("uncordon")
+@NODE_ARGUMENT
+@client_options
+def uncordon(name: str, peers: str, output: str) -> None:
+    """Give the drained node NAME runs again.
+
+    \b
+    Example:
+      raftchaos node uncordon node-2
+    """
+    node = call_peer(peers, lambda client: client.uncordon(name))
+    show(output, node, f"{escape(name)} accepts runs again")
 
 
 @command.command("promote")

@@ -51,7 +51,7 @@ def crds_command() -> None:
     "registers them with the API server.",
 )
 @click.option(
-    "--protect",
+    "--protect-namespace",
     "protected",
     multiple=True,
     metavar="NAMESPACE",

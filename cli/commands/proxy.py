@@ -46,13 +46,11 @@ def list_(peers: str, output: str) -> None:
         listen = "(captured)" if proxy.temporary else proxy.listen
         protocol = (stats and stats.protocol) or "-"
         rows.add_row(*map(escape, (proxy.node, proxy.name, listen, upstream, protocol)), *counters)
-    # `distrusted` counts the TLS handshakes in which a client rejected the proxy's certificate. `unread` counts the
-    # connections that were relayed without decryption as a result.
     certificate_warnings = [
         f"clients refused the certificate of {escape(proxy.name)} {count} {'times' if count > 1 else 'time'}; "
-        f"connections passed through encrypted: {proxy.stats.unread}"
+        f"connections passed through encrypted: {proxy.stats.passthrough_connections}"
         for proxy in proxies
-        if proxy.stats and (count := proxy.stats.distrusted)
+        if proxy.stats and (count := proxy.stats.certificate_rejections)
     ]
     problems = [escape(f"{proxy.name}: {problem}") for proxy in proxies for problem in proxy.problems]
     show(output, {"proxies": proxies}, rows, *certificate_warnings, *problems)
@@ -74,7 +72,9 @@ def list_(peers: str, output: str) -> None:
     metavar="FILE",
     help="Key of --certificate (PEM, on the peer's machine, readable only by the peer).",
 )
-@click.option("--ca", default="", metavar="FILE", help="CAs of an https:// service, instead of the system's.")
+@click.option(
+    "--ca-file", "ca", default="", metavar="FILE", help="CAs of an https:// service, instead of the system's."
+)
 @click.option(
     "--client-certificate", default="", metavar="FILE", help="Client certificate and key (PEM) for an https:// service."
 )
@@ -117,8 +117,7 @@ def add(name: str, listen: str, upstream: str, cluster: str, peers: str, output:
         parse_port_range(cluster, what="--cluster")
     proxy = call_peer(peers, lambda client: client.add_proxy(name, listen, upstream, cluster=cluster, **tls_options))
     message = f"{escape(proxy.node)} relays {escape(proxy.listen)} to {escape(proxy.upstream)} as {escape(name)}"
-    # `own_certificate` is set if the peer generated the certificate, as `--certificate auto` requests.
-    if proxy.own_certificate:
+    if proxy.generated_certificate:
         message += ", for programs that `raftchaos exec -- COMMAND` starts"
     if cluster:
         message += f"; the servers that it announces get {escape(cluster)}, as {escape(name)}-1 and so on"
@@ -135,7 +134,7 @@ def add(name: str, listen: str, upstream: str, cluster: str, peers: str, output:
     help="Where the pod's emptyDir with the name raftchaos is mounted.",
 )
 @click.option(
-    "--ca",
+    "--ca-file",
     "files",
     metavar="FILE",
     multiple=True,

@@ -26,7 +26,7 @@ from raftchaos.report import FORMATS
     help="Report format; default: from the file extension, or markdown on stdout.",
 )
 @click.option(
-    "--output",
+    "--output-file",
     "files",
     type=click.Path(path_type=Path),
     multiple=True,
@@ -39,7 +39,7 @@ def command(task: str, report_format: str | None, files: tuple[Path, ...], peers
 
     \b
     Examples:
-      raftchaos report checkout-resilience-1a2b3c4d --output report.html
+      raftchaos report checkout-resilience-1a2b3c4d --output-file report.html
       raftchaos report checkout-resilience-1a2b3c4d --format junit
     """
     for file in files:

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
     from raftchaos.client import Client
     from raftchaos.model.api.schedules import ScheduleView
-    from raftchaos.model.api.tasks import PreviewAnswer, TaskView
+    from raftchaos.model.api.tasks import PreviewResponse, TaskView
     from raftchaos.model.loader import Document
 
 EXIT_CODES_BY_SEVERITY = (0, 4, 1, 6)
@@ -58,7 +58,7 @@ With several tasks, the command returns the worst of their codes.
     help="Wait, and write a report; its format follows from the name: .html, .md, .xml (JUnit), .json. May be given "
     "several times.",
 )
-@click.option("--together", is_flag=True, help="Start several experiments at once instead of one after another.")
+@click.option("--parallel", is_flag=True, help="Start several experiments at once instead of one after another.")
 @click.option("--dry-run", is_flag=True, help="Only show which nodes and runs would be affected.")
 @client_options
 def command(
@@ -69,7 +69,7 @@ def command(
     timeout: float | None,
     keep_running: bool,
     reports: tuple[Path, ...],
-    together: bool,
+    parallel: bool,
     dry_run: bool,
     peers: str,
     output: str,
@@ -89,7 +89,7 @@ def command(
       raftchaos run experiment.yaml scenarios.yaml --wait --timeout 600
       raftchaos run experiment.yaml --report report.html --report junit.xml
       raftchaos run chaos --report junit.xml
-      raftchaos scenario show flapping | raftchaos run - --application chaos/application.yaml --wait
+      raftchaos template flapping | raftchaos run - --application chaos/application.yaml --wait
     """
     documents = read_documents(files, settings, application=application)
     experiments = experiments_of(documents)
@@ -126,7 +126,7 @@ def command(
             return 0
         for schedule in schedules:
             print_note(f"{schedule.name} runs by its schedule: `raftchaos schedule show {schedule.name}`")
-    runs_sequentially = len(experiments) > 1 and not together
+    runs_sequentially = len(experiments) > 1 and not parallel
     if not (wait or reports or runs_sequentially):
         views = call_peer(
             peers, lambda client: cancel_on_signal(_submit_without_waiting(client, experiments, documents))
@@ -137,7 +137,7 @@ def command(
     from raftchaos.cli.views.task import task_exit_code
 
     finished_tasks: list[TaskView] = []
-    wait_options = WaitOptions(timeout, keep_running, together, reports)
+    wait_options = WaitOptions(timeout, keep_running, parallel, reports)
 
     async def run_all(client: Client) -> list[str]:
         """Run the experiments, and return hints on what the user should correct for each inconclusive task."""
@@ -197,7 +197,7 @@ async def _submit_without_waiting(
     """Submit the experiments without waiting for them to end, and warn about proxies that no client uses.
 
     The warning is delayed briefly, because an experiment's own health checks may soon send traffic through the proxies.
-    If the command is interrupted during that delay, the tasks are canceled, because the user has not seen their IDs
+    If the command is interrupted during that delay, the tasks are cancelled, because the user has not seen their IDs
     yet.
     """
     from raftchaos.cli.hints import warn_about_unused_proxies
@@ -212,7 +212,7 @@ async def _submit_without_waiting(
 
 async def _preview(
     client: Client, experiments: Sequence[Document], documents: Sequence[Document]
-) -> tuple[list[PreviewAnswer], list[str]]:
+) -> tuple[list[PreviewResponse], list[str]]:
     """Return a preview of each experiment, and a warning for each of their proxies that no client uses."""
     from raftchaos.cli.hints import unused_proxy_warnings
 

@@ -33,7 +33,7 @@ _POLICY_DESCRIPTIONS: Final = {
 
 @click.group("schedule", cls=CommandGroup)
 def command() -> None:
-    """List, show, suspend, resume, trigger and delete schedules.
+    """List, show, suspend, resume, trigger and remove schedules.
 
     `raftchaos run FILE` adds one if the experiment has a `schedule`.
     """
@@ -119,18 +119,18 @@ def trigger(name: str, peers: str, output: str) -> None:
     show(output, view, *task_parts(view))
 
 
-@command.command("delete")
+@command.command("remove")
 @SCHEDULE_ARGUMENT
 @client_options
-def delete(name: str, peers: str, output: str) -> None:
-    """Delete the schedule NAME. A task that it has started continues.
+def remove(name: str, peers: str, output: str) -> None:
+    """Remove the schedule NAME. A task that it has started continues.
 
     \b
     Example:
-      raftchaos schedule delete nightly
+      raftchaos schedule remove nightly
     """
-    call_peer(peers, lambda client: client.delete_schedule(name))
-    show(output, {"deleted": name}, f"deleted {escape(name)}")
+    call_peer(peers, lambda client: client.remove_schedule(name))
+    show(output, {"removed": name}, f"removed {escape(name)}")
 
 
 def schedule_parts(schedule: ScheduleView) -> list[RenderableType]:

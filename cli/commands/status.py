@@ -81,15 +81,14 @@ def status_parts(status: ClusterStatus) -> list[Any]:
     if status.observers:
         rows.add_row("observers", str(len(status.observers)))
     rows.add_row("tasks", f"{status.tasks_unfinished} unfinished, {status.tasks_finished} finished")
-    notification_counts = status.notices
-    if notification_counts.waiting or notification_counts.dropped:
+    notification_counts = status.notifications
+    if notification_counts.pending or notification_counts.dropped:
         rows.add_row(
-            "notices", f"{notification_counts.waiting} waiting for their receivers, {notification_counts.dropped} lost"
+            "notices", f"{notification_counts.pending} waiting for their receivers, {notification_counts.dropped} lost"
         )
     rows.add_row("index", f"{status.index}{_staleness_suffix(status)}")
-    # `unsafe` lists the reasons why no experiment should start now.
-    start_blockers = "; ".join(status.unsafe)
-    rows.add_row("safe to start", f"[red]no[/]: {escape(start_blockers)}" if status.unsafe else "[green]yes[/]")
+    start_blockers = "; ".join(status.unsafe_reasons)
+    rows.add_row("safe to start", f"[red]no[/]: {escape(start_blockers)}" if status.unsafe_reasons else "[green]yes[/]")
     rows.add_row("halted", "[red]yes[/]" if status.halted else "no")
     return [rows, *status_notes(status)]
 

@@ -1,41 +1,61 @@
-"""`raftchaos template`: print an example document to start from."""
+"""`raftchaos template`: list and print the experiments that come with raftchaos."""
 
 from __future__ import annotations
 
 import click
 
+from raftchaos import scenarios
 from raftchaos.cli.options import output_option
-from raftchaos.cli.views.output import emit, show
+from raftchaos.cli.views.output import emit, escape, show, table
+from raftchaos.errors import NotFound
+
+
+def _names() -> list[str]:
+    from raftchaos.model.templates import TEMPLATES
+
+    return [*TEMPLATES, *scenarios.names()]
 
 
 def _complete_name(_: click.Context, __: click.Parameter, incomplete: str) -> list[str]:
-    from raftchaos.model.templates import TEMPLATES
-
-    return [name for name in TEMPLATES if name.startswith(incomplete)]
+    return [name for name in _names() if name.startswith(incomplete)]
 
 
 @click.command("template")
-@click.argument("name", required=False, shell_complete=_complete_name)
+@click.argument("name", default="parallel", shell_complete=_complete_name)
 @click.option("--list", "list_", is_flag=True, help="List the templates instead.")
 @output_option
-def command(name: str | None, list_: bool, output: str) -> None:
-    """Print the example document NAME, ready to run; default: parallel.
+def command(name: str, list_: bool, output: str) -> None:
+    """Print the ready-made experiment NAME, to run or to adapt; default: parallel.
 
     \b
-    Example:
-      raftchaos template sequential > experiment.yaml
+    Examples:
       raftchaos template --list
+      raftchaos template zone-outage > experiment.yaml
+      raftchaos template flapping | raftchaos run - --wait
     """
-    from raftchaos.model.templates import TEMPLATES, template
+    from raftchaos.model.schema.errors import spelling_hint
+    from raftchaos.model.templates import TEMPLATES
 
     if list_:
-        show(output, {"templates": list(TEMPLATES)}, "\n".join(TEMPLATES))
+        _list_templates(output)
         return
-    text = template(name) if name else template()
+    text = TEMPLATES.get(name) or scenarios.read_yaml(name)
+    if text is None:
+        raise NotFound(f"there is no template {name!r}", hint=spelling_hint(name, _names()))
     if output == "json":
         from raftchaos.model.loader import load_documents
 
-        documents = load_documents(text, "template")
+        documents = load_documents(text, name)
         show(output, [document.data for document in documents] if len(documents) > 1 else documents[0].data)
     else:
         emit(text)  # The text is printed as it is, to preserve its comments.
+
+
+def _list_templates(output: str) -> None:
+    from raftchaos.model import templates
+
+    descriptions = templates.descriptions() | scenarios.descriptions()
+    rows = table("template", "description", no_wrap=["template"])
+    for name, description in descriptions.items():
+        rows.add_row(name, escape(description))
+    show(output, {"templates": descriptions}, rows)

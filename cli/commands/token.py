@@ -29,7 +29,7 @@ def command() -> None:
 
     \b
     Example:
-      raftchaos token create ci --role operator --for 30d
+      raftchaos token create ci --role operator --ttl 30d
     """
 
 
@@ -43,9 +43,9 @@ def command() -> None:
     help="A viewer can read, an operator can also run experiments, and an admin can do everything.",
 )
 @click.option("--join", is_flag=True, help="Create a token for joining peers, instead of one for a caller.")
-@click.option("--single", is_flag=True, help="With --join: valid for one peer only.")
+@click.option("--single-use", is_flag=True, help="With --join: valid for one peer only.")
 @click.option(
-    "--for",
+    "--ttl",
     "lifetime",
     type=duration_seconds,
     metavar="TIME",
@@ -62,7 +62,7 @@ def create(
     name: str | None,
     role: Role,
     join: bool,
-    single: bool,
+    single_use: bool,
     lifetime: float | None,
     certificate: Path | None,
     peers: str,
@@ -73,10 +73,10 @@ def create(
     \b
     Example:
       raftchaos token create ci --role operator
-      raftchaos token create --join --single
+      raftchaos token create --join --single-use
     """
-    if single and not join:
-        raise UsageError("--single applies only to join tokens", hint="use `--join --single` without a NAME")
+    if single_use and not join:
+        raise UsageError("--single-use applies only to join tokens", hint="use `--join --single-use` without a NAME")
     if join and name is not None:
         raise UsageError("NAME and --join cannot be used together", hint="give only one of them")
     if not join and name is None:
@@ -91,7 +91,7 @@ def create(
         """Create the token. Return it with the API address at which to join, which is empty for a caller's token."""
         if name is not None:
             return await client.create_token(name, role, lifetime), ""
-        issued = await client.create_join_token(seconds=lifetime, single=single)
+        issued = await client.create_join_token(ttl_seconds=lifetime, single_use=single_use)
         return issued, (await client.status()).api_address
 
     from raftchaos.config import join_command
@@ -139,7 +139,7 @@ def list_tokens(peers: str, output: str) -> None:
     for token in response.tokens:
         rows.add_row(token.id, escape(token.name), token.role, _format_expiry(token), escape(token.created_by), "")
     for join_token in response.join_tokens:
-        kind = "join once" if join_token.single else "join"
+        kind = "join once" if join_token.single_use else "join"
         rows.add_row(
             join_token.id,
             "",
@@ -166,4 +166,4 @@ def revoke(token: str, peers: str, output: str) -> None:
 
 
 def _format_expiry(token: TokenView | JoinTokenView) -> str:
-    return format_utc(token.expires_ms / 1000) + (" (ended)" if token.ended else "")
+    return format_utc(token.expires_ms / 1000) + (" (ended)" if token.expired else "")

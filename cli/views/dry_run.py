@@ -8,19 +8,19 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.output import escape, format_duration, table
-from raftchaos.cli.views.task import conditions_part, disabled_safety_nets_part, mode_suffix, pods_part
+from raftchaos.cli.views.task import conditions_part, disabled_safeguards_part, mode_suffix, pods_part
 from raftchaos.report.text import format_fault
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from raftchaos.model.api.tasks import PreviewAnswer
+    from raftchaos.model.api.tasks import PreviewResponse
 
 ANY_NODE = "*"
 """The placeholder node of a run that is assigned to whichever node claims it first."""
 
 
-def preview_parts(preview: PreviewAnswer) -> list[RenderableType]:
+def preview_parts(preview: PreviewResponse) -> list[RenderableType]:
     """Return the lines and tables that describe a preview."""
     parts: list[RenderableType] = [
         f"[bold]{escape(preview.name)}[/]{mode_suffix(preview)}, not submitted",
@@ -28,7 +28,7 @@ def preview_parts(preview: PreviewAnswer) -> list[RenderableType]:
     ]
     stages = (f"stage {number} on {', '.join(nodes)}" for number, nodes in enumerate(preview.stages, start=1))
     parts += [escape(stage) for stage in stages]
-    parts += disabled_safety_nets_part(preview)
+    parts += disabled_safeguards_part(preview)
     rows = table("step", "faults", "delay", "seconds", "runs on", right=["delay", "seconds"])
     for step in preview.steps:
         nodes = [run.node for run in step.runs if run.node != ANY_NODE]
@@ -45,8 +45,7 @@ def preview_parts(preview: PreviewAnswer) -> list[RenderableType]:
     parts.append(rows)
     parts += pods_part(preview.steps) + conditions_part(preview.steps)
     for step in preview.steps:
-        # `step.deeds` describes what the step would do on each node, such as which processes it would affect.
-        activities_by_node = step.deeds
+        activities_by_node = step.actions
         for node, activities in activities_by_node.items():
             parts.append(f"{escape(step.name)} on {escape(node)}: {escape(activities)}")
     for load in preview.load:
@@ -56,22 +55,20 @@ def preview_parts(preview: PreviewAnswer) -> list[RenderableType]:
         hint = f" ({escape(refusal.hint)})" if refusal.hint else ""
         parts.append(f"[red]would be refused:[/] {escape(refusal.error)}{hint}")
     if preview.accepted:
-        # `preview.asked` says whether the nodes were asked if they can run the experiment.
-        nodes_were_checked = preview.asked
+        nodes_were_checked = preview.checked_by_nodes
         caveat = "" if nodes_were_checked else " if the nodes can run it, which only an operator can check"
         parts.append(f"[green]would be accepted[/]{caveat}")
     return parts
 
 
-def _format_limits(preview: PreviewAnswer) -> str:
+def _format_limits(preview: PreviewResponse) -> str:
     """Describe how many nodes may have faults at once, and when the experiment ends at the latest."""
     bounds = preview.limits
     settings = {"maxNodes": bounds.max_nodes, "maxPercent": bounds.max_percent}
     configured = ", ".join(f"{key} {limit}" for key, limit in settings.items() if limit)
     detail = f" ({configured})" if configured else ""
-    # `takers` is the number of nodes on which a step runs at a time. `at_once` is the number that the limits allow.
-    nodes_per_step = preview.takers
-    max_concurrent = min(bounds.at_once, nodes_per_step or bounds.at_once)
+    nodes_per_step = preview.max_concurrent_nodes
+    max_concurrent = min(bounds.effective_max_nodes, nodes_per_step or bounds.effective_max_nodes)
     deadline = f"ends after {format_duration(preview.deadline_seconds)} at the latest"
     if bounds.active_nodes > 1:
         return f"faults on at most {max_concurrent} of {bounds.active_nodes} nodes at once{detail}; {deadline}"

@@ -39,7 +39,8 @@ def list_types(output: str) -> None:
         )
     data = {
         "faults": [
-            {**fault_type_to_dict(fault), "whyNot": unsupported_reasons[fault.type] or ""} for fault in FAULTS.values()
+            {**fault_type_to_dict(fault), "unsupportedReason": unsupported_reasons[fault.type] or ""}
+            for fault in FAULTS.values()
         ],
         "scenarios": [
             {
@@ -57,7 +58,7 @@ def list_types(output: str) -> None:
 def show_type(name: str, output: str) -> None:
     """Print one fault type with its parameters and requirements."""
     fault = FAULTS[name]
-    data = {**fault_type_to_dict(fault), "whyNot": capabilities.unsupported_reason(fault.needs) or ""}
+    data = {**fault_type_to_dict(fault), "unsupportedReason": capabilities.unsupported_reason(fault.needs) or ""}
     rows = table("parameter", "default", "meaning")
     for parameter in data["parameters"]:
         default = "required" if parameter["required"] else format_value(parameter["default"])

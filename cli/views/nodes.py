@@ -23,9 +23,8 @@ def nodes_table(nodes: Sequence[NodeView]) -> TableContent:
     )
     for node in nodes:
         role = "leader" if node.leader else (node.role or "-")
-        # `node.behind` is the number of committed Raft log entries that the node has not acknowledged.
-        entry_noun = "entry" if node.behind == 1 else "entries"
-        lag_suffix = f" ({node.behind} log {entry_noun} behind)" if node.behind else ""
+        entry_noun = "entry" if node.lag_entries == 1 else "entries"
+        lag_suffix = f" ({node.lag_entries} log {entry_noun} behind)" if node.lag_entries else ""
         status = colorize(node.status)
         if node.drained:
             status += f", {colorize('drained')}"

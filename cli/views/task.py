@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from raftchaos.cli.views.output import colorize, escape, format_age, table
 from raftchaos.model.explanations import explain_run_reason, explain_task, explain_verdict, status_label
 from raftchaos.model.state.coverage import Coverage
-from raftchaos.model.state.runs import TOUCHED_COUNTER
+from raftchaos.model.state.runs import AFFECTED_COUNTER
 from raftchaos.model.state.statuses import (
     FINAL_TASK_STATUSES,
     InterruptReason,
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from raftchaos.model.api.report import TaskReport
     from raftchaos.model.api.tasks import (
         PlannedStep,
-        PreviewAnswer,
+        PreviewResponse,
         ProbeOutcome,
         RunView,
         StepDefinition,
@@ -145,13 +145,12 @@ def task_parts(view: TaskView, report: TaskReport | None = None, *, verbose: boo
     parts: list[RenderableType] = [
         heading,
         *_approval_part(view),
-        *disabled_safety_nets_part(view),
+        *disabled_safeguards_part(view),
         *(_report_parts(report) if report and report.experiment else _stored_probe_parts(view)),
         *([rows] if rows.row_count else []),
     ]
     parts += pods_part(view.steps) + conditions_part(view.steps)
-    # `view.shed` names the details that were dropped from the stored task to limit its size.
-    if dropped_details := view.shed:
+    if dropped_details := view.omitted_fields:
         parts.append(f"[dim]{', '.join(dropped_details)}: see `raftchaos report {escape(view.id)}`[/]")
     return [*parts, *_assertion_parts(view), *_verdict_part(view), *diagnosis_parts(report)]
 
@@ -161,7 +160,7 @@ def _iteration_of(step_and_run: tuple[StepView, RunView]) -> int:
     return run.iteration
 
 
-def mode_suffix(view: TaskView | PreviewAnswer) -> str:
+def mode_suffix(view: TaskView | PreviewResponse) -> str:
     """Return the task's coordination mode, such as `parallel`, in parentheses.
 
     Return an empty string if the task targets a single node, because the mode then has no effect.
@@ -196,12 +195,11 @@ def _stored_probe_parts(view: TaskView) -> list[RenderableType]:
     if view.service is None or not view.service.probes:
         return []
     numeric_columns = ["checks in all", "failed"]
-    if any(probe.unknown for probe in view.service.probes):
+    if any(probe.not_run for probe in view.service.probes):
         numeric_columns.append("could not run")
     rows = table("probe", *numeric_columns, right=numeric_columns)
     for probe in view.service.probes:
-        # `asked` counts all checks, `bad` the failed checks, and `unknown` the checks that could not run.
-        counts = (probe.asked, probe.bad, probe.unknown)
+        counts = (probe.total, probe.failed, probe.not_run)
         rows.add_row(escape(probe.name), *map(str, counts[: len(numeric_columns)]))
     return [rows, *latency_part(view.service.probes)]
 
@@ -210,9 +208,8 @@ def _assertion_parts(view: TaskView) -> list[RenderableType]:
     """Return a line for each assertion, unless the verdict is `observed`, whose explanation already covers them."""
     if view.service is None or view.verdict == Verdict.OBSERVED:
         return []
-    # `held` is an assertion's result (None if unknown), and `told` is a sentence with the actual and expected values.
     return [
-        f"assertion {colorize(_ASSERTION_VERDICTS[assertion.held])}: {escape(assertion.told)}"
+        f"assertion {colorize(_ASSERTION_VERDICTS[assertion.passed])}: {escape(assertion.message)}"
         for assertion in view.service.assertions
     ]
 
@@ -236,7 +233,7 @@ def latency_part(probes: Sequence[ProbeOutcome]) -> list[RenderableType]:
     for probe in probes:
         for phase, label in _PHASE_LABELS.items():
             if latency := getattr(probe, phase):
-                objective = f"< {probe.below_ms} ms" if probe.below_ms else ""
+                objective = f"< {probe.max_latency_ms} ms" if probe.max_latency_ms else ""
                 percentiles = (f"{milliseconds} ms" for milliseconds in (latency.p50, latency.p95, latency.p99))
                 rows.add_row(escape(probe.name), label, *percentiles, objective)
     return [rows] if rows.row_count else []
@@ -260,9 +257,13 @@ def _verdict_part(view: TaskView) -> list[RenderableType]:
     return [verdict_line]
 
 
-def disabled_safety_nets_part(view: TaskView | PreviewAnswer) -> list[RenderableType]:
-    """Return a line that names the safety checks that the experiment disables, which `view.disarmed` lists."""
-    return [f"[yellow]without the safety net {escape(', '.join(view.disarmed))}[/]"] if view.disarmed else []
+def disabled_safeguards_part(view: TaskView | PreviewResponse) -> list[RenderableType]:
+    """Return a line that names the safety checks that the experiment disables."""
+    return (
+        [f"[yellow]without the safeguard {escape(', '.join(view.disabled_safeguards))}[/]"]
+        if view.disabled_safeguards
+        else []
+    )
 
 
 def pods_part(steps: Sequence[StepView | PlannedStep]) -> list[RenderableType]:
@@ -301,9 +302,9 @@ def format_affected(run: RunView) -> str:
 
 
 def format_counters(run: RunView) -> str:
-    """Format each fault's counters except `touched`, such as `requests 120, bytes 4096; bytes 4096`."""
+    """Format each fault's counters except `affected`, such as `requests 120, bytes 4096; bytes 4096`."""
     per_fault = (
-        ", ".join(f"{key} {int(value)}" for key, value in effect.items() if key != TOUCHED_COUNTER)
+        ", ".join(f"{key} {int(value)}" for key, value in effect.items() if key != AFFECTED_COUNTER)
         for effect in run.effects
     )
     return "; ".join(counters for counters in per_fault if counters)

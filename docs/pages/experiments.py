@@ -11,7 +11,7 @@ from raftchaos.model.spec.assertions import Assertion
 from raftchaos.model.spec.documents import Metadata, OrchestrationSpec, ScenarioSpec
 from raftchaos.model.spec.hooks import Hook
 from raftchaos.model.spec.load import Load
-from raftchaos.model.spec.ramp import Ramp, StrengthSearch
+from raftchaos.model.spec.ramp import Ramp, StrengthRange
 from raftchaos.model.spec.rollouts import Rollout
 from raftchaos.model.spec.safety import Safety
 from raftchaos.model.spec.schedule import ScheduleSpec
@@ -42,7 +42,7 @@ _SECTIONS: Final = (
     _Section(
         "spec",
         "A document of the kind ChaosOrchestration. It needs only `steps`. Without `steadyState`, "
-        "`assertions` or a `ledger`, an experiment neither passes nor fails, and only reports what clients saw.",
+        "`assertions` or an `audit`, an experiment neither passes nor fails, and only reports what clients saw.",
         OrchestrationSpec,
         """\
 apiVersion: raftchaos.io/v1
@@ -51,7 +51,7 @@ metadata: {name: slow-payments}
 spec:
   description: Does checkout survive slow payments?
   steadyState:
-    - {name: few requests fail, type: traffic, expect: {errorShareBelow: 0.01}}
+    - {name: few requests fail, type: traffic, expect: {maxErrorRate: 0.01}}
   steps:
     - {name: slow, scenario: latency, durationSeconds: 60, parameters: {latencyMs: 300}}
 """,
@@ -80,7 +80,7 @@ spec:
     slow: {ms: 300, seconds: 30}
     shop: {fromEnvironment: SHOP, default: "http://shop:8080"}
   steadyState:
-    - {name: checkout answers, type: http, parameters: {url: "{{ shop }}/checkout"}, expect: {belowMs: 900}}
+    - {name: checkout answers, type: http, parameters: {url: "{{ shop }}/checkout"}, expect: {maxLatencyMs: 900}}
   steps:
     - name: slow {{ proxy }}
       scenario: latency
@@ -165,7 +165,7 @@ kind: ChaosOrchestration
 metadata: {name: more-and-more-nodes}
 spec:
   steadyState:
-    - {name: few requests fail, type: traffic, expect: {errorShareBelow: 0.01}}
+    - {name: few requests fail, type: traffic, expect: {maxErrorRate: 0.01}}
   rollout: {stages: [1, 10%, 50%], holdSeconds: 120, groupBy: zone}
   steps: [{name: slow, scenario: latency, durationSeconds: 60, parameters: {latencyMs: 300}}]
 """,
@@ -187,14 +187,14 @@ spec:
   load:
     - {name: shoppers, url: "http://shop:8080/checkout", requestsPerSecond: 50}
   steadyState:
-    - {name: shoppers are served, type: traffic, parameters: {load: shoppers}, expect: {errorShareBelow: 0.01}}
+    - {name: shoppers are served, type: traffic, parameters: {load: shoppers}, expect: {maxErrorRate: 0.01}}
   steps:
     - {name: slow, scenario: latency, durationSeconds: 60, parameters: {latencyMs: 300}}
 """,
     ),
     _Section(
-        "load: ledger",
-        "A failover can lose or duplicate writes without any error. A load with a `ledger` audits this: it writes "
+        "load: audit",
+        "A failover can lose or duplicate writes without any error. A load with an `audit` audits this: it writes "
         "numbered records and reads them back after the faults. The experiment fails if a confirmed write is lost, "
         "duplicated, or stored after a write that was sent after its confirmation. The verdict lists the numbers of "
         "these writes, when they were sent (in seconds after the first fault began), and how many failed writes were "
@@ -210,7 +210,7 @@ spec:
         "| `kafka://HOST:PORT/TOPIC`, without TLS and SASL | a message to the first partition of a topic reserved for "
         "ledgers; the producer is not idempotent | all in-sync replicas, or with `?acks=1` the leader |\n\n"
         "`caFile` and `verify` set which certificates are trusted. No fault begins before a write is confirmed. The "
-        "verdict is *inconclusive* if the store cannot be read within `recoverWithinSeconds` (at least 60), if one "
+        "verdict is *inconclusive* if the store cannot be read within `recoveryTimeoutSeconds` (at least 60), if one "
         "node exceeds 500 000 writes, or if a sending node is lost, since only that node knows which writes were "
         "confirmed. Over HTTP, a record counts as duplicated if it appears at least twice as often as the least "
         "frequent record. If a single response should list all records but ends early or shows fewer and fewer, it "
@@ -228,7 +228,7 @@ spec:
       headers: {Content-Type: application/json, Idempotency-Key: "{record}"}
       body: {reference: "{record}"}
       requestsPerSecond: 20
-      ledger: {read: "http://shop:8080/orders?reference={record}", retries: 2}
+      audit: {read: "http://shop:8080/orders?reference={record}", retries: 2}
   steps:
     - {name: answers are lost, scenario: reset_peer, durationSeconds: 10, parameters: {proxy: database}}
 """,
@@ -242,22 +242,22 @@ spec:
         "for line in sys.stdin:\n    try:\n        send_mail.delay(line.strip())\n"
         '        print("ok", flush=True)\n    except Exception as error:\n'
         '        print("error", repr(error), flush=True)\n```\n\n'
-        "Each job records its ID when it is done. `ledger.read` says where: a URL that lists all IDs in one response, "
+        "Each job records its ID when it is done. `audit.read` says where: a URL that lists all IDs in one response, "
         "or one of the fields below. The format does not matter, but each occurrence of an ID counts as one "
         "completion. IDs of earlier runs are ignored. A file may be rotated by renaming it. Commands run in the "
         "peer's `--plugins` folder, as their owner and with [few environment variables](security.md). The "
         "node that sends the load runs the commands and reads the file, so on a cluster, name that node in `from`.\n\n"
         "No fault begins before a job is done, which must happen within 30 s. Some workers strand jobs only when they "
-        "are busy, so set `ledger.backlog` and let each job take a moment. Connect the producer directly to the queue "
+        "are busy, so set `audit.backlog` and let each job take a moment. Connect the producer directly to the queue "
         "and only the workers through a proxy, or no job is in flight during the fault.\n\n"
         "The completions are read up to four times a second. After the last fault, the ledger checks all jobs up to "
-        "2 s after the queue accepts one again. It waits for them until `recoverWithinSeconds` is over, and ends as "
-        "soon as none is missing. To notice a job that is repeated later than that, set `ledger.settleSeconds`. The "
-        "verdict gives the delays and the time to drain the backlog, which `drainsWithinSeconds` can limit, and the "
+        "2 s after the queue accepts one again. It waits for them until `recoveryTimeoutSeconds` is over, and ends as "
+        "soon as none is missing. To notice a job that is repeated later than that, set `audit.settleSeconds`. The "
+        "verdict gives the delays and the time to drain the backlog, which `maxDrainSeconds` can limit, and the "
         "HTML report has a chart of the backlog.\n\n"
         "| verdict | if |\n|---|---|\n"
         "| failed | an accepted job is *not done after N s* (the queue may still deliver it later); a job was done "
-        "twice, unless `ledger.allow` is `doubled`; or the producer answers only errors after the faults |\n"
+        "twice, unless `audit.allow` is `duplicated`; or the producer answers only errors after the faults |\n"
         "| inconclusive | the producer exits, hangs or prints something else; no job is accepted; the completions "
         "cannot be read at the end; jobs are missing or repeated and the file was truncated; a sending node is lost; "
         "or one node exceeds 50 000 jobs |\n\n"
@@ -270,16 +270,16 @@ apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: mails-are-sent}
 spec:
-  recoverWithinSeconds: 120
+  recoveryTimeoutSeconds: 120
   load:
     - name: mails
       command: [enqueue]
       requestsPerSecond: 5
-      ledger: {read: {file: done.log}, backlog: 20}
+      audit: {read: {file: done.log}, backlog: 20}
   steps:
     - {name: connections break, scenario: reset_peer, durationSeconds: 5, parameters: {proxy: redis}}
   assertions:
-    - {load: mails, drainsWithinSeconds: 30}
+    - {load: mails, maxDrainSeconds: 30}
 """,
     ),
     _Section(
@@ -327,7 +327,7 @@ kind: ChaosOrchestration
 metadata: {name: a-bad-week}
 spec:
   steadyState:
-    - {name: few requests fail, type: traffic, expect: {errorShareBelow: 0.01}}
+    - {name: few requests fail, type: traffic, expect: {maxErrorRate: 0.01}}
   steps:
     - {name: monday, orchestration: outage}
     - {name: still slow, scenario: latency, durationSeconds: 120}
@@ -349,11 +349,11 @@ spec:
         "new leader is elected or a rollout has begun. `raftchaos task show` lists the skipped steps. The expression "
         "can use\n\n"
         "- the variables by name;\n"
-        "- `steps.NAME.status` of an earlier step (`succeeded`, `failed`, `skipped`), and `steps.NAME.touched`, "
+        "- `steps.NAME.status` of an earlier step (`succeeded`, `failed`, `skipped`), and `steps.NAME.affected`, "
         "the number of requests, packets or processes that its faults affected; for a name with spaces write "
         "`steps['slow payments']`;\n"
-        "- `probes.NAME.asked`, `.bad` and `.unknown` of the steady state, which count the checks or requests so "
-        "far; and `probes.NAME.found`, the latest number that the probe read ([probes.md](probes.md) lists the "
+        "- `probes.NAME.total`, `.failed` and `.notRun` of the steady state, which count the checks or requests so "
+        "far; and `probes.NAME.lastValue`, the latest number that the probe read ([probes.md](probes.md) lists the "
         "types that have one).\n\n"
         "`else` is a step with the fields above. It runs if `when` is false.",
         None,
@@ -364,11 +364,11 @@ metadata: {name: harder-if-it-copes}
 spec:
   variables: {zone: eu-1}
   steadyState:
-    - {name: few fail, type: traffic, expect: {errorShareBelow: 0.05}}
+    - {name: few fail, type: traffic, expect: {maxErrorRate: 0.05}}
   steps:
     - {name: slow, scenario: latency, durationSeconds: 30}
     - name: errors
-      when: probes['few fail'].bad == 0 and zone != 'us-1'
+      when: probes['few fail'].failed == 0 and zone != 'us-1'
       scenario: http_error
       parameters: {probability: 0.02}
       else: {name: slow again, scenario: latency, durationSeconds: 30}
@@ -395,19 +395,19 @@ spec:
         "steps: search",
         "Finds the strongest fault that the service survives, in at most ten stages. The verdict says `survives "
         "latencyMs 340, breaks at 390`.",
-        StrengthSearch,
+        StrengthRange,
         """\
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: how-slow-may-it-be}
 spec:
   steadyState:
-    - {name: checkout answers, type: http, parameters: {url: "http://shop:8080/checkout"}, expect: {belowMs: 800}}
+    - {name: checkout answers, type: http, parameters: {url: "http://shop:8080/checkout"}, expect: {maxLatencyMs: 800}}
   steps:
     - name: slower payments
       scenario: latency
       durationSeconds: 20          # of each stage at most
-      search: {parameter: latencyMs, from: 50, to: 3000}
+      bisect: {parameter: latencyMs, from: 50, to: 3000}
 """,
     ),
     _Section(
@@ -444,7 +444,7 @@ spec:
   load:
     - {name: shoppers, url: "http://shop:8080/checkout", requestsPerSecond: 20}
   steadyState:
-    - {name: shoppers are served, type: traffic, parameters: {load: shoppers}, expect: {errorShareBelow: 0.01}}
+    - {name: shoppers are served, type: traffic, parameters: {load: shoppers}, expect: {maxErrorRate: 0.01}}
     - name: pager
       type: alert
       parameters: {url: "http://prometheus:9090", names: [PaymentsFail]}
@@ -452,12 +452,12 @@ spec:
   steps:
     - {name: errors, scenario: http_error, durationSeconds: 90, parameters: {proxy: payments, statusCode: 503}}
   assertions:
-    - {probe: shoppers are served, holdsForShare: 0.999}
-    - {probe: shoppers are served, recoversWithinSeconds: 10}
-    - {probe: pager, detectsWithinSeconds: 60}
-    - {proxy: payments, retryAmplificationBelow: 2}
-    - {proxy: payments, breakerOpensWithinSeconds: 10}
-    - {unexpectedAnomaliesAtMost: 0}
+    - {probe: shoppers are served, minSuccessRate: 0.999}
+    - {probe: shoppers are served, maxRecoverySeconds: 10}
+    - {probe: pager, maxDetectionSeconds: 60}
+    - {proxy: payments, maxRetryAmplification: 2}
+    - {proxy: payments, maxBreakerTripSeconds: 10}
+    - {maxUnexpectedAnomalies: 0}
 """,
     ),
     _Section(
@@ -551,7 +551,7 @@ spec:
     - {path: /login, capture: {csrf: {formField: _csrf}}}
     - {path: /login, method: POST, form: {_csrf: "${csrf}", user: alice, password: {valueFrom: password}}}
   requests:
-    - {name: orders, path: /orders, expect: {belowMs: 1000}}
+    - {name: orders, path: /orders, expect: {maxLatencyMs: 1000}}
     - name: checkout
       sequence:
         - {path: /api/carts, method: POST, capture: {cart: {jsonPath: $.id}}}

@@ -11,7 +11,7 @@ from raftchaos.model.probes import PROBES, probe_type
 from raftchaos.model.probes.base import WebParameters
 from raftchaos.model.schema.base import SpecModel, document_fields, document_keys, find_nested_model
 from raftchaos.model.spec.steady_state import Probe
-from raftchaos.model.templates import template
+from raftchaos.model.templates import TEMPLATES
 
 _YAML_OPTIONS: Final[dict[str, Any]] = {"sort_keys": False, "width": 1000, "allow_unicode": True}
 
@@ -29,24 +29,24 @@ A verdict covers the time that was observed. An experiment has three phases. In 
 
 - **Before** the first fault, every probe must succeed at least five times in a row and for seven seconds. Otherwise no
   fault is injected, and the task is *inconclusive*.
-- **A step** breaks the service if no check succeeded for longer than `hiccupSeconds`, or if checks failed for a larger
-  share of the time than `expect.errorShareBelow` allows. One burst of up to `hiccupSeconds` is not counted. The task
-  then ends, and all faults are reverted. `failureThreshold` only sets the number of consecutive failures after which a
-  step may end early. The service survived the step if it was observed to be healthy for at least half of it (not
-  counting the allowed errors), so a step must not be shorter than `intervalSeconds`.
-  In `sequential` mode, the step is evaluated separately for each node.
+- **A step** breaks the service if no check succeeded for longer than `maxOutageSeconds`, or if checks failed for a
+  larger share of the time than `expect.maxErrorRate` allows. One burst of up to `maxOutageSeconds` is not counted. The
+  task then ends, and all faults are reverted. `failureThreshold` only sets the number of consecutive failures after
+  which a step may end early. The service survived the step if it was observed to be healthy for at least half of it
+  (not counting the allowed errors), so a step must not be shorter than `intervalSeconds`. In `sequential` mode, the
+  step is evaluated separately for each node.
 - One failed check is normally too little to break the service. It suffices if it missed its deadline after waiting
-  under the faults for over two intervals and a second more than `hiccupSeconds`, no check passed in the step, and none
-  failed before. This does not apply to faults that are one-shot, pulse, or affect only a share of the calls.
+  under the faults for over two intervals and a second more than `maxOutageSeconds`, no check passed in the step, and
+  none failed before. This does not apply to faults that are one-shot, pulse, or affect only a share of the calls.
 - A request counts toward the step in which it was sent, even if it fails up to 35 seconds later. A step with a `pulse`
   also breaks the service if the failures occur between the pulses. After a one-shot fault, such as a kill, any outage
-  longer than `hiccupSeconds` breaks the service, until it has been healthy for ten seconds.
-- **Afterwards** the service has `recoverWithinSeconds` (default 60) to recover. It has recovered at the first
+  longer than `maxOutageSeconds` breaks the service, until it has been healthy for ten seconds.
+- **Afterwards** the service has `recoveryTimeoutSeconds` (default 60) to recover. It has recovered at the first
   successful check after the last sign of trouble. With a `pulse`, the time counts from the last pulse. The same applies
   between two steps: if the service is unhealthy then, the next step waits until it has recovered.
-- **Every load must recover too**, including the writes of a `ledger`. If no probe observes a load after the faults,
+- **Every load must recover too**, including the writes of an `audit`. If no probe observes a load after the faults,
   raftchaos adds a *recovery check*: a `traffic` probe with the load's name, `during: [before, after]` and
-  `errorShareBelow: 0.05`. Write such a probe yourself to set other limits. A recovery check can fail a task, but
+  `maxErrorRate: 0.05`. Write such a probe yourself to set other limits. A recovery check can fail a task, but
   cannot make it pass.
 - **A near miss is inconclusive.** That is the case if one more failure would have exceeded the limit, if results are
   missing next to failures, if an outage after a one-shot fault may have been too long, or if errors continued after a
@@ -74,7 +74,7 @@ log, so use a read-only token ([security](security.md)).
 
 ## What counts as a good response
 
-An `http` probe, a load and a `ledger` judge HTTP responses by the same rules. Before the first fault, a response needs
+An `http` probe, a load and an `audit` judge HTTP responses by the same rules. Before the first fault, a response needs
 a 2xx status. A request that submits something, such as a POST, may also be confirmed with a 302 or 303 redirect, unless
 that leads to a page named like a login. Any other status needs `expect.status`.
 
@@ -126,7 +126,7 @@ There are three exceptions:
 - The rule does not apply to faults on pods, or if the verdict also rests on something that sees more than raftchaos's
   own requests: any other type of probe, such as `traffic` on a proxy or `prometheus`, or an assertion about the proxy.
   Add one of those to test a worker, or a service that calls its dependency over 100 ms after it has responded.
-- The writes of a `ledger` may be queued, so they count as not using a dependency only if nothing called it.
+- The writes of an `audit` may be queued, so they count as not using a dependency only if nothing called it.
 
 ## Fields of a probe
 """
@@ -134,7 +134,7 @@ There are three exceptions:
 
 def probes_page() -> str:
     """Return the text of the page."""
-    spec = template("steady-state").partition("  steadyState:\n")
+    spec = TEMPLATES["steady-state"].partition("  steadyState:\n")
     example_spec = f"spec:\n{spec[1]}{spec[2].partition('  steps:')[0]}".replace(
         "docs/probes.md lists the types", "see below"
     )
@@ -153,7 +153,7 @@ def probes_page() -> str:
             f"    - {example}".rstrip(),
         ]
         if probe.found_description:
-            lines += ["", f"In the condition of a step, `found` is {probe.found_description}."]
+            lines += ["", f"In the condition of a step, `lastValue` is {probe.found_description}."]
         described: set[type[SpecModel]] = set()
         for key, model in (("parameters", probe.parameters), ("expect", probe.expect)):
             lines += _fields(f"`{key}`", model, described, shared=key == "parameters" and name != "http")

@@ -7,7 +7,7 @@ spec:
     - name: pages are served
       type: http
       parameters: {url: "http://127.0.0.1:9101/"}
-      expect: {status: 200, belowMs: 900}
+      expect: {status: 200, maxLatencyMs: 900}
   steps:
     - name: slow
       scenario: latency

@@ -93,7 +93,7 @@ _IMPACT: Final = Row(
             Query(quantile(0.5, "raftchaos_latency_observed_seconds"), "p50"),
             Query(quantile(0.95, "raftchaos_latency_observed_seconds"), "p95"),
             Query(quantile(0.99, "raftchaos_latency_observed_seconds"), "p99"),
-            Query(f"max({selector('raftchaos_oldest_request_seconds')})", "oldest unanswered"),
+            Query(f"max({selector('raftchaos_oldest_request_age_seconds')})", "oldest unanswered"),
             unit="s",
         ),
         lines(
@@ -190,7 +190,7 @@ _EVENTS: Final = Row(
                     "raftchaos_revert_failures_total",
                 )
             ),
-            columns={"fault": "fault", "Value #A": "injected", "Value #B": "touched", "Value #C": "not reverted"},
+            columns={"fault": "fault", "Value #A": "injected", "Value #B": "affected", "Value #C": "not reverted"},
         ),
     ),
 )

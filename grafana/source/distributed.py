@@ -174,12 +174,12 @@ _RAFT: Final = Row(
         lines(
             "Members behind the leader",
             "Which members lack committed entries?",
-            Query(f"max by (node) ({selector('raftchaos_raft_member_behind_entries', node='~$node')})", "{{node}}"),
+            Query(f"max by (node) ({selector('raftchaos_raft_member_lag_entries', node='~$node')})", "{{node}}"),
         ),
         lines(
             "Raft timer lag and election timeout",
             "Is a peer's timer so late that it may cause a needless election?",
-            Query(quantile(0.99, "raftchaos_raft_tick_late_seconds", "instance"), "{{instance}} p99"),
+            Query(quantile(0.99, "raftchaos_raft_tick_lag_seconds", "instance"), "{{instance}} p99"),
             Query(f"min({selector('raftchaos_raft_election_timeout_seconds')})", "election timeout"),
             unit="s",
             colors={"election timeout": RED},
@@ -187,7 +187,7 @@ _RAFT: Final = Row(
         lines(
             "Event loop lag",
             "Does anything block a peer's main process?",
-            Query(quantile(0.99, "raftchaos_event_loop_late_seconds", "instance"), "{{instance}} p99"),
+            Query(quantile(0.99, "raftchaos_event_loop_lag_seconds", "instance"), "{{instance}} p99"),
             unit="s",
         ),
         lines(
@@ -213,7 +213,7 @@ _AGREEMENT: Final = Row(
         states(
             "Links between voters",
             "Which peer cannot reach which?",
-            Query(f"max by (node, peer) ({selector('raftchaos_raft_link')})", "{{node}} to {{peer}}"),
+            Query(f"max by (node, peer) ({selector('raftchaos_raft_peer_connected')})", "{{node}} to {{peer}}"),
             texts=YES_IS_GOOD,
             width=20,
         ),

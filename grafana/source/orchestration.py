@@ -172,7 +172,7 @@ _FAULTS: Final = Row(
         lines(
             "Expected and observed faults",
             "Do the machines agree with the undo journals?",
-            Query(f"sum({selector('raftchaos_wanted_faults')})", "wanted"),
+            Query(f"sum({selector('raftchaos_desired_faults')})", "desired"),
             Query(f"sum({selector('raftchaos_observed_faults')})", "observed"),
         ),
         lines(

@@ -131,23 +131,23 @@ ROWS: Final = (
         "Do notices reach their receivers?",
         (
             number(
-                "Notices waiting",
+                "Notifications pending",
                 "Are there notices that a receiver has not confirmed?",
-                Query(f"sum({cluster('raftchaos_notices_waiting')})"),
+                Query(f"sum({cluster('raftchaos_notifications_pending')})"),
                 thresholds=((None, GREEN), (1, YELLOW)),
                 height=8,
             ),
             number(
-                "Notices lost",
+                "Notifications lost",
                 "Were notices dropped for newer ones before every receiver had them?",
-                Query(f"sum({cluster_increase('raftchaos_notices_dropped_total')})"),
+                Query(f"sum({cluster_increase('raftchaos_notifications_dropped_total')})"),
                 thresholds=BAD_IF_ANY,
                 height=8,
             ),
             number(
                 "Audit lines lost",
                 "Could any lines not be written to an audit trail?",
-                Query(f"sum({increase('raftchaos_audit_lost_total')})"),
+                Query(f"sum({increase('raftchaos_audit_lines_lost_total')})"),
                 thresholds=BAD_IF_ANY,
                 height=8,
             ),
@@ -155,7 +155,7 @@ ROWS: Final = (
                 "Notices sent",
                 "Do receivers accept the leader's notices?",
                 Query(
-                    f"sum by (notifier, result) ({growth('raftchaos_notice_attempts_total')})",
+                    f"sum by (notifier, result) ({growth('raftchaos_notification_attempts_total')})",
                     "{{notifier}} {{result}}",
                 ),
             ),
@@ -207,7 +207,7 @@ ROWS: Final = (
             number(
                 "First certificate to expire",
                 "When does the first certificate of a peer expire?",
-                Query(f"min({selector('raftchaos_certificate_end_seconds')} > 0) * 1000 or vector(0)"),
+                Query(f"min({selector('raftchaos_certificate_expiration_timestamp_seconds')} > 0) * 1000 or vector(0)"),
                 unit="dateTimeFromNow",
                 texts={"0": ("no certificates", GREY)},
             ),

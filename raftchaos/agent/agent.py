@@ -32,7 +32,7 @@ from raftchaos.core.ports.components import Lease, RevertResult, RunExecutor
 from raftchaos.errors import ApiServerFailed, NotFound, RaftchaosError, Refused
 from raftchaos.model.api.faults import ActiveFault
 from raftchaos.model.state.resolved import ResolvedStep
-from raftchaos.model.state.runs import TOUCHED_COUNTER, RunId, RunStatus
+from raftchaos.model.state.runs import AFFECTED_COUNTER, RunId, RunStatus
 from raftchaos.model.state.statuses import InterruptReason
 from raftchaos.system import logs
 from raftchaos.system.clock import Backoff
@@ -392,9 +392,9 @@ class Agent:
         local.phase = LocalRunPhase.REVERTED
         local.status = status
         local.reason = reason
-        # The "touched" counter says how often a fault actually affected its target.
-        affected_counts = [effect.get(TOUCHED_COUNTER, 0) for effect in local.effects]
-        log.info("reverted run=%s status=%s reason=%s touched=%s", local.id, status, reason or "-", affected_counts)
+        # The "affected" counter says how often a fault actually affected its target.
+        affected_counts = [effect.get(AFFECTED_COUNTER, 0) for effect in local.effects]
+        log.info("reverted run=%s status=%s reason=%s affected=%s", local.id, status, reason or "-", affected_counts)
         step, _ = self._step_and_seed(local.id)
         for index, fault in enumerate(step.faults if step is not None else ()):
             if index < len(affected_counts):

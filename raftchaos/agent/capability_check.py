@@ -206,7 +206,7 @@ class CapabilityChecker:
             self._incoming.put_nowait(message)
 
     async def run(self) -> None:
-        """Answer requests until canceled. With several workers, a hanging dry run delays only one response."""
+        """Answer requests until cancelled. With several workers, a hanging dry run delays only one response."""
         async with asyncio.TaskGroup() as group:
             for _ in range(limits.MAX_TARGET_LOOKUPS):
                 group.create_task(self._serve_requests())

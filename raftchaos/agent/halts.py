@@ -5,7 +5,7 @@ halt on disk, and broadcasts it. It also proposes the halt to the replicated log
 
 The peer that receives the user's request broadcasts the halt without waiting for its own disk write, because another
 peer may be able to store the halt sooner. A peer forgets a halt once the replicated state shows that the halt has been
-*lifted*, that is, canceled.
+*lifted*, that is, cancelled.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from raftchaos.core.fsm.callers import CALLER, Caller, parse_forwarded_caller
 from raftchaos.core.fsm.commands import Halt, encode
 from raftchaos.core.fsm.state import HaltRecord
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown, RaftchaosError, UsageError
-from raftchaos.model.api.cluster import HaltAnswer
+from raftchaos.model.api.cluster import HaltResponse
 from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
 from raftchaos.records.record import PeerMessage, Text
@@ -86,7 +86,7 @@ class LocalHalts:
         """Register a callback for whenever a halt is added or removed."""
         self._listeners.append(callback)
 
-    async def halt(self, reason: str, halt_id: str = "") -> HaltAnswer:
+    async def halt(self, reason: str, halt_id: str = "") -> HaltResponse:
         """Halt this peer at once, broadcast the halt, and wait briefly for it to become durable.
 
         Returns:
@@ -101,14 +101,14 @@ class LocalHalts:
             raise UsageError(f"invalid halt id: expected 1 to {limits.MAX_TASK_ID_LENGTH} bytes of printable text")
         reason = reason.encode("utf-8", "replace").decode()  # A lone surrogate could not be stored or sent.
         if effective_id in self._peer.state.lifted_halts:
-            return HaltAnswer(effective_id, True, (self._peer.name,))  # A lifted halt counts as committed.
+            return HaltResponse(effective_id, True, (self._peer.name,))  # A lifted halt counts as committed.
         halt = HaltRecord(
             effective_id, reason[: limits.MAX_REASON_LENGTH], self._peer.name, int(self._peer.clock.wall() * 1000)
         )
         self._obey(halt, CALLER.get())
         notified_peers = self._broadcast(effective_id)
         await self._wait_until_durable(effective_id)
-        return HaltAnswer(effective_id, self._is_committed(effective_id), notified_peers)
+        return HaltResponse(effective_id, self._is_committed(effective_id), notified_peers)
 
     async def run(self) -> None:
         """Store new halts, and broadcast and propose the uncommitted ones, until cancelled."""

@@ -117,7 +117,7 @@ class MembershipManager:
             self._peer.request_ids.next(),
             action,
             body.name,
-            body.directory,
+            body.directory_id,
             body.raft_address,
             body.api_address,
             key or "",

@@ -68,7 +68,7 @@ _ACK_TIMEOUT_SECONDS: Final = 1.0  # Unacknowledged samples are sent again after
 _BASELINE_BUCKETS: Final = 60  # The number of buckets kept while no task runs, as the next task's baseline.
 _BASELINE_HOST_LOADS: Final = 10  # The same for the readings of the machine's load.
 
-_DEFAULT_EXPECTATION: Final = traffic.TrafficExpected(error_share_below=0.01)
+_DEFAULT_EXPECTATION: Final = traffic.TrafficExpected(max_error_rate=0.01)
 _ALL_TRAFFIC_PROBE: Final = TrafficProbe(traffic.TrafficParameters(), _DEFAULT_EXPECTATION)
 
 _SECONDS_PER_MINUTE: Final = 60
@@ -271,9 +271,8 @@ class SampleReporter:
         task_id, _, load_index = key.rpartition("/")
         if (task := self._peer.state.tasks.get(task_id)) is not None:
             kinds_and_subjects = [(assertion.kind, assertion.subject) for assertion in task.orchestration.assertions]
-            # `LEDGER` is the name of a write audit in experiment documents.
             assertion_index = kinds_and_subjects.index(
-                (AssertionKind.LEDGER, task.orchestration.load[int(load_index)].name)
+                (AssertionKind.AUDIT, task.orchestration.load[int(load_index)].name)
             )
             self._add(
                 task_id,
@@ -380,15 +379,14 @@ class SampleReporter:
                     self._probe_sources[f"{task_id}/{index}"] = task_id, ProbeSource(index)
             for index, load in enumerate(task.orchestration.load):
                 senders = assigned_nodes(load.source_nodes, task, state.nodes)
-                # `ledger` is the name of a write audit in experiment documents.
-                if self._peer.name in senders and load.parameters.ledger is not None:
+                if self._peer.name in senders and load.parameters.audit is not None:
                     read_back_due = task.status is TaskStatus.RECOVERING
                     write_audits[f"{task_id}/{index}"] = WriteAuditRequest(
                         load.parameters,
                         len(senders),
                         read_back_due,
                         read_timeout_seconds(task.orchestration),
-                        task.orchestration.recover_within_seconds,
+                        task.orchestration.recovery_timeout_seconds,
                         have_faults_begun=task.may_have_injected,
                         faults_ended_ms=task.recovering_since_ms,
                     )

@@ -30,7 +30,7 @@ from raftchaos.core.ports.scan import ScanCommand, ScanReply
 from raftchaos.errors import Forbidden, NotFound, RaftchaosError, Refused, ScanEndCause, ScanEnded, UsageError
 from raftchaos.hints import InspectWith
 from raftchaos.model.api.scan_report import ScanReport
-from raftchaos.model.api.scans import ExchangeAnswer
+from raftchaos.model.api.scans import ExchangeResponse
 from raftchaos.model.reasons.execution import DeadlinePassed
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.scan import ScanClientLost, ScanDisturbed, ScanObstacle, ScanTraceLost
@@ -48,7 +48,7 @@ _END_TIMEOUT_SECONDS: Final = limits.REVERT_BUDGET
 _CAUSE_BY_STATUS: Final = {
     TaskStatus.COMPLETED: ScanEndCause.FINISHED,
     TaskStatus.HALTED: ScanEndCause.HALTED,
-    TaskStatus.CANCELLED: ScanEndCause.CANCELED,
+    TaskStatus.CANCELLED: ScanEndCause.CANCELLED,
 }
 _CAUSE_BY_REASON: Final[dict[type, ScanEndCause]] = {
     DeadlinePassed: ScanEndCause.DEADLINE,
@@ -116,14 +116,14 @@ class ScanRelay:
         await self._send(task_id, is_first=not client.has_opened)
         client.has_opened = True
 
-    async def exchange(self, task_id: str, sequence: int, faults: Sequence[TrialFault]) -> ExchangeAnswer:
+    async def exchange(self, task_id: str, sequence: int, faults: Sequence[TrialFault]) -> ExchangeResponse:
         await self._authorize(task_id)
         validated_faults = self._validate(self._client_of(task_id), faults)
         try:
             reply = await self._send(task_id, sequence=sequence, faults=validated_faults)
         except Refused as error:
             raise UsageError(error.message) from None
-        return ExchangeAnswer(reply.trace, reply.has_more)
+        return ExchangeResponse(reply.trace, reply.has_more)
 
     async def renew(self, task_id: str) -> None:
         await self._authorize(task_id)
@@ -190,7 +190,7 @@ class ScanRelay:
     # ---- The end of a scan
 
     async def run(self) -> None:
-        """End the scans whose clients have fallen silent, until canceled."""
+        """End the scans whose clients have fallen silent, until cancelled."""
         while True:
             self._tasks_changed.clear()
             scans = [task for task in self._peer.state.tasks.values() if self._is_local_scan(task)]

@@ -158,7 +158,7 @@ class TemporaryProxyManager:
         await self.remove_orphans()
 
     async def run(self) -> None:
-        """Remove orphans until canceled."""
+        """Remove orphans until cancelled."""
         while True:
             await asyncio.sleep(_EXPIRY_CHECK_SECONDS)
             await self.remove_orphans()

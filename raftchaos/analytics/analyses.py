@@ -42,8 +42,8 @@ def forecast_metric(
     horizon = skipped_steps + math.ceil(seconds / series.step)
     model = fit_model(series, horizon, requested_periods(series, periods))
     forecast = to_forecast(metric, model, model.predict(horizon), value_bounds(metric))
-    points = tuple(_widened_to_resolution(metric, point) for point in forecast.expected[skipped_steps:])
-    return replace(forecast, expected=points, unit=unit_of(metric))
+    points = tuple(_widened_to_resolution(metric, point) for point in forecast.points[skipped_steps:])
+    return replace(forecast, points=points, unit=unit_of(metric))
 
 
 def decompose_metric(metric: str, series: Series, raw: Series, periods: Sequence[float] = ()) -> Decomposition:

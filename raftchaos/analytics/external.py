@@ -90,10 +90,10 @@ class ExternalSeries:
         model = fit_model(self._series, horizon, self._periods)
         bounds = (0.0, math.inf) if self._series.readings.min() >= 0 else UNBOUNDED
         forecast = to_forecast(self._name, model, model.predict(horizon), bounds)
-        if forecast.expected[-1].at > _LAST_FORECAST_TIME:
+        if forecast.points[-1].at > _LAST_FORECAST_TIME:
             raise UsageError("the forecast would end after the year 9000", hint="use a shorter --horizon")
-        points = tuple(replace(point, at=self._calendar_time(point.at)) for point in forecast.expected)
-        return replace(forecast, expected=points)
+        points = tuple(replace(point, at=self._calendar_time(point.at)) for point in forecast.points)
+        return replace(forecast, points=points)
 
     def _calendar_time(self, grid_time: float) -> float:
         if not self._is_monthly:

@@ -21,8 +21,7 @@ def fault_period(task: TaskView, now_ms: int) -> tuple[float, float]:
         Refused: No fault of the task is known to have been active.
     """
     runs = [run for step in task.steps for run in step.runs if run.active_ms or run.granted_ms]
-    # `shed` names the details that were omitted to limit the size of the stored task.
-    omitted_details = task.shed or ()
+    omitted_details = task.omitted_fields or ()
     if not runs and "runs" in omitted_details and task.started_ms:
         # There were too many runs to store, so use the times of the whole task. `recovering_ms` is the time at which
         # the task began its recovery, which follows the faults.

@@ -84,7 +84,7 @@ _REPORT_QUERY: Final = {
 }
 # Peers use these parameters to fetch each other's records of a task, from which they build the task's report.
 _RECORD_QUERY: Final = {
-    "asked": "true: also include the task itself, with its experiment and its runs",
+    "includeTask": "true: also include the task itself, with its experiment and its runs",
     "until": "for a running task: include data up to this time, in milliseconds since 1970-01-01 UTC",
     **_CONSISTENCY_QUERY,
 }
@@ -115,13 +115,13 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("GET", "/nodes", Role.VIEWER, queries.nodes, cluster.Nodes, query=_CONSISTENCY_QUERY),
     _api("GET", "/nodes/{name}", Role.VIEWER, queries.node, cluster.NodeView, query=_CONSISTENCY_QUERY),
     _api("POST", "/nodes/{name}/drain", Role.OPERATOR, mutations.drain, cluster.NodeView),
-    _api("POST", "/nodes/{name}/undrain", Role.OPERATOR, mutations.undrain, cluster.NodeView),
+    _api("POST", "/nodes/{name}/uncordon", Role.OPERATOR, mutations.uncordon, cluster.NodeView),
     _api("POST", "/nodes/{name}/promote", Role.ADMIN, mutations.promote, cluster.NodeView),
-    _api("DELETE", "/nodes/{name}", Role.ADMIN, mutations.remove_node, cluster.RemovalAnswer),
+    _api("DELETE", "/nodes/{name}", Role.ADMIN, mutations.remove_node, cluster.RemovalResponse),
     _api("GET", "/tasks", Role.VIEWER, queries.tasks, tasks.Tasks, query=_PAGE_QUERY),
     _api("POST", "/tasks", Role.OPERATOR, mutations.submit, tasks.TaskView, body=tasks.TaskBody),
-    _api("POST", "/tasks/preview", Role.VIEWER, mutations.preview, tasks.PreviewAnswer, body=tasks.PreviewBody),
-    _api("POST", "/documents/check", Role.VIEWER, documents.check, tasks.CheckAnswer, body=tasks.CheckBody),
+    _api("POST", "/tasks/preview", Role.VIEWER, mutations.preview, tasks.PreviewResponse, body=tasks.PreviewBody),
+    _api("POST", "/documents/check", Role.VIEWER, documents.check, tasks.CheckResponse, body=tasks.CheckBody),
     _api("GET", "/tasks/{id}", Role.VIEWER, queries.task, tasks.TaskView, query=_CONSISTENCY_QUERY),
     _api("GET", "/tasks/{id}/report", Role.VIEWER, reports.report, TaskReport, query=_REPORT_QUERY),
     _api("GET", "/tasks/{id}/page", Role.VIEWER, reports.page, query=_CONSISTENCY_QUERY, media_type="text/html"),
@@ -136,10 +136,10 @@ ROUTES: Final[tuple[Route, ...]] = (
         "/scans/{id}/exchange",
         Role.OPERATOR,
         scans.exchange,
-        scan_types.ExchangeAnswer,
+        scan_types.ExchangeResponse,
         body=scan_types.ExchangeBody,
     ),
-    _api("POST", "/scans/{id}/renew", Role.OPERATOR, scans.renew, scan_types.RenewalAnswer),
+    _api("POST", "/scans/{id}/renew", Role.OPERATOR, scans.renew, scan_types.RenewalResponse),
     _api("POST", "/scans/{id}/finish", Role.OPERATOR, scans.finish, tasks.TaskView, body=scan_types.FinishScanBody),
     _api("GET", "/schedules", Role.VIEWER, schedules.schedules, schedule_types.Schedules, query=_CONSISTENCY_QUERY),
     _api("POST", "/schedules", Role.OPERATOR, schedules.save, schedule_types.ScheduleView, body=tasks.PreviewBody),
@@ -161,7 +161,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         tasks.TaskView,
         body=schedule_types.TriggerBody,
     ),
-    _api("DELETE", "/schedules/{name}", Role.OPERATOR, schedules.delete_schedule, cluster.RemovalAnswer),
+    _api("DELETE", "/schedules/{name}", Role.OPERATOR, schedules.remove_schedule, cluster.RemovalResponse),
     _api("GET", "/templates", Role.VIEWER, scenarios.templates, scenario_types.Templates),
     _api("GET", "/freezes", Role.VIEWER, schedules.freezes, schedule_types.Freezes, query=_CONSISTENCY_QUERY),
     _api(
@@ -172,11 +172,11 @@ ROUTES: Final[tuple[Route, ...]] = (
         schedule_types.Freezes,
         body=schedule_types.FreezeBody,
     ),
-    _api("DELETE", "/freezes/{id}", Role.OPERATOR, schedules.delete_freeze, cluster.RemovalAnswer),
+    _api("DELETE", "/freezes/{id}", Role.OPERATOR, schedules.remove_freeze, cluster.RemovalResponse),
     _api("GET", "/events", Role.VIEWER, events.events, query=_EVENTS_QUERY, media_type="text/event-stream"),
     _api("GET", "/audit", Role.ADMIN, queries.audit, access_types.AuditTrail, query=_AUDIT_QUERY),
-    _api("POST", "/halt", Role.OPERATOR, mutations.halt, cluster.HaltAnswer, body=cluster.HaltBody),
-    _api("POST", "/resume", Role.ADMIN, mutations.resume, cluster.ResumeAnswer, body=cluster.ResumeBody),
+    _api("POST", "/halt", Role.OPERATOR, mutations.halt, cluster.HaltResponse, body=cluster.HaltBody),
+    _api("POST", "/resume", Role.ADMIN, mutations.resume, cluster.ResumeResponse, body=cluster.ResumeBody),
     _api("GET", "/proxies", Role.VIEWER, forward_to_node(queries.proxies), faults.Proxies, query=_NODE_QUERY),
     _api(
         "POST",
@@ -192,7 +192,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         "/proxies/{name}",
         Role.ADMIN,
         forward_to_node(mutations.remove_proxy),
-        cluster.RemovalAnswer,
+        cluster.RemovalResponse,
         query=_NODE_QUERY,
     ),
     _api(
@@ -212,7 +212,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         body=RedirectBody,
     ),
     _api("POST", "/proxy-owners/{id}/renew", Role.ADMIN, temporary_proxies.renew, OwnedProxies),
-    _api("DELETE", "/proxy-owners/{id}", Role.ADMIN, temporary_proxies.release, cluster.RemovalAnswer),
+    _api("DELETE", "/proxy-owners/{id}", Role.ADMIN, temporary_proxies.release, cluster.RemovalResponse),
     _api(
         "GET",
         "/faults/active",
@@ -243,7 +243,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         "/analytics/series/{metric}",
         Role.VIEWER,
         forward_to_node(analytics.series),
-        analytics_types.SeriesAnswer,
+        analytics_types.SeriesResponse,
         query=_SERIES_QUERY,
     ),
     _api(
@@ -251,7 +251,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         "/analytics/trends/{metric}",
         Role.VIEWER,
         forward_to_node(analytics.trend),
-        analytics_types.TrendAnswer,
+        analytics_types.TrendResponse,
         query=_TREND_QUERY,
     ),
     _api(
@@ -259,7 +259,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         "/analytics/forecasts/{metric}",
         Role.VIEWER,
         forward_to_node(analytics.forecast),
-        analytics_types.ForecastAnswer,
+        analytics_types.ForecastResponse,
         query=_HORIZON_QUERY,
     ),
     _api(
@@ -267,7 +267,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         "/analytics/decompositions/{metric}",
         Role.VIEWER,
         forward_to_node(analytics.decomposition),
-        analytics_types.DecompositionAnswer,
+        analytics_types.DecompositionResponse,
         query=_DECOMPOSITION_QUERY,
     ),
     _api(
@@ -283,7 +283,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         "/analytics/health",
         Role.VIEWER,
         forward_to_node(analytics.health),
-        analytics_types.HealthAnswer,
+        analytics_types.HealthResponse,
         query=_NODE_QUERY,
     ),
     _api(
@@ -291,13 +291,13 @@ ROUTES: Final[tuple[Route, ...]] = (
         "/analytics/impact/{id}",
         Role.VIEWER,
         forward_to_node(analytics.impact),
-        analytics_types.ImpactAnswer,
+        analytics_types.ImpactResponse,
         query=_NODE_QUERY,
     ),
     _api(
         "GET", "/analytics/report/{id}", Role.VIEWER, reports.task_record, query=_RECORD_QUERY, media_type=OCTET_STREAM
     ),
-    _api("POST", "/join", Role.OPEN, mutations.join, cluster.JoinAnswer, body=cluster.JoinBody),
+    _api("POST", "/join", Role.OPEN, mutations.join, cluster.JoinResponse, body=cluster.JoinBody),
     _api("GET", "/session", Role.OPEN, access.session, access_types.SessionView),
     _api("GET", "/tokens", Role.ADMIN, access.tokens, access_types.Tokens, query=_CONSISTENCY_QUERY),
     _api("POST", "/tokens", Role.ADMIN, access.create_token, access_types.IssuedToken, body=access_types.TokenBody),

@@ -6,7 +6,7 @@ A *probe* is a repeated check of the service's health.
 The state holds an unfinished task in full (`Task`), but only a summary of a finished one (`FinishedTask`). Both types
 can be converted to a `TaskRow`, for lists, or to a `TaskView`, which adds the steps and runs. A summary has a size
 limit. Its field `omitted_details` lists the details that were dropped to meet the limit. The API calls this field
-`shed`.
+`omittedFields`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from raftchaos.model.api.tasks import (
     BreachPoint,
     DependencyCalls,
     NodeOutcome,
-    ProbeCountsUnderFaults,
+    ProbeCountsDuringFaults,
     ProbeOutcome,
     ReasonView,
     ResponseTimes,
@@ -193,10 +193,7 @@ def _summary_view(task: FinishedTask, now_ms: int) -> TaskView:
 
 
 def _summary_row(task: FinishedTask) -> TaskRow:
-    """Return the row of a finished task.
-
-    `disarmed` lists the safety checks that the experiment disabled. `broke_in` is the point at which the service broke.
-    """
+    """Return the row of a finished task."""
     started_step_numbers = [step.index + 1 for step in task.steps if step.status not in NOT_STARTED_STATUSES]
     # `granted_ms` is the time at which a run was allowed to start, or 0 if it never was.
     started_step_numbers += [run.id.step + 1 for run in task.runs if run.granted_ms]
@@ -207,14 +204,14 @@ def _summary_row(task: FinishedTask) -> TaskRow:
         description=task.description,
         mode=task.mode,
         status=task.status,
-        final=task.status,
+        final_status=task.status,
         verdict=task.verdict,
         reason=task.reason,
         reason_category=task.explanation.category,
         reasons=tuple(map(reason_view, task.explanation.reasons)),
         targets=tuple(task.nodes),
         max_nodes=task.max_nodes,
-        disarmed=task.disabled_safeguards,
+        disabled_safeguards=task.disabled_safeguards,
         submitted_ms=task.submitted_ms,
         started_ms=task.started_ms,
         recovering_ms=task.recovering_ms,
@@ -231,10 +228,10 @@ def _summary_row(task: FinishedTask) -> TaskRow:
         outcomes=task.outcomes,
         nodes_omitted=task.nodes_omitted,
         service=_service_outcome(task.evaluation),
-        shed=task.omitted_details,
+        omitted_fields=task.omitted_details,
         url=task.url,
         approved_by=task.approved_by,
-        broke_in=_breach_point(task.evaluation),
+        breach=_breach_point(task.evaluation),
     )
 
 
@@ -244,48 +241,38 @@ def reason_view(reason: AnyReason) -> ReasonView:
 
 
 def _service_outcome(evaluation: Evaluation) -> ServiceOutcome:
-    """Return what the task observed about the service under test.
-
-    Four fields of the result hold sentences for users:
-
-    - `clients` says what the service's clients experienced during the faults.
-    - `broken` says why the service did not recover.
-    - `unknown` says why the outcome is unknown.
-    - `survived` says how long faults were active and how many checks failed during that time.
-    """
+    """Return what the task observed about the service under test."""
     return ServiceOutcome(
-        clients=describe(evaluation.client_summary),
+        client_summary=describe(evaluation.client_summary),
         recovered_ms=evaluation.recovered_ms,
-        broken=describe(evaluation.recovery_failure),
-        unknown=describe(evaluation.inconclusive_reason),
+        recovery_failure=describe(evaluation.recovery_failure),
+        inconclusive_reason=describe(evaluation.inconclusive_reason),
         probes=tuple(map(_probe_outcome, evaluation.probes)),
         assertions=tuple(
-            AssertionOutcome(result.name, result.held, describe(result.reason), result.kind, reason_view(result.reason))
+            AssertionOutcome(
+                result.name, result.passed, describe(result.reason), result.kind, reason_view(result.reason)
+            )
             for result in evaluation.assertions
         ),
-        survived=describe(evaluation.fault_summary),
+        fault_summary=describe(evaluation.fault_summary),
         dependency_calls=tuple(DependencyCalls(**asdict(calls)) for calls in evaluation.dependency_calls),
     )
 
 
 def _probe_outcome(summary: StoredProbeSummary) -> ProbeOutcome:
-    """Return the API view of a probe's results.
-
-    `asked` counts all checks, `bad` the failed checks, and `unknown` the checks that could not run. `found` is the
-    latest measured value. `under` holds the counts for the time when faults were active.
-    """
+    """Return the API view of a probe's results."""
     counts = summary.counts_during_faults
     return ProbeOutcome(
         name=summary.name,
-        asked=summary.total,
-        bad=summary.failed,
-        unknown=summary.not_run,
-        found=summary.latest_value,
-        under=ProbeCountsUnderFaults(counts.asked, counts.bad, counts.outage_ms),
-        before=_response_times(summary.latency_before),
-        faults=_response_times(summary.latency_during),
-        after=_response_times(summary.latency_after),
-        below_ms=summary.latency_limit_ms,
+        total=summary.total,
+        failed=summary.failed,
+        not_run=summary.not_run,
+        last_value=summary.latest_value,
+        during_faults=ProbeCountsDuringFaults(counts.total, counts.failed, counts.outage_ms),
+        latency_before=_response_times(summary.latency_before),
+        latency_during=_response_times(summary.latency_during),
+        latency_after=_response_times(summary.latency_after),
+        max_latency_ms=summary.latency_limit_ms,
     )
 
 
@@ -300,7 +287,7 @@ def _breach_point(evaluation: Evaluation) -> BreachPoint | None:
 
 
 def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
-    """Return the row of an unfinished task. `final` is the status with which the task will end, if already known."""
+    """Return the row of an unfinished task."""
     failed_step_indexes = {run.id.step for run in runs if run.status in FAILED_STATUSES}
     return TaskRow(
         id=task.id,
@@ -308,14 +295,14 @@ def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
         description=task.orchestration.description,
         mode=task.orchestration.mode,
         status=task.status,
-        final=task.final_status,
+        final_status=task.final_status,
         verdict=None,
         reason=describe_explanation(task.explanation),
         reason_category=task.explanation.category,
         reasons=tuple(map(reason_view, task.explanation.reasons)),
         targets=task.targets,
         max_nodes=task.max_nodes,
-        disarmed=tuple(task.orchestration.disarmed_safety_nets),
+        disabled_safeguards=tuple(task.orchestration.disabled_safeguards),
         submitted_ms=task.submitted_ms,
         started_ms=task.started_ms,
         recovering_ms=task.recovering_since_ms,
@@ -327,12 +314,12 @@ def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
         progress=round(completed_fraction(task, runs, now_ms), 4),
         failed_steps=tuple(task.orchestration.steps[step].name for step in sorted(failed_step_indexes)),
         approved_by=task.approved_by,
-        broke_in=_breach_point(task.evaluation),
+        breach=_breach_point(task.evaluation),
     )
 
 
 def _run_view(run: Run) -> RunView:
-    """Return the view of a run. `why` is the run's `reason` in plain words."""
+    """Return the view of a run."""
     return RunView(
         id=str(run.id),
         iteration=run.id.iteration,
@@ -347,6 +334,6 @@ def _run_view(run: Run) -> RunView:
         duration_seconds=run.duration_seconds,
         reason=run.reason,
         effects=run.effects,
-        why=explain_run_reason(run.reason),
+        message=explain_run_reason(run.reason),
         coverage=tuple(map(Coverage.from_effect, run.effects)),
     )

@@ -19,7 +19,14 @@ from raftchaos.core.ports.api_backend import PeerServices, ProxyRecord, no_quoru
 from raftchaos.core.ports.components import ReplicaStatus
 from raftchaos.core.stats.health import MIN_HEALTHY_SCORE
 from raftchaos.model.api.analytics import HealthScore
-from raftchaos.model.api.cluster import ClusterStatus, HaltView, InsightWarning, NodeCounts, NodeView, NoticeCounts
+from raftchaos.model.api.cluster import (
+    ClusterStatus,
+    HaltView,
+    InsightWarning,
+    NodeCounts,
+    NodeView,
+    NotificationCounts,
+)
 from raftchaos.model.api.faults import FaultTypeView, ProxyView
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.schema.json_schema import schema_of
@@ -50,11 +57,7 @@ def envelope(index: int, stale_reason: str) -> EnvelopeFields:
 
 
 def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> ClusterStatus:
-    """Return the status of this peer and its cluster.
-
-    `unsafe` lists the reasons not to start an experiment now, and `faulty` lists the nodes on which faults may be
-    active. `confirmed_ms` is the last time at which a majority confirmed that this peer is up to date.
-    """
+    """Return the status of this peer and its cluster."""
     replica = services.status()
     state = services.state
     health = services.health()
@@ -84,12 +87,12 @@ def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> Clus
         confirmed_ms=int(services.last_confirmed_at * 1000),
         halted=bool(halts),
         halts=tuple(HaltView(halt.id, halt.reason, halt.origin, halt.wall_ms) for halt in halts),
-        unsafe=tuple(unsafe_reasons),
-        faulty=tuple(nodes_with_faults),
+        unsafe_reasons=tuple(unsafe_reasons),
+        nodes_with_faults=tuple(nodes_with_faults),
         nodes=node_counts(state),
         tasks_unfinished=len(state.tasks),
         tasks_finished=len(state.finished_tasks),
-        notices=NoticeCounts(len(state.notices), state.notices_dropped),
+        notifications=NotificationCounts(len(state.notices), state.notices_dropped),
         active_faults=tuple(services.active_faults()),
         commit_index=replica.commit_index,
         last_term=replica.last_term,
@@ -185,11 +188,7 @@ def _node_view(
     replication_lag: Mapping[str, int],
     envelope_fields: EnvelopeFields,
 ) -> NodeView:
-    """Build the view of a node.
-
-    `called` lists the proxies that clients have used recently. `behind` is the number of committed log entries that the
-    node has not acknowledged.
-    """
+    """Build the view of a node."""
     name = node.name
     quorum = replica.quorum
     is_observer = node.name in replica.observers
@@ -203,7 +202,7 @@ def _node_view(
     return NodeView(
         name=name,
         incarnation=node.incarnation,
-        directory=node.data_directory_id,
+        directory_id=node.data_directory_id,
         raft_address=node.raft_address,
         api_address=node.api_address,
         status=node.status,
@@ -211,7 +210,7 @@ def _node_view(
         labels=node.labels,
         capabilities=node.capabilities,
         proxies=node.proxies,
-        called=node.recently_used_proxies,
+        recently_used_proxies=node.recently_used_proxies,
         version=node.version,
         failed_index=node.failed_index,
         reasons=node.reasons,
@@ -223,7 +222,7 @@ def _node_view(
         # Only the leader has connections to observers, so other peers cannot tell whether one is reachable. Use the
         # node's status instead: the leader marks an unresponsive observer as failed.
         reachable=node.status is not NodeStatus.FAILED if is_observer else name in quorum.reachable,
-        behind=0 if name == replica.leader else replication_lag.get(name),
+        lag_entries=0 if name == replica.leader else replication_lag.get(name),
         live_runs=tuple(live_runs),
         **envelope_fields,
     )

@@ -57,10 +57,10 @@ class HttpsPlan:
         """Combine the hosts that the user has named with those for which the peer has proxies."""
         hosts: dict[HostPattern, ProxyView | None] = {}
         # A proxy that decrypts is preferred to one that only relays.
-        for proxy in sorted(configured_proxies, key=lambda proxy: not proxy.own_certificate):
+        for proxy in sorted(configured_proxies, key=lambda proxy: not proxy.generated_certificate):
             host, port, is_https = parse_service(proxy.upstream)
             relays_https = port == _HTTPS_PORT and _is_remote_name(host) and not (is_https or proxy.certificate)
-            if proxy.own_certificate or relays_https:
+            if proxy.generated_certificate or relays_https:
                 hosts.setdefault(HostPattern(host.lower(), port), proxy)
         for pattern in named_hosts:
             is_usual_https = pattern.port in (None, _HTTPS_PORT) and _is_remote_name(pattern.host)
@@ -85,7 +85,7 @@ class HttpsPlan:
                 proxy or await trial_proxies.open("certificate", https_upstream(pattern.host, pattern.port))
                 for pattern, proxy in self.hosts.items()
             ]
-        return "".join(proxy.own_certificate for proxy in proxies)
+        return "".join(proxy.generated_certificate for proxy in proxies)
 
 
 def https_upstream(host: str, port: int | None) -> str:

@@ -72,7 +72,7 @@ class NameRelay:
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def _start_task(self, coroutine: Coroutine[None, None, None], sock: socket.socket) -> asyncio.Task[None]:
-        """Start a task that owns a socket. The socket is closed even if the task is canceled before it has run."""
+        """Start a task that owns a socket. The socket is closed even if the task is cancelled before it has run."""
         task = asyncio.create_task(coroutine)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

@@ -122,7 +122,9 @@ class Router:
         if not self._peer_address or self._listeners.find(self._peer_address) is None:
             raise CaptureUnavailable(UnavailableReason.PEER_ELSEWHERE)
         # Any local user can create a proxy through the toxiproxy API, and must not get this program's connections.
-        configured = [proxy for proxy in proxies if proxy.upstream and not (proxy.temporary or proxy.of_toxiproxy)]
+        configured = [
+            proxy for proxy in proxies if proxy.upstream and not (proxy.temporary or proxy.managed_by_toxiproxy)
+        ]
         self._proxies_by_address = {_connectable_address(proxy.listen): proxy for proxy in configured}
         self._configured_proxies = {}
         for proxy in configured:

@@ -44,15 +44,15 @@ from raftchaos.client.transport import ATTEMPT_TIMEOUT_SECONDS, PREFIX, ApiReque
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.api.cluster import (
     ClusterStatus,
-    HaltAnswer,
     HaltBody,
-    JoinAnswer,
+    HaltResponse,
     JoinBody,
+    JoinResponse,
     Nodes,
     NodeView,
-    RemovalAnswer,
-    ResumeAnswer,
+    RemovalResponse,
     ResumeBody,
+    ResumeResponse,
 )
 from raftchaos.model.api.faults import (
     FaultTypes,
@@ -151,9 +151,9 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         """Drain a node, so that it receives no new runs while its current ones finish. Return the node."""
         return await self._post(f"/nodes/{path_segment(name)}/drain", NodeView)
 
-    async def undrain(self, name: str) -> NodeView:
+    async def uncordon(self, name: str) -> NodeView:
         """Let a drained node receive runs again. Return the node."""
-        return await self._post(f"/nodes/{path_segment(name)}/undrain", NodeView)
+        return await self._post(f"/nodes/{path_segment(name)}/uncordon", NodeView)
 
     async def promote(self, name: str) -> NodeView:
         """Promote an observer (a non-voting member) to a voter, and return the node.
@@ -166,14 +166,14 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
 
     async def remove_node(self, name: str) -> None:
         """Remove a node from the cluster. Raise Refused if the node is alive and has runs."""
-        await self._delete(f"/nodes/{path_segment(name)}", RemovalAnswer, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS)
+        await self._delete(f"/nodes/{path_segment(name)}", RemovalResponse, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS)
 
-    async def join(self, body: JoinBody) -> JoinAnswer:
+    async def join(self, body: JoinBody) -> JoinResponse:
         """Add a new peer to the cluster.
 
         Raise Conflict if `body.name` is already used by a peer with a different data directory.
         """
-        return await self._post("/join", JoinAnswer, body, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS)
+        return await self._post("/join", JoinResponse, body, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS)
 
     async def metrics(self, *, peer: str | None = None) -> str:
         """Return the metrics of a peer in the Prometheus text format."""
@@ -223,10 +223,10 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
 
     # ---- Halts and faults
 
-    async def halt(self, reason: str, halt_id: str = "") -> HaltAnswer:
+    async def halt(self, reason: str, halt_id: str = "") -> HaltResponse:
         """Revert all faults and start no new ones. All peers are contacted in parallel; one response suffices."""
         body = HaltBody(reason, halt_id or f"halt-{os.urandom(8).hex()}")
-        requests = [asyncio.create_task(self._post("/halt", HaltAnswer, body, peer=peer)) for peer in self.peers]
+        requests = [asyncio.create_task(self._post("/halt", HaltResponse, body, peer=peer)) for peer in self.peers]
         try:
             for request in asyncio.as_completed(requests):
                 with suppress(RaftchaosError):
@@ -238,17 +238,16 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
             for request in requests:
                 request.cancel()
             outcomes = await asyncio.gather(*requests, return_exceptions=True)
-        acknowledgments = [response for response in outcomes if isinstance(response, HaltAnswer)]
+        acknowledgments = [response for response in outcomes if isinstance(response, HaltResponse)]
         if not acknowledgments:
             raise next(error for error in outcomes if isinstance(error, BaseException))
-        # `told` lists the nodes to which the halt was sent. `logged` says whether the halt is in the Raft log.
-        notified_nodes = sorted({name for response in acknowledgments for name in response.told})
-        is_logged = any(response.logged for response in acknowledgments)
-        return HaltAnswer(body.id, is_logged, tuple(notified_nodes))
+        notified_nodes = sorted({name for response in acknowledgments for name in response.notified_peers})
+        is_logged = any(response.committed for response in acknowledgments)
+        return HaltResponse(body.id, is_logged, tuple(notified_nodes))
 
-    async def resume(self, halts: Sequence[str] | None = None) -> ResumeAnswer:
+    async def resume(self, halts: Sequence[str] | None = None) -> ResumeResponse:
         """Lift the given halts, or all of them. This needs a quorum."""
-        return await self._post("/resume", ResumeAnswer, ResumeBody(None if halts is None else tuple(halts)))
+        return await self._post("/resume", ResumeResponse, ResumeBody(None if halts is None else tuple(halts)))
 
     async def faults(self) -> tuple[FaultTypeView, ...]:
         """Return the fault types that the peer knows, with their parameters."""
@@ -332,4 +331,4 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
             NotFound: The proxy does not exist.
             Refused: The proxy has an active fault.
         """
-        await self._delete(f"/proxies/{path_segment(name)}", RemovalAnswer, peer=peer or self.peers[0])
+        await self._delete(f"/proxies/{path_segment(name)}", RemovalResponse, peer=peer or self.peers[0])

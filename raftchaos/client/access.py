@@ -44,28 +44,22 @@ class AccessCalls(ClientBase):
         """Return all API tokens and join tokens, without their secrets."""
         return await self._get("/tokens", Tokens, fresh=True)
 
-    async def create_token(self, name: str, role: Role, seconds: float | None = None) -> IssuedToken:
-        """Create an API token with a lifetime of `seconds`. Raise Conflict if the name is in use.
+    async def create_token(self, name: str, role: Role, ttl_seconds: float | None = None) -> IssuedToken:
+        """Create an API token with a lifetime of `ttl_seconds`. Raise Conflict if the name is in use.
 
         The result contains the token's secret, which cannot be retrieved later.
         """
-        return await self._post("/tokens", IssuedToken, TokenBody(name, role, seconds))
+        return await self._post("/tokens", IssuedToken, TokenBody(name, role, ttl_seconds))
 
     async def create_certificate(
-        self, name: str, role: Role, request: str, seconds: float | None = None
+        self, name: str, role: Role, csr: str, ttl_seconds: float | None = None
     ) -> IssuedCertificate:
-        """Issue a client certificate with a lifetime of `seconds`.
+        """Issue a client certificate for a certificate signing request in PEM format."""
+        return await self._post("/tokens/certificate", IssuedCertificate, CertificateBody(name, role, csr, ttl_seconds))
 
-        `request` is a certificate signing request in PEM format.
-        """
-        return await self._post("/tokens/certificate", IssuedCertificate, CertificateBody(name, role, request, seconds))
-
-    async def create_join_token(self, *, seconds: float | None = None, single: bool = False) -> IssuedToken:
-        """Create a token with which new peers can join the cluster.
-
-        `seconds` is the token's lifetime. With `single`, only one peer can use the token.
-        """
-        return await self._post("/tokens/join", IssuedToken, JoinTokenBody(seconds, single))
+    async def create_join_token(self, *, ttl_seconds: float | None = None, single_use: bool = False) -> IssuedToken:
+        """Create a token with which new peers can join the cluster."""
+        return await self._post("/tokens/join", IssuedToken, JoinTokenBody(ttl_seconds, single_use))
 
     async def revoke_token(self, token: str) -> str:
         """Revoke a token and return its id.

@@ -14,14 +14,14 @@ from raftchaos.client.transport import PREFIX, ApiRequest
 from raftchaos.model.api.analytics import (
     AnalyticsResponse,
     Anomalies,
-    DecompositionAnswer,
-    ForecastAnswer,
-    HealthAnswer,
-    ImpactAnswer,
+    DecompositionResponse,
+    ForecastResponse,
+    HealthResponse,
+    ImpactResponse,
     Insights,
     Metrics,
-    SeriesAnswer,
-    TrendAnswer,
+    SeriesResponse,
+    TrendResponse,
 )
 
 R = TypeVar("R", bound=AnalyticsResponse)
@@ -52,13 +52,13 @@ class AnalyticsCalls(ClientBase):
         step: int | None = None,
         *,
         peer: str | None = None,
-    ) -> SeriesAnswer:
+    ) -> SeriesResponse:
         """Return the recorded values of a metric, at intervals of `step` seconds.
 
         An unknown metric raises NotFound, which lists the known ones.
         """
         query = {"start": start, "end": end, "stepSeconds": step}
-        return await self._query_analytics(f"/analytics/series/{path_segment(metric)}", SeriesAnswer, query, peer)
+        return await self._query_analytics(f"/analytics/series/{path_segment(metric)}", SeriesResponse, query, peer)
 
     async def trend(
         self,
@@ -69,10 +69,10 @@ class AnalyticsCalls(ClientBase):
         periods: Sequence[float] = (),
         *,
         peer: str | None = None,
-    ) -> TrendAnswer:
+    ) -> TrendResponse:
         """Return the trend of a metric, by default in the last hour. Arguments and errors are those of `decompose`."""
         query = _history_query(start, end, step, periods)
-        return await self._query_analytics(f"/analytics/trends/{path_segment(metric)}", TrendAnswer, query, peer)
+        return await self._query_analytics(f"/analytics/trends/{path_segment(metric)}", TrendResponse, query, peer)
 
     async def decompose(
         self,
@@ -83,7 +83,7 @@ class AnalyticsCalls(ClientBase):
         periods: Sequence[float] = (),
         *,
         peer: str | None = None,
-    ) -> DecompositionAnswer:
+    ) -> DecompositionResponse:
         """Split a metric into a trend, seasons (periodic patterns) and a remainder. The default range is the last week.
 
         `step` is the interval between values, and `periods` are the lengths of the seasons, all in seconds. By default
@@ -95,7 +95,7 @@ class AnalyticsCalls(ClientBase):
         """
         query = _history_query(start, end, step, periods)
         return await self._query_analytics(
-            f"/analytics/decompositions/{path_segment(metric)}", DecompositionAnswer, query, peer
+            f"/analytics/decompositions/{path_segment(metric)}", DecompositionResponse, query, peer
         )
 
     async def forecast(
@@ -108,27 +108,29 @@ class AnalyticsCalls(ClientBase):
         step: int | None = None,
         periods: Sequence[float] = (),
         peer: str | None = None,
-    ) -> ForecastAnswer:
+    ) -> ForecastResponse:
         """Forecast a metric for `horizon` minutes. The other arguments select its history, as for `decompose`."""
         query = {"horizon": horizon, **_history_query(start, end, step, periods)}
-        return await self._query_analytics(f"/analytics/forecasts/{path_segment(metric)}", ForecastAnswer, query, peer)
+        return await self._query_analytics(
+            f"/analytics/forecasts/{path_segment(metric)}", ForecastResponse, query, peer
+        )
 
     async def insights(self, *, peer: str | None = None) -> Insights:
         """Return the current predictions, and the accuracy of earlier ones."""
         return await self._query_analytics("/analytics/insights", Insights, {}, peer)
 
-    async def health(self, *, peer: str | None = None) -> HealthAnswer:
+    async def health(self, *, peer: str | None = None) -> HealthResponse:
         """Return the health score for the last minute, and the factors that contribute to it."""
-        return await self._query_analytics("/analytics/health", HealthAnswer, {}, peer)
+        return await self._query_analytics("/analytics/health", HealthResponse, {}, peer)
 
-    async def impact(self, task: str, *, peer: str | None = None) -> ImpactAnswer:
+    async def impact(self, task: str, *, peer: str | None = None) -> ImpactResponse:
         """Return the impact of a task on latency and errors.
 
         Raises:
             NotFound: The task does not exist.
             Refused: No fault of the task was active.
         """
-        return await self._query_analytics(f"/analytics/impact/{path_segment(task)}", ImpactAnswer, {}, peer)
+        return await self._query_analytics(f"/analytics/impact/{path_segment(task)}", ImpactResponse, {}, peer)
 
     async def raw_analytics(
         self, path: str, query: Mapping[str, str], *, peer: str, max_bytes: int, timeout: float

@@ -162,7 +162,7 @@ async def fetch_authority(address: str, fingerprint: str) -> bytes:
     if not fingerprint:
         raise Refused(
             "the token does not say which cluster it is for",
-            hint="give the complete token, as TOKEN@FINGERPRINT, or `raftchaos login HOST:PORT --ca FILE`",
+            hint="give the complete token, as TOKEN@FINGERPRINT, or `raftchaos login HOST:PORT --ca-file FILE`",
         )
     try:
         return await fetch_pinned_ca(*parse_address(address), fingerprint, now=time.time())

@@ -14,7 +14,7 @@ from raftchaos.client.transport import ATTEMPT_TIMEOUT_SECONDS, RETRY_DELAY_SECO
 from raftchaos.errors import ProxyUnavailable, RaftchaosError, ScanEndCause, ScanEnded, UsageError
 from raftchaos.model.api.base import ApiRequestBody, ApiResponse
 from raftchaos.model.api.scan_report import ScanReport
-from raftchaos.model.api.scans import ExchangeAnswer, ExchangeBody, FinishScanBody, RenewalAnswer, ScanBody
+from raftchaos.model.api.scans import ExchangeBody, ExchangeResponse, FinishScanBody, RenewalResponse, ScanBody
 from raftchaos.model.api.tasks import CancelBody, TaskView
 from raftchaos.model.scan.trials import Trace, TrialFault, merge_traces
 
@@ -46,8 +46,8 @@ class ScanSession(ClientBase):
         self._has_ended = False  # Whether the peer has confirmed the end of the task.
         self._lock = asyncio.Lock()
         self._sequence = 0
-        # A canceled exchange may have fetched calls from the proxies, so it is repeated before the next one.
-        self._canceled_exchange: ExchangeBody | None = None
+        # A cancelled exchange may have fetched calls from the proxies, so it is repeated before the next one.
+        self._cancelled_exchange: ExchangeBody | None = None
         self._undelivered_traces: list[Trace] = []
 
     @classmethod
@@ -75,16 +75,16 @@ class ScanSession(ClientBase):
     async def exchange(self, faults: Sequence[TrialFault]) -> Trace:
         """Make exactly these faults active, and return the trace since the previous exchange once they are in effect.
 
-        If the call is canceled, the faults may or may not have been replaced, and the next call returns the trace.
+        If the call is cancelled, the faults may or may not have been replaced, and the next call returns the trace.
 
         Raises:
             ScanEnded: The task has ended, or the peer does not respond. The error's `cause` says why.
             UsageError: A fault is invalid, or its proxy is not part of the scan. Nothing has changed.
         """
         async with self._lock:
-            if self._canceled_exchange is not None:
-                with contextlib.suppress(UsageError):  # The error belongs to the canceled call.
-                    await self._send_exchange(self._canceled_exchange)
+            if self._cancelled_exchange is not None:
+                with contextlib.suppress(UsageError):  # The error belongs to the cancelled call.
+                    await self._send_exchange(self._cancelled_exchange)
             for _ in range(_MAX_PAGES):
                 self._sequence += 1
                 answer = await self._send_exchange(ExchangeBody(self._sequence, tuple(faults)))
@@ -111,12 +111,12 @@ class ScanSession(ClientBase):
         self._has_ended = True
         return task
 
-    async def _send_exchange(self, body: ExchangeBody) -> ExchangeAnswer:
-        self._canceled_exchange = None
+    async def _send_exchange(self, body: ExchangeBody) -> ExchangeResponse:
+        self._cancelled_exchange = None
         try:
-            answer = await self._call("exchange", ExchangeAnswer, body)
+            answer = await self._call("exchange", ExchangeResponse, body)
         except asyncio.CancelledError:
-            self._canceled_exchange = body
+            self._cancelled_exchange = body
             raise
         self._undelivered_traces.append(answer.trace)
         return answer
@@ -125,7 +125,7 @@ class ScanSession(ClientBase):
         with contextlib.suppress(ScanEnded):  # The next exchange raises it again.
             while not self._has_ended:
                 await asyncio.sleep(_RENEWAL_INTERVAL_SECONDS)
-                await self._call("renew", RenewalAnswer)
+                await self._call("renew", RenewalResponse)
 
     async def _call(self, operation: str, response_type: type[A], body: ApiRequestBody | None = None) -> A:
         """Send one of the scan's requests. Any error other than a `UsageError` ends the session."""
@@ -165,4 +165,4 @@ class ScanSession(ClientBase):
             async with asyncio.timeout(_CANCEL_TIMEOUT_SECONDS):
                 await self._post(f"/tasks/{path_segment(self.task_id)}/cancel", TaskView, body, peer=self._peer)
         except (RaftchaosError, TimeoutError) as error:
-            log.debug("the scan was not canceled, so its lease will expire: %r", error)
+            log.debug("the scan was not cancelled, so its lease will expire: %r", error)

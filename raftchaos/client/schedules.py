@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from raftchaos.client.base import ClientBase, path_segment, random_id
-from raftchaos.model.api.cluster import RemovalAnswer
+from raftchaos.model.api.cluster import RemovalResponse
 from raftchaos.model.api.schedules import FreezeBody, Freezes, FreezeView, Schedules, ScheduleView, TriggerBody
 from raftchaos.model.api.tasks import PreviewBody, TaskView
 from raftchaos.model.state.impersonation import Impersonation
@@ -24,16 +24,18 @@ class ScheduleCalls(ClientBase):
         document: Mapping[str, Any],
         *,
         scenarios: Sequence[Mapping[str, Any]] = (),
-        mandate: Impersonation | None = None,
+        impersonation: Impersonation | None = None,
     ) -> ScheduleView:
         """Create or replace the schedule that a document defines.
 
         Args:
             document: A parsed `ChaosOrchestration` document, which describes an experiment.
             scenarios: The parsed `ChaosScenario` documents that `document` refers to.
-            mandate: The user on whose behalf the caller saves the schedule.
+            impersonation: The user on whose behalf the caller saves the schedule.
         """
-        return await self._post_document("/schedules", ScheduleView, PreviewBody(document, list(scenarios), mandate))
+        return await self._post_document(
+            "/schedules", ScheduleView, PreviewBody(document, list(scenarios), impersonation)
+        )
 
     async def schedules(self) -> tuple[ScheduleView, ...]:
         """Return all schedules, sorted by name."""
@@ -55,9 +57,9 @@ class ScheduleCalls(ClientBase):
         """Run the experiment of a schedule now, in addition to its regular times. Return the task."""
         return await self._post(f"/schedules/{path_segment(name)}/trigger", TaskView, TriggerBody(random_id(name)))
 
-    async def delete_schedule(self, name: str) -> None:
+    async def remove_schedule(self, name: str) -> None:
         """Delete a schedule. Tasks that it has started continue."""
-        await self._delete(f"/schedules/{path_segment(name)}", RemovalAnswer)
+        await self._delete(f"/schedules/{path_segment(name)}", RemovalResponse)
 
     async def freeze(self, from_ms: int, to_ms: int, *, reason: str = "") -> tuple[FreezeView, ...]:
         """Block new tasks during a period, given in milliseconds since the epoch. Return all freezes."""
@@ -70,4 +72,4 @@ class ScheduleCalls(ClientBase):
 
     async def thaw(self, freeze: str) -> None:
         """Delete the freeze with the given id."""
-        await self._delete(f"/freezes/{path_segment(freeze)}", RemovalAnswer)
+        await self._delete(f"/freezes/{path_segment(freeze)}", RemovalResponse)

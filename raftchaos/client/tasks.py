@@ -24,7 +24,7 @@ from raftchaos.client.transport import (
 )
 from raftchaos.errors import Busy, OutcomeUnknown, RaftchaosError, Unreachable
 from raftchaos.hints import InspectWith
-from raftchaos.model.api.tasks import CancelBody, PreviewAnswer, PreviewBody, RerunBody, TaskBody, Tasks, TaskView
+from raftchaos.model.api.tasks import CancelBody, PreviewBody, PreviewResponse, RerunBody, TaskBody, Tasks, TaskView
 from raftchaos.model.sse import ServerSentEvent
 from raftchaos.model.state.impersonation import Impersonation
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, TaskStatus
@@ -51,7 +51,7 @@ class TaskCalls(ClientBase):
         *,
         scenarios: Sequence[Mapping[str, Any]] = (),
         task_id: str | None = None,
-        mandate: Impersonation | None = None,
+        impersonation: Impersonation | None = None,
     ) -> TaskView:
         """Submit an experiment and return its task.
 
@@ -59,7 +59,8 @@ class TaskCalls(ClientBase):
             document: A parsed `ChaosOrchestration` document.
             scenarios: The parsed `ChaosScenario` documents that `document` refers to.
             task_id: The id of the task. By default, one is generated from the document's name.
-            mandate: The user on whose behalf the caller submits. That user's permissions apply as well as the caller's.
+            impersonation: The user on whose behalf the caller submits. That user's permissions apply as well as the
+            caller's.
 
         Raises:
             InvalidDocument: The document is invalid. The error lists all its problems.
@@ -71,7 +72,7 @@ class TaskCalls(ClientBase):
         submitted_id = task_id or new_task_id(document)
         try:
             return await self._post_document(
-                "/tasks", TaskView, TaskBody(document, list(scenarios), mandate, submitted_id)
+                "/tasks", TaskView, TaskBody(document, list(scenarios), impersonation, submitted_id)
             )
         except OutcomeUnknown as error:
             hint = InspectWith(f"raftchaos task show {submitted_id}", "whether it was accepted")
@@ -94,9 +95,9 @@ class TaskCalls(ClientBase):
 
     async def preview(
         self, document: Mapping[str, Any], *, scenarios: Sequence[Mapping[str, Any]] = ()
-    ) -> PreviewAnswer:
+    ) -> PreviewResponse:
         """Return what the experiment would do now and whether it would be accepted, without running it."""
-        return await self._post_document("/tasks/preview", PreviewAnswer, PreviewBody(document, list(scenarios)))
+        return await self._post_document("/tasks/preview", PreviewResponse, PreviewBody(document, list(scenarios)))
 
     async def tasks(self, *, limit: int = limits.DEFAULT_PAGE_SIZE, after: str = "") -> Tasks:
         """Return a page of tasks. Unfinished tasks come first, followed by the others from newest to oldest.

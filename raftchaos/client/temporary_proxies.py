@@ -10,7 +10,7 @@ from raftchaos import limits
 from raftchaos.client.base import ClientBase, path_segment, random_id
 from raftchaos.client.transport import Transport
 from raftchaos.errors import RaftchaosError
-from raftchaos.model.api.cluster import RemovalAnswer
+from raftchaos.model.api.cluster import RemovalResponse
 from raftchaos.model.api.faults import ProxyView
 from raftchaos.model.api.temporary_proxies import DatabaseProtocol, OwnedProxies, RedirectBody, TemporaryProxyBody
 
@@ -47,7 +47,7 @@ class TemporaryProxies(ClientBase):
             return
         try:
             async with asyncio.timeout(_RELEASE_TIMEOUT_SECONDS):
-                await self._delete(f"/proxy-owners/{self.owner}", RemovalAnswer, peer=self._peer)
+                await self._delete(f"/proxy-owners/{self.owner}", RemovalResponse, peer=self._peer)
         except (RaftchaosError, TimeoutError) as error:
             log.debug("the temporary proxies were not released, so they will expire: %r", error)
 

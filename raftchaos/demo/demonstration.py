@@ -73,7 +73,7 @@ def demo_experiment(url: str) -> dict[str, Any]:
     The shop counts as healthy while customers can check out at `url`.
     """
     probe: dict[str, Any] = {"name": "checkout", "type": "http", "parameters": {"url": url}}
-    probe |= {"expect": {"status": 200}, "intervalSeconds": 0.2, "hiccupSeconds": 1}
+    probe |= {"expect": {"status": 200}, "intervalSeconds": 0.2, "maxOutageSeconds": 1}
     steps = [
         {
             "name": name,

@@ -44,8 +44,8 @@ class NodeContext:
     name: str
     proxies: tuple[str, ...]
     """The names of the node's proxies, sorted."""
-    disarmed: tuple[str, ...] = ()
-    """The safety nets (protective checks) that the experiment disables. See `raftchaos.model.spec.safety`."""
+    disabled_safeguards: tuple[str, ...] = ()
+    """The safeguards (protective checks) that the experiment disables. See `raftchaos.model.spec.safety`."""
     tls_passthrough_proxies: frozenset[str] = frozenset()
     """The proxies that relay TLS without terminating it, and therefore cannot see requests."""
     pods: tuple[Pod, ...] = ()
@@ -68,7 +68,7 @@ class Host:
     cluster_addresses: Callable[[], tuple[str, ...]] = tuple
     """Returns the current Raft and API addresses of all nodes, as HOST:PORT.
 
-    A fault that would cut this peer off from one of them is refused, unless the experiment disables that safety net.
+    A fault that would cut this peer off from one of them is refused, unless the experiment disables that safeguard.
     """
     mitm_proxies: Callable[[], frozenset[str]] = frozenset
     """Returns the proxies that terminate TLS with certificates issued by this peer."""
@@ -213,7 +213,7 @@ class Fault(Protocol):
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Revert the fault on one target, and return its effect counters since the last `inject`.
 
-        The counter `touched` says how many things (such as packets or processes) the fault affected, and
+        The counter `affected` says how many things (such as packets or processes) the fault affected, and
         `raftchaos.model.state.coverage` explains the other counters. This method is idempotent, and succeeds if the
         target no longer exists. A one-shot fault only returns its counters.
 
@@ -273,7 +273,7 @@ class Fault(Protocol):
         ...
 
 
-class CatalogueFault(Generic[P]):
+class CatalogFault(Generic[P]):
     """A base class that implements the defaults of `Fault` from an entry of the fault catalog.
 
     Subclasses add `resolve`, `undo_steps`, `inject` and `revert`.
@@ -283,36 +283,36 @@ class CatalogueFault(Generic[P]):
     holds_deadline = False
     ends_targets = False
 
-    def __init__(self, catalogue: FaultType, parameters: type[P], host: Host) -> None:
+    def __init__(self, catalog: FaultType, parameters: type[P], host: Host) -> None:
         """Create the fault.
 
         Args:
-            catalogue: The catalog entry of this fault type.
-            parameters: The same class as `catalogue.parameters`. It is passed separately so that type checkers know the
+            catalog: The catalog entry of this fault type.
+            parameters: The same class as `catalog.parameters`. It is passed separately so that type checkers know the
                 return type of `decode`.
         """
-        self._catalogue = catalogue
+        self._catalog = catalog
         self._parameters = parameters
         self._host = host
 
     @property
     def type(self) -> str:
         """The name of the fault type in documents."""
-        return self._catalogue.type
+        return self._catalog.type
 
     @property
     def kind(self) -> str:
         """Either `continuous` or `oneShot`."""
-        return self._catalogue.kind
+        return self._catalog.kind
 
     @property
     def revert_seconds(self) -> float:
         """The longest time that `revert` takes."""
-        return self._catalogue.revert_seconds
+        return self._catalog.revert_seconds
 
     def unsupported_reason(self) -> str | None:
         """Describe the fault's requirements that this machine does not meet, or return None."""
-        return capabilities.unsupported_reason(self._catalogue.needs)
+        return capabilities.unsupported_reason(self._catalog.needs)
 
     def decode(self, parameters: Mapping[str, Any]) -> P:
         """Convert an experiment's stored parameters into this fault's parameter class. Raises `UsageError`."""

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.errors import Busy, InvalidDocument, RaftchaosError, TooLarge, error_from_problem
-from raftchaos.model.api.tasks import CheckAnswer, PreviewBody, ProblemView
+from raftchaos.model.api.tasks import CheckResponse, PreviewBody, ProblemView
 from raftchaos.model.loader import check_scenario, check_size, load_files, parse_schedule, parse_submission
 from raftchaos.model.state.resolved import ResolvedOrchestration
 from raftchaos.model.state.schedules import Schedule
@@ -81,9 +81,9 @@ class ValidatorPool:
         """Validate a parsed ChaosScenario. Raises the same errors as `validate_submission`."""
         await self.run_in_worker(caller, type(None), check_scenario, document, source)
 
-    async def validate_text(self, caller: str, text: str) -> CheckAnswer:
+    async def validate_text(self, caller: str, text: str) -> CheckResponse:
         """Validate YAML text, and return either its problems or its experiments."""
-        return await self.run_in_worker(caller, CheckAnswer, check_text, text)
+        return await self.run_in_worker(caller, CheckResponse, check_text, text)
 
     async def run_in_worker(
         self, caller: str, result_type: type[T], function: Callable[..., T], *arguments: object
@@ -261,12 +261,12 @@ def resolve_submission(source: str, document: object, others: Sequence[object]) 
     return Submission(orchestration, schedule_spec.to_schedule(first_step_only))
 
 
-def check_text(text: str) -> CheckAnswer:
+def check_text(text: str) -> CheckResponse:
     """Implement `ValidatorPool.validate_text`."""
     try:
         documents = load_files([(_TEXT_SOURCE_NAME, text)])
     except InvalidDocument as error:
-        return CheckAnswer(tuple(_problem_view(problem) for problem in error.details["problems"]), ())
+        return CheckResponse(tuple(_problem_view(problem) for problem in error.details["problems"]), ())
     previews = [
         PreviewBody(
             dict(experiment.source_data),
@@ -274,7 +274,7 @@ def check_text(text: str) -> CheckAnswer:
         )
         for experiment in top_level_experiments(documents)
     ]
-    return CheckAnswer((), tuple(previews))
+    return CheckResponse((), tuple(previews))
 
 
 def _problem_view(problem: Mapping[str, Any]) -> ProblemView:

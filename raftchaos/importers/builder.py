@@ -43,8 +43,8 @@ _RECOVERY_SECONDS: Final = 60
 """The time that a service has to recover after the faults. A probe must run at least once within this time."""
 _MAX_FAILURE_THRESHOLD: Final = 100
 """The upper limit of a probe's `failureThreshold`, the number of consecutive failures at which the probe fails."""
-_MAX_HICCUP_SECONDS: Final = 600
-"""The upper limit of a probe's `hiccupSeconds`, the length of the longest outage that the probe tolerates."""
+_MAX_OUTAGE_SECONDS: Final = 600
+"""The upper limit of a probe's `maxOutageSeconds`, the length of the longest outage that the probe tolerates."""
 _DIRECTIONS: Final = {"to": "outgoing", "from": "incoming", "both": "both"}
 _LIST_ITEM_PATH: Final = re.compile(r"spec\.(steps|steadyState|hooks)\[(\d+)\]")
 """Matches the path of a validation error inside a step, probe or hook. Each of those can be removed on its own."""
@@ -345,11 +345,11 @@ def take_direction(source: SourceNode, default: str = "both") -> str:
 def failure_tolerance(failure_count: float, interval_seconds: float) -> dict[str, float]:
     """Return the fields that make a probe fail after `failure_count` consecutive failed checks.
 
-    `hiccupSeconds` is the length of the longest outage that the probe tolerates.
+    `maxOutageSeconds` is the length of the longest outage that the probe tolerates.
     """
     return {
         "failureThreshold": failure_count,
-        "hiccupSeconds": tidy_number(min((failure_count - 1) * interval_seconds, _MAX_HICCUP_SECONDS)),
+        "maxOutageSeconds": tidy_number(min((failure_count - 1) * interval_seconds, _MAX_OUTAGE_SECONDS)),
     }
 
 

@@ -34,19 +34,19 @@ One job would not be enough, because of several workers only one may have stoppe
 class JobAudit:
     """Checks that the jobs of a tracker are done, once, despite faults."""
 
-    def __init__(self, tracker: JobTracker, *, timeout_seconds: float, backlog: int, allows_doubled: bool) -> None:
+    def __init__(self, tracker: JobTracker, *, timeout_seconds: float, backlog: int, allows_duplicates: bool) -> None:
         """Create the audit.
 
         Args:
             timeout_seconds: The time in which a working producer replies to a job.
             backlog: The number of jobs that should be waiting when the faults begin.
-            allows_doubled: Whether a job may be done more than once.
+            allows_duplicates: Whether a job may be done more than once.
         """
         self._tracker = tracker
         self._ledger = tracker.ledger
         self._timeout_seconds = timeout_seconds
         self._wanted_backlog = backlog
-        self._allows_doubled = allows_doubled
+        self._allows_duplicates = allows_duplicates
         self._reached_backlog = 0
 
     def not_ready_reason(self) -> JobLedgerFailure | None:
@@ -59,7 +59,7 @@ class JobAudit:
             return self._hung_producer() or NoJobAccepted(tracker.last_refusal)
         if not summary.done:
             return NoJobDone()
-        if summary.done_twice.count and not self._allows_doubled:
+        if summary.done_twice.count and not self._allows_duplicates:
             return JobsRepeatedWithoutFault()
         # The workers take jobs while the backlog is being built, so it is rarely complete.
         if 2 * self._reached_backlog < self._wanted_backlog:
@@ -115,7 +115,7 @@ class JobAudit:
         now = tracker.now()
         summary = replace(ledger.summarize(now, numbers), done_twice=ledger.summarize(now).done_twice)
         failure = tracker.read_failure
-        has_defects = summary.not_done.count or (summary.done_twice.count and not self._allows_doubled)
+        has_defects = summary.not_done.count or (summary.done_twice.count and not self._allows_duplicates)
         if has_defects and tracker.reader.has_gaps:
             failure = failure or CompletionsTruncated()
         failure = failure or tracker.producer_failure or self._hung_producer()

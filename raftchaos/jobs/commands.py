@@ -52,7 +52,7 @@ def plugin_command(plugin_dir: Path | None, argv: Sequence[str]) -> Command:
 
 
 class StderrTail:
-    """Reads a command's standard error until it ends or `reader` is canceled, and keeps only the last bytes."""
+    """Reads a command's standard error until it ends or `reader` is cancelled, and keeps only the last bytes."""
 
     def __init__(self, stream: asyncio.StreamReader) -> None:
         self._tail = bytearray()

@@ -146,9 +146,9 @@ class _OpenFile:
         """Return whether a file has the bytes that were read last, at the same position."""
         return os.pread(fd, len(self._fingerprint), self.position - len(self._fingerprint)) == self._fingerprint
 
-    def read_new_bytes(self, is_canceled: Callable[[], bool]) -> None:
+    def read_new_bytes(self, is_cancelled: Callable[[], bool]) -> None:
         size = os.fstat(self.fd).st_size  # A fixed end, so that a fast writer cannot keep this loop running.
-        while self.position < size and not is_canceled():
+        while self.position < size and not is_cancelled():
             chunk = os.pread(self.fd, _CHUNK_BYTES, self.position)
             if not chunk:
                 return

@@ -97,7 +97,7 @@ class CommandProducer:
                 than a reply. All later calls raise the same error.
         """
         async with self._lock:
-            await self._wait_for_reply()  # The caller of the previous job may have been canceled.
+            await self._wait_for_reply()  # The caller of the previous job may have been cancelled.
             running = self._running or await self._start()
             if self._failure is None:
                 self._is_idle.clear()

@@ -13,7 +13,7 @@ from typing import Any
 
 from raftchaos.model.api.cluster import NodeView
 from raftchaos.model.api.faults import FaultTypeView
-from raftchaos.model.api.tasks import PlannedStep, PreviewAnswer, TaskRow, TaskView
+from raftchaos.model.api.tasks import PlannedStep, PreviewResponse, TaskRow, TaskView
 from raftchaos.model.explanations import explain_task, explain_verdict
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 
@@ -29,7 +29,7 @@ class FaultSummary:
 
     @classmethod
     def from_view(cls, view: FaultTypeView) -> FaultSummary:
-        return cls(view.type, view.summary, view.why_not)
+        return cls(view.type, view.summary, view.unsupported_reason)
 
 
 @dataclass(frozen=True)
@@ -134,7 +134,7 @@ class Step:
     nodes: list[str]
     """The nodes on which the step would run. `*` stands for whichever node claims the step first."""
     pods: list[str]
-    deeds: list[str]
+    actions: list[str]
     """What each node would do in detail, such as which disk it would fill and by how much."""
 
     @classmethod
@@ -148,7 +148,7 @@ class Step:
             ],
             nodes=[run.node for run in step.runs],
             pods=list(step.pods),
-            deeds=[f"{node}: {activity}" for node, activity in step.deeds.items()],
+            actions=[f"{node}: {activity}" for node, activity in step.actions.items()],
         )
 
 
@@ -166,10 +166,10 @@ class Preview:
     """The requests that the experiment would send."""
 
     @classmethod
-    def from_view(cls, preview: PreviewAnswer) -> Preview:
+    def from_view(cls, preview: PreviewResponse) -> Preview:
         return cls(
             accepted=preview.accepted,
-            nodes_asked=preview.asked,
+            nodes_asked=preview.checked_by_nodes,
             refusals=[
                 f"{refusal.error} ({refusal.hint})" if refusal.hint else refusal.error for refusal in preview.refusals
             ],

@@ -40,7 +40,7 @@ from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.loader import Document, load_files
 from raftchaos.model.spec.variables import VariableOverrides
 from raftchaos.model.state.statuses import Verdict
-from raftchaos.model.templates import template
+from raftchaos.model.templates import TEMPLATES
 from raftchaos.model.validation.document import referenced_documents, top_level_experiments
 from raftchaos.report import render_reports
 
@@ -73,7 +73,7 @@ def make_server(client: Client, *, allow_run: bool, scan_tools: ScanTools | None
     server: MCPServer[Any] = MCPServer(
         "raftchaos",
         version=VERSION,
-        instructions=_INSTRUCTIONS.format(template=template("steady-state")),
+        instructions=_INSTRUCTIONS.format(template=TEMPLATES["steady-state"]),
         log_level="WARNING",
     )
     tools = Tools(client)
@@ -111,7 +111,7 @@ class Tools:
         status = await self._client.status()
         tasks = (await self._client.tasks(limit=_STATUS_TASK_LIMIT)).tasks
         halts = [halt.reason for halt in status.halts]
-        return Status(status.leader, list(status.unsafe), halts, [Task.from_view(task) for task in tasks])
+        return Status(status.leader, list(status.unsafe_reasons), halts, [Task.from_view(task) for task in tasks])
 
     async def list_nodes(self) -> list[Node]:
         """List the nodes that experiments can target, with their labels and proxies."""
@@ -215,8 +215,7 @@ class Tools:
     async def halt(self, reason: Reason) -> Halted:
         """Revert all faults in the cluster at once, and block new ones until a person resumes it."""
         answer = await self._client.halt(reason)
-        # `told` holds the names of the servers that have already received the halt.
-        return Halted(answer.id, list(answer.told))
+        return Halted(answer.id, list(answer.notified_peers))
 
 
 def _load_experiment(text: str, variables: dict[str, Any] | None) -> tuple[dict[str, Any], list[dict[str, Any]]]:

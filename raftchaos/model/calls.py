@@ -76,7 +76,7 @@ class CallOutcome(StrEnum):
     ERROR = "error"
     """The reply was an error, from the server or from a fault. For HTTP, this is any status from 400."""
     CLIENT_CLOSED = "clientClosed"
-    """The client stopped waiting, and closed the connection or canceled the call."""
+    """The client stopped waiting, and closed the connection or cancelled the call."""
     CONNECTION_LOST = "connectionLost"
     """The server or a fault ended the connection before the reply was delivered."""
 

@@ -20,7 +20,7 @@ from raftchaos.model.state.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUN
 
 PAGE_HEADER: Final = """# The faults
 
-This page is generated from the catalogue (`make pages`); do not edit it.
+This page is generated from the catalog (`make pages`); do not edit it.
 `raftchaos fault types` shows the same list, and whether a machine meets each fault's requirements.
 
 A *continuous* fault lasts as long as its step. It is reverted even if its peer crashes or loses contact with the
@@ -105,7 +105,7 @@ def explain_no_effect(fault: FaultType | None, target: str, effect: Mapping[str,
     if fault is not None and fault.protocol:
         traffic_noun = "request" if fault.protocol == "http" else "traffic"
         return f"no {traffic_noun} reached {target_text} {activity_phrase}"
-    return f"nothing was touched at {target_text} {activity_phrase}"
+    return f"nothing was affected at {target_text} {activity_phrase}"
 
 
 def explain_protocol_mismatch(protocol: str, fault: str, proxy: str) -> str:

@@ -79,7 +79,7 @@ def explain_verdict(task: TaskRow) -> str:
     # The verdict "failed" makes the heading "the service failed" redundant.
     clauses = [_reason_texts(task) if task.reason_category is ReasonCategory.STEADY_STATE else explain_task(task)]
     if task.status is TaskStatus.CANCELLED and task.reason != task.status:
-        # In this case, `task.reason` holds the message that was given when the task was canceled.
+        # In this case, `task.reason` holds the message that was given when the task was cancelled.
         clauses = [f"{task.status}: {task.reason}"]
     if task.verdict is Verdict.PASSED and assertion_count:
         clauses.insert(0, "all assertions hold" if assertion_count > 1 else "its assertion holds")

@@ -41,7 +41,7 @@ UUID_NAME: Final = "uuid"
 """The name of the placeholder for a UUID that is new in each pass through the requests."""
 SECRET_KEY: Final = "valueFrom"
 """The key of an object in a JSON body that stands for a secret."""
-FIELDS_WITH_SECRETS: Final = ("headers", "form", "body", "login", "sequence", "ledger")
+FIELDS_WITH_SECRETS: Final = ("headers", "form", "body", "login", "sequence", "audit")
 """The fields of a probe or load in which `{valueFrom: NAME}` may occur."""
 _ORIGIN: Final = re.compile(r"[^/]*//[^/?#]*")
 
@@ -95,7 +95,7 @@ class ResponseExpected(SpecModel):
     """The expected response to one request. All given fields must match."""
 
     status: Annotated[StatusPatterns | None, "Expected status code, such as 200 or 2xx, or a list."] = None
-    below_ms: Annotated[Latency | None, "Time limit for receiving the whole response, in milliseconds."] = None
+    max_latency_ms: Annotated[Latency | None, "Time limit for receiving the whole response, in milliseconds."] = None
     headers: ExpectedHeaders = None
     body: ExpectedBody = None
 
@@ -192,7 +192,7 @@ class SequenceRequest(SpecModel):
         "Values to take from the response, by name: {header}, {jsonPath}, {formField} or {cookie}. The request fails "
         "if one is missing. Captured values are treated as secrets.",
     ] = None
-    expect: Annotated[ResponseExpected | None, "The expected response: {status, belowMs, headers, body}."] = None
+    expect: Annotated[ResponseExpected | None, "The expected response: {status, maxLatencyMs, headers, body}."] = None
 
     def validate(self) -> Violation | None:
         if self.form is not None and self.body is not None:

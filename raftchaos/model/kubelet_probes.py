@@ -13,7 +13,7 @@ KUBELET_USER_AGENT: Final = "kube-probe/"
 """The default prefix of the kubelet's User-Agent header. A pod's probe can override the header."""
 GRPC_HEALTH_PATH: Final = "/grpc.health.v1.Health/Check"
 
-KUBELET_PROBES_SAFETY_NET: Final = "kubeletProbes"
+KUBELET_PROBES_SAFEGUARD: Final = "kubeletProbes"
 """The name of the safeguard that exempts the kubelet's requests from proxy faults."""
 
 

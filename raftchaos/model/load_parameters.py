@@ -34,7 +34,7 @@ class LoadParameters(SpecModel):
     url: Annotated[
         LoadUrl | None,
         "URL of the requests, such as http://shop.example:8080/checkout; redirects are not followed. With a write "
-        "audit (`ledger`), it may also be a Redis, PostgreSQL or Kafka URL.",
+        "audit, it may also be a Redis, PostgreSQL or Kafka URL.",
     ] = None
     address: Annotated[
         Address | None, "HOST:PORT to use instead of a URL; each request only opens and closes a connection."
@@ -42,7 +42,7 @@ class LoadParameters(SpecModel):
     command: Annotated[
         Command | None,
         "Producer to use instead of a URL; each request submits a [job](#load-jobs) through it. The file name of an "
-        "executable in the peer's --plugins folder, followed by its arguments. Requires `ledger`.",
+        "executable in the peer's --plugins folder, followed by its arguments. Requires `audit`.",
     ] = None
     requests_per_second: Annotated[
         float,
@@ -65,8 +65,8 @@ class LoadParameters(SpecModel):
     session_seconds: SessionSeconds = None
     expect: Annotated[
         ResponseExpected | None,
-        "The expected response, as in an `http` probe: {status, belowMs, headers, body}. In all other respects, a "
-        "response must resemble those before the first fault. With `ledger`, such a response confirms a write.",
+        "The expected response, as in an `http` probe: {status, maxLatencyMs, headers, body}. In all other respects, a "
+        "response must resemble those before the first fault. With `audit`, such a response confirms a write.",
     ] = None
     ca_file: Annotated[
         FilePath | None, "File on the sending node with the trusted certificates (PEM), instead of the system's."
@@ -78,7 +78,7 @@ class LoadParameters(SpecModel):
         "Request timeout in seconds, from the scheduled send time to the complete response; above 0, at most "
         "60; default 5.",
     ] = 5.0
-    ledger: Annotated[
+    audit: Annotated[
         WriteAuditSpec | None,
         "Write audit: each request writes a numbered record, and every confirmed record must still exist after "
         "the faults. Use `{}` for the defaults, or set any of {read, ordered, allow, retries, settleSeconds, backlog}.",
@@ -89,10 +89,10 @@ class LoadParameters(SpecModel):
         return SequenceRequest(path=path, method=self.method, form=self.form, body=self.body)
 
     def _read_requests(self) -> tuple[SequenceRequest, ...]:
-        if self.ledger is None or self.ledger.read_url is None:
+        if self.audit is None or self.audit.read_url is None:
             return ()
-        _, path = split_origin(self.ledger.read_url)
-        return (*(self.ledger.before_read or ()), SequenceRequest(path=path))
+        _, path = split_origin(self.audit.read_url)
+        return (*(self.audit.before_read or ()), SequenceRequest(path=path))
 
     def request_plan(self) -> RequestPlan:
         """Return the requests of this load, which must have a `url`."""
@@ -122,36 +122,36 @@ class LoadParameters(SpecModel):
         )
         if self.url is None and has_http_fields:
             return FieldConflict("url together with method, headers or body: without it, no request is sent")
-        if self.url is not None and protocol_of(self.url) != "http" and (has_http_fields or self.ledger is None):
-            return FieldConflict("`ledger: {}` and no method, headers or body, because url names a data store")
+        if self.url is not None and protocol_of(self.url) != "http" and (has_http_fields or self.audit is None):
+            return FieldConflict("`audit: {}` and no method, headers or body, because url names a data store")
         if self.ca_file is not None and not self.verify:
             return FieldConflict("caFile or verify: false, not both")
         if self.command is not None:
-            if self.ledger is None:
-                return FieldConflict("command together with ledger, which says where to read the completed jobs")
-            return self.ledger.validate_for_jobs()
+            if self.audit is None:
+                return FieldConflict("command together with audit, which says where to read the completed jobs")
+            return self.audit.validate_for_jobs()
         if self.url is None:
-            if self.ledger is not None:
-                return FieldConflict("url together with ledger: with `address`, no record is written")
+            if self.audit is not None:
+                return FieldConflict("url together with audit: with `address`, no record is written")
             return None
         if self.sequence is not None and (violation := validate_sequence_base(self._single_request())):
             return violation
         return self.request_plan().validate() or self._validate_ledger(self.url)
 
     def _validate_ledger(self, url: str) -> Violation | None:
-        if self.ledger is None:
+        if self.audit is None:
             return None
-        if self.expect is not None and self.expect.below_ms is not None:
+        if self.expect is not None and self.expect.max_latency_ms is not None:
             return FieldConflict(
-                "no expect.belowMs together with ledger, because a slow write is confirmed all the same: limit the "
+                "no expect.maxLatencyMs together with audit, because a slow write is confirmed all the same: limit the "
                 "latency with a traffic probe"
             )
         plan = self.request_plan()
         templates = [value for value in plan.headers.values() if isinstance(value, str)]
         templates += [template for request in plan.requests for template in request.templates()]
-        if violation := self.ledger.validate_for(url, " ".join([url, *templates])):
+        if violation := self.audit.validate_for(url, " ".join([url, *templates])):
             return violation
-        read_origin, _ = split_origin(self.ledger.read_url or url)
-        if read_origin != plan.origin and (plan.login or plan.secret_names() or self.ledger.before_read):
-            return FieldConflict("ledger.read with the same scheme, host and port as url, where the session is valid")
+        read_origin, _ = split_origin(self.audit.read_url or url)
+        if read_origin != plan.origin and (plan.login or plan.secret_names() or self.audit.before_read):
+            return FieldConflict("audit.read with the same scheme, host and port as url, where the session is valid")
         return None

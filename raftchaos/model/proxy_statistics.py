@@ -32,7 +32,7 @@ class ProxyStatistics(Struct, frozen=True, kw_only=True, rename="camel"):
     """Failed attempts to connect to the service."""
     tls: int = 0
     """Connections with end-to-end TLS between client and service. The proxy cannot see their requests."""
-    distrusted: int = 0
+    certificate_rejections: int = 0
     """TLS handshakes that a client aborted because it rejected the proxy's certificate."""
-    unread: int = 0
+    passthrough_connections: int = 0
     """Connections that were relayed without decryption, because their client had rejected the proxy's certificate."""

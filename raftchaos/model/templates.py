@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.errors import NotFound
-from raftchaos.model.schema.errors import spelling_hint
-
 _MINIMAL: Final = """\
 # The shortest experiment: 100 ms of latency for 60 seconds, on all proxies of all active nodes.
 apiVersion: raftchaos.io/v1
@@ -30,7 +27,7 @@ spec:
   steadyState:                    # what must be true of the service; if it breaks, all faults are reverted at once
     - name: most payments work
       type: traffic               # watches the real traffic through the proxies of all nodes
-      expect: {errorShareBelow: 0.3}
+      expect: {maxErrorRate: 0.3}
   steps:
     - name: slow payments
       scenario: latency           # a fault type: `raftchaos fault types` lists them
@@ -147,15 +144,15 @@ spec:
   steadyState:
     - name: few requests fail     # among all requests that the peers' proxies relay
       type: traffic
-      expect: {errorShareBelow: 0.01}
+      expect: {maxErrorRate: 0.01}
     - name: checkout answers
       type: http                  # docs/probes.md lists the types
       parameters: {url: "http://127.0.0.1:8080/checkout"}
       expect:
         status: 200
-        belowMs: 800
+        maxLatencyMs: 800
         body: {jsonPath: $.status, equals: ok}
-  recoverWithinSeconds: 30        # after the last fault; default 60
+  recoveryTimeoutSeconds: 30        # after the last fault; default 60
   steps:
     - name: slow payments
       scenario: latency
@@ -174,8 +171,6 @@ TEMPLATES: Final[dict[str, str]] = {
 """The text of each example, by name."""
 
 
-def template(name: str = "parallel") -> str:
-    """Return the text of an example, or raise `NotFound` if there is none with that name."""
-    if name not in TEMPLATES:
-        raise NotFound(f"there is no template {name!r}", hint=spelling_hint(name, TEMPLATES))
-    return TEMPLATES[name]
+def descriptions() -> dict[str, str]:
+    """Return the comment in the first line of each example, by name."""
+    return {name: text.splitlines()[0].removeprefix("# ") for name, text in TEMPLATES.items()}

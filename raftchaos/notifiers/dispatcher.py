@@ -69,7 +69,7 @@ class NoticeDispatcher:
         replicated.on_change(self._wake.set)
 
     async def run(self) -> None:
-        """Deliver notices until this task is canceled."""
+        """Deliver notices until this task is cancelled."""
         while True:
             self._wake.clear()
             notice = self._next_notice() if self._is_active_leader() else None

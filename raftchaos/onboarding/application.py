@@ -264,7 +264,7 @@ def _request_entry(name: str, trial: RequestAttempt, criteria: HealthCriteria) -
         expect["status"] = criteria.status
     elif trial.is_good and not trial.request.is_safe and trial.visit and trial.visit.response.redirect_url:
         expect["status"] = "3xx"  # A form confirms its submission with a redirect.
-    expect["belowMs"] = criteria.below_ms or latency_limit_ms(trial.milliseconds * len(trial.steps))
+    expect["maxLatencyMs"] = criteria.max_latency_ms or latency_limit_ms(trial.milliseconds * len(trial.steps))
     fields = trial.steps[0] if len(trial.steps) == 1 else {"sequence": trial.steps}
     return {"name": name, **fields, "expect": expect}
 

@@ -60,7 +60,7 @@ class HealthCriteria(NamedTuple):
 
     status: int | str | None = None
     """The expected HTTP status, such as 200, or a class such as "2xx". None stands for the one before the fault."""
-    below_ms: int | None = None
+    max_latency_ms: int | None = None
     """The time within which the complete response must arrive, or None to derive it from the measured time."""
 
 
@@ -187,7 +187,9 @@ def starter_experiment(service: Service, criteria: HealthCriteria, node: str, de
     an HTTP service refers to its Application document. Any other service gets a `tcp` probe.
     """
     application = {"application": f"../{APPLICATION_FILE_NAME}"} if service.url else {}
-    probe = {"request": EVERY_REQUEST} if service.url else _tcp_probe(service, criteria.below_ms or DEFAULT_BELOW_MS)
+    probe = (
+        {"request": EVERY_REQUEST} if service.url else _tcp_probe(service, criteria.max_latency_ms or DEFAULT_BELOW_MS)
+    )
     outage = {
         "name": "outage",
         "scenario": "reset_peer",  # Unlike connection_refused, it also closes the open connections of a pool.
@@ -208,11 +210,11 @@ def starter_experiment(service: Service, criteria: HealthCriteria, node: str, de
     }
 
 
-def _tcp_probe(service: Service, below_ms: int) -> Json:
+def _tcp_probe(service: Service, max_latency_ms: int) -> Json:
     return {
         "name": "service",
         "type": "tcp",
         "parameters": {"address": str(service)},
-        "expect": {"belowMs": below_ms},
-        "timeoutSeconds": math.ceil(below_ms / 1000) + 1,
+        "expect": {"maxLatencyMs": max_latency_ms},
+        "timeoutSeconds": math.ceil(max_latency_ms / 1000) + 1,
     }

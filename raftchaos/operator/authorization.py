@@ -150,8 +150,8 @@ class ExperimentAuthorizer:
     async def authorize_start(self, manifest: Json, experiment: Json, scenarios: Sequence[Json]) -> Impersonation:
         """Check that a resource's experiment may start, and return the identity under which the peers must run it.
 
-        The identity's `spared` field lists the protected namespaces. If the user is unknown, its `within` field names
-        the only namespace that the experiment may affect.
+        The identity's `protected_namespaces` field lists the protected namespaces. If the user is unknown, its
+        `allowed_namespace` field names the only namespace that the experiment may affect.
 
         Args:
             manifest: The resource as the API server returned it.
@@ -164,16 +164,16 @@ class ExperimentAuthorizer:
             ApiServerFailed: The rights could not be checked.
         """
         if self._get_key is None:
-            return Impersonation(spared=self._protected_namespaces)
+            return Impersonation(protected_namespaces=self._protected_namespaces)
         record = verify_applied_by(manifest, self._get_key())
         if record is not None and record.scenarios_hash == hash_scenarios(scenarios):
             await self.check_namespaces(record.user, manifest["metadata"]["namespace"], record.namespaces)
-            return replace(record.user, spared=self._protected_namespaces)
+            return replace(record.user, protected_namespaces=self._protected_namespaces)
         name = manifest["metadata"]["name"]
         namespace = manifest["metadata"]["namespace"]
         analysis = await analyze_experiment(namespace, experiment, name, scenarios)
         await self.check_namespaces(None, namespace, analysis.namespaces)
-        return Impersonation(within=namespace, spared=self._protected_namespaces)
+        return Impersonation(allowed_namespace=namespace, protected_namespaces=self._protected_namespaces)
 
     async def reauthorize(self, manifest: Json) -> None:
         """Raise Refused if the user who applied a resource has lost a required right. May raise ApiServerFailed."""

@@ -120,7 +120,7 @@ class ExperimentController:
         self._concurrency_limit = asyncio.Semaphore(_MAX_CONCURRENT_RECONCILIATIONS)
 
     async def run(self) -> None:
-        """Reconcile the resources until this coroutine is canceled."""
+        """Reconcile the resources until this coroutine is cancelled."""
         while True:
             self._informer.changed.clear()
             if not self._is_leader() or await self._reconcile_all():
@@ -298,9 +298,8 @@ class ExperimentController:
         try:
             experiment, scenarios = await prepare_submission(self._server, resource.manifest, self._policy)
             impersonation = await self._authorizer.authorize_start(resource.manifest, experiment, scenarios)
-            # `mandate` is the Kubernetes identity whose rights limit the experiment.
             task: TaskRow | None = await self._client.submit(
-                experiment, scenarios=scenarios, task_id=resource.task_id, mandate=impersonation
+                experiment, scenarios=scenarios, task_id=resource.task_id, impersonation=impersonation
             )
         # The ID is already used: either its task was accepted earlier with different scenarios, or it ended long ago.
         except Conflict:
@@ -363,8 +362,7 @@ class ExperimentController:
 
     async def _withdraw(self, resource: ExperimentResource, task: TaskRow | None) -> None:
         """Cancel the task of a deleted resource, and remove the finalizer once the task has ended."""
-        # `final` is the task's eventual status, or None until it starts to end.
-        if task is None or task.final is None:
+        if task is None or task.final_status is None:
             try:
                 task = await self._client.cancel(resource.task_id, reason="its resource in Kubernetes was deleted")
             except NotFound:

@@ -27,7 +27,7 @@ _CROSS_FIELD_RULES: Final[CelRules] = {
     "Step": {
         "one of scenario, faults and orchestration": "has(self.scenario) != has(self.faults)",
         "a step's orchestration field works only with `raftchaos run FILE`": "!has(self.orchestration)",
-        "search or ramp, not both": "!has(self.search) || !has(self.ramp)",
+        "bisect or ramp, not both": "!has(self.bisect) || !has(self.ramp)",
         "backoffSeconds only together with retries": (
             "!has(self.backoffSeconds) || (has(self.retries) && self.retries > 0)"
         ),
@@ -44,7 +44,7 @@ _CROSS_FIELD_RULES: Final[CelRules] = {
         "names or selector, not both": "!has(self.names) || !has(self.selector) || size(self.selector) == 0",
     },
     "TargetService": _COUNT_OR_PERCENT_RULE,
-    "StrengthSearch": {"different values for `from` and `to`": "self.from != self.to"},
+    "StrengthRange": {"different values for `from` and `to`": "self.from != self.to"},
     "Ramp": {"different values for `from` and `to`": "self.from != self.to"},
 }
 """The CEL (Common Expression Language) rules that involve several fields, keyed by the name of their model class.

@@ -57,7 +57,7 @@ class ExperimentInformer:
                 resources_by_uid[resource.uid] = resource
 
     async def run(self) -> None:
-        """Keep the cache current until this task is canceled."""
+        """Keep the cache current until this task is cancelled."""
         async with asyncio.TaskGroup() as group:
             for namespace in self._namespaces:
                 group.create_task(self._watch_namespace(namespace))

@@ -53,7 +53,7 @@ class LeaderElection:
         return self._clock.boot() < self._leads_until
 
     async def run(self) -> None:
-        """Take part in the election until canceled. Then release the Lease, so that a successor need not wait."""
+        """Take part in the election until cancelled. Then release the Lease, so that a successor need not wait."""
         try:
             while True:
                 was_leader = self.is_leader()

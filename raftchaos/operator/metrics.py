@@ -11,8 +11,8 @@ from prometheus_client.registry import Collector
 
 from raftchaos import limits
 from raftchaos.operator.reconcile import ExperimentResource
-from raftchaos.telemetry.catalogue.metric import OTHER
-from raftchaos.telemetry.catalogue.operator import DURATION_BUCKETS, ERROR_TYPES, EVENTS, METRICS
+from raftchaos.telemetry.catalog.metric import OTHER
+from raftchaos.telemetry.catalog.operator import DURATION_BUCKETS, ERROR_TYPES, EVENTS, METRICS
 
 _PREFIX: Final = "raftchaos_operator_"
 _METRICS_BY_NAME: Final = {metric.name: metric for metric in METRICS}

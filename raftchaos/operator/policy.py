@@ -92,8 +92,8 @@ def risk_warnings(experiment: ResolvedOrchestration) -> Iterator[str]:
     targets_all_nodes = experiment.targets == TargetRule() and not any(step.pod_rules for step in experiment.steps)
     if targets_all_nodes and experiment.limits == SafetyLimits() and experiment.mode is CoordinationMode.PARALLEL:
         yield "all nodes may have faults at the same time; set spec.safety.maxNodes to limit this"
-    if SELF_HARM in experiment.disarmed_safety_nets:
-        yield "spec.safety.disarm allows faults to disconnect raftchaos peers and to fill their disks"
+    if SELF_HARM in experiment.disabled_safeguards:
+        yield "spec.safety.disableSafeguards allows faults to disconnect raftchaos peers and to fill their disks"
     for step in experiment.steps:
         if any(fault.one_shot for fault in step.faults):
             yield f"the effects of the step {step.name[:40]!r} cannot be reverted"

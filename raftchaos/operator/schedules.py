@@ -58,7 +58,7 @@ class ScheduleReconciler:
             refusal = await self._revocation_message(resource)
         if refusal:
             with suppress(NotFound):
-                await self._client.delete_schedule(resource.schedule_name)
+                await self._client.remove_schedule(resource.schedule_name)
             return ResourceStatus(observed_generation=generation).updated(
                 now, phase=ResourcePhase.REFUSED, message=refusal
             )
@@ -70,8 +70,9 @@ class ScheduleReconciler:
                 experiment, scenarios = await prepare_submission(self._server, resource.manifest, self._policy)
                 impersonation = await self._authorizer.authorize_start(resource.manifest, experiment, scenarios)
                 experiment["metadata"]["name"] = resource.schedule_name
-                # `mandate` is the Kubernetes identity whose rights limit the experiment.
-                schedule = await self._client.save_schedule(experiment, scenarios=scenarios, mandate=impersonation)
+                schedule = await self._client.save_schedule(
+                    experiment, scenarios=scenarios, impersonation=impersonation
+                )
         except (InvalidDocument, Refused, UsageError) as error:
             refusal = format_refusal(error)
             if status.phase is ResourcePhase.SCHEDULED:
@@ -120,10 +121,10 @@ class ScheduleReconciler:
             return False  # The schedule may have started a task since `unfinished_tasks` was read.
         active_tasks = [unfinished_tasks[firing.task] for firing in schedule.firings if firing.task in unfinished_tasks]
         for task in active_tasks:
-            if task.final is None:  # `final`, the task's eventual status, is set once the task starts to end.
+            if task.final_status is None:
                 await self._client.cancel(task.id, reason="its resource in Kubernetes was deleted")
         if not active_tasks:
-            await self._client.delete_schedule(schedule.name)
+            await self._client.remove_schedule(schedule.name)
         return not active_tasks
 
     async def _fetch_schedule(self, resource: ExperimentResource) -> ScheduleView | None:

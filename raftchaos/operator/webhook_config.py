@@ -75,7 +75,7 @@ class WebhookRegistrar:
         """
 
     async def run(self) -> None:
-        """Refresh periodically until this task is canceled."""
+        """Refresh periodically until this task is cancelled."""
         while True:
             await asyncio.sleep(_REFRESH_INTERVAL_SECONDS)
             await self.refresh()

@@ -40,7 +40,7 @@ from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.http_server.fair_queue import SingleFlight
-from raftchaos.model.api.cluster import JoinAnswer, JoinBody
+from raftchaos.model.api.cluster import JoinBody, JoinResponse
 from raftchaos.model.state.resolved import ResolvedOrchestration
 from raftchaos.peer.analytics_feed import AnalyticsFeed
 from raftchaos.peer.drift_check import DriftChecker
@@ -242,7 +242,7 @@ class PeerBackend:
         raise_for_result(existing_result or outcome.result)
         return outcome
 
-    async def join(self, body: JoinBody) -> JoinAnswer:
+    async def join(self, body: JoinBody) -> JoinResponse:
         """Admit a new peer, and return the cluster's members and the new peer's certificate."""
         public_key_hash = self.access.validate_join(body)
         if body.name not in self.replica.members:
@@ -252,7 +252,7 @@ class PeerBackend:
         await self.membership.join(body, public_key_hash)
         certificate, authorities = self.access.sign_join(body) or ("", "")
         members = {**self.replica.members, body.name: body.raft_address}
-        return JoinAnswer(self.cluster, members, certificate, authorities)
+        return JoinResponse(self.cluster, members, certificate, authorities)
 
     async def resume(self, halts: Sequence[str] | None) -> Sequence[str]:
         """Lift the given halts, or all halts if `halts` is None, and return the IDs of the lifted ones.

@@ -82,9 +82,8 @@ class DriftChecker:
         confirmed_orphans = set[_FaultKey]()
         scanned_types = (self._faults_by_type.keys() | faults_by_type.keys()) if types is None else types
         for fault_type in scanned_types:
-            # `fault.mark` is the kind of disagreement with the journal, such as "missing".
             current_mismatches = {
-                (fault.run, fault.target, fault.mark)
+                (fault.run, fault.target, fault.drift_state)
                 for fault in faults_by_type.get(fault_type, ())
                 if not _matches_journal(fault)
             }
@@ -106,10 +105,10 @@ class DriftChecker:
 def _matches_journal(fault: ObservedFault) -> bool:
     """Return whether a fault agrees with the journal.
 
-    `mark` is empty if the machine and the journal agree that the fault is active. It is `DORMANT` if the fault is
-    intermittent and currently switched off on purpose, and `CHANGING` while it is being switched.
+    `drift_state` is empty if the machine and the journal agree that the fault is active. It is `DORMANT` if the fault
+    is intermittent and currently switched off on purpose, and `CHANGING` while it is being switched.
     """
-    return fault.mark in ("", ObservedFault.DORMANT, ObservedFault.CHANGING)
+    return fault.drift_state in ("", ObservedFault.DORMANT, ObservedFault.CHANGING)
 
 
 def _is_orphan(fault: ObservedFault, has_lease: bool) -> bool:
@@ -118,5 +117,5 @@ def _is_orphan(fault: ObservedFault, has_lease: bool) -> bool:
     `LEFT_OVER` marks a fault that is on the machine but not in the journal. `fault.journal` says whether the journal
     lists the fault.
     """
-    is_active = fault.mark in ("", ObservedFault.LEFT_OVER)
-    return is_active and (not fault.journal or (fault.origin == "task" and not has_lease))
+    is_active = fault.drift_state in ("", ObservedFault.LEFT_OVER)
+    return is_active and (not fault.in_journal or (fault.origin == "task" and not has_lease))

@@ -97,7 +97,7 @@ class HostLoadMonitor:
         self._on_reading = on_reading
 
     async def run(self) -> None:
-        """Take readings until canceled."""
+        """Take readings until cancelled."""
         # The run queue covers the whole machine, so it is compared with all CPUs, even in a container.
         meter = SlowdownMeter(os.cpu_count() or 1)
         while True:

@@ -30,8 +30,7 @@ async def startup_message(services: PeerServices, settings: PeerSettings) -> str
         return f"\nready: {proxies}console: `raftchaos console{peer_option}`\n"
     while True:
         try:
-            # `False` means that the token is not limited to a single use.
-            join_token = await services.access.create_join_token(limits.JOIN_TOKEN_LIFETIME, False)
+            join_token = await services.access.create_join_token(limits.JOIN_TOKEN_LIFETIME, single_use=False)
             break
         except (NoQuorum, OutcomeUnknown, Refused):
             await asyncio.sleep(_RETRY_INTERVAL_SECONDS)

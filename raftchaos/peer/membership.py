@@ -29,7 +29,7 @@ from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.ports.components import ProposalResult
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown, Refused, Unreachable, UsageError
 from raftchaos.identity.unix_socket import find_socket
-from raftchaos.model.api.cluster import JoinAnswer, JoinBody
+from raftchaos.model.api.cluster import JoinBody, JoinResponse
 from raftchaos.model.state.nodes import Node
 from raftchaos.network.address import format_address, parse_address
 from raftchaos.peer.security.identity import PeerIdentity
@@ -234,7 +234,7 @@ def _check_removed(replica: PeerReplica) -> None:
 
 async def _request_join(
     settings: PeerSettings, identity: StoredIdentity, tls_identity: PeerIdentity | None
-) -> JoinAnswer:
+) -> JoinResponse:
     """Send a join request and return the response. With TLS, also install the certificate that the response contains.
 
     Raises:
@@ -242,16 +242,15 @@ async def _request_join(
     """
     assert settings.join is not None
     needs_certificate = tls_identity is not None and not tls_identity.uses_external_ca
-    # `request` is the certificate signing request.
     body = JoinBody(
         name=settings.name,
-        directory=identity.directory_id,
+        directory_id=identity.directory_id,
         raft_address=advertised_address(settings.raft_listen, settings.advertise),
         api_address=advertised_address(settings.listen, settings.advertise),
         version=VERSION,
         observer=settings.observer,
         hosts=tuple(tls_identity.hosts) if tls_identity is not None else (),
-        request=tls_identity.certificate_request() if tls_identity is not None and needs_certificate else "",
+        csr=tls_identity.certificate_request() if tls_identity is not None and needs_certificate else "",
     )
     if tls_identity is None:
         async with Client([settings.join], credentials=Credentials(insecure=True)) as client:

@@ -51,7 +51,7 @@ class Broker:
         return PendingSocket(fileno=self._send_request(start_connect.__name__, host, port).detach())
 
     def call(self, function_name: str, *arguments: object) -> asyncio.Future[Any]:
-        """Call a function in the helper and return its future result. Canceling the future cancels the request."""
+        """Call a function in the helper and return its future result. Cancelling the future cancels the request."""
         loop = asyncio.get_running_loop()
         reply_socket = self._send_request(function_name, *arguments)
         reply = bytearray()
@@ -135,7 +135,7 @@ class BrokeredWorker(DedicatedThread):
     async def run(self, function: Callable[..., Any], *arguments: Any) -> Any:
         """Call the helper's function that has the same name as `function`, and return its result.
 
-        Canceling the caller does not stop the call in the helper. This matches the behavior of `DedicatedThread`.
+        Cancelling the caller does not stop the call in the helper. This matches the behavior of `DedicatedThread`.
         """
         self.mark_busy()
         call = self._broker.call(function.__name__, *arguments)
@@ -180,7 +180,7 @@ async def serve_requests(channel: socket.socket, functions: Mapping[str, Callabl
             pending_tasks.add(task)
             task.add_done_callback(pending_tasks.discard)
             return
-        with reply_socket, contextlib.suppress(ConnectionError):  # The caller may have canceled the request.
+        with reply_socket, contextlib.suppress(ConnectionError):  # The caller may have cancelled the request.
             if isinstance(result, socket.socket):
                 with result:
                     socket.send_fds(reply_socket, [_encode_reply(None)], [result.fileno()])

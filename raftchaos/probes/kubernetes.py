@@ -45,14 +45,14 @@ class KubernetesProber(Prober):
             self._initial_restarts = restarts_by_pod
         ready_count = sum(is_pod_ready(pod) for pod in pods)
         self.measured_value = ready_count
-        if ready_count < expect.ready_at_least:
-            return CountOutOfRange("readyPods", ready_count, minimum=expect.ready_at_least)
+        if ready_count < expect.min_ready:
+            return CountOutOfRange("readyPods", ready_count, minimum=expect.min_ready)
         unready_count = sum(not (is_pod_ready(pod) or _is_finished(pod)) for pod in pods)
-        if expect.not_ready_at_most is not None and unready_count > expect.not_ready_at_most:
-            return CountOutOfRange("unreadyPods", unready_count, maximum=expect.not_ready_at_most)
+        if expect.max_not_ready is not None and unready_count > expect.max_not_ready:
+            return CountOutOfRange("unreadyPods", unready_count, maximum=expect.max_not_ready)
         restart_count = sum(count - self._initial_restarts.get(uid, 0) for uid, count in restarts_by_pod.items())
-        if expect.restarts_at_most is not None and restart_count > expect.restarts_at_most:
-            return CountOutOfRange("restarts", restart_count, maximum=expect.restarts_at_most)
+        if expect.max_restarts is not None and restart_count > expect.max_restarts:
+            return CountOutOfRange("restarts", restart_count, maximum=expect.max_restarts)
         return None
 
 

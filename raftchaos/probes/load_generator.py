@@ -262,7 +262,7 @@ class LoadGenerator:
         except TimeoutError:
             failure = iteration.name_request(ResponseTimeout(self._load.timeout_seconds))
         if failure is None and expect is not None:
-            failure = check_latency(expect.below_ms, 1000 * (asyncio.get_running_loop().time() - scheduled_at))
+            failure = check_latency(expect.max_latency_ms, 1000 * (asyncio.get_running_loop().time() - scheduled_at))
         return iteration.status, failure
 
     async def _check_tcp(self, deadline: asyncio.Timeout) -> float:

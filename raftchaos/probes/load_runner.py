@@ -120,14 +120,14 @@ class LoadRunner:
         """The assigned loads, and the withdrawn loads that still have open requests."""
         self._audits: dict[str, tuple[WriteAuditRecorder | JobRecorder, asyncio.Task[None]]] = {}
         self._withdrawn_audits: list[tuple[str, asyncio.Task[None]]] = []
-        """The load key and asyncio task of each withdrawn audit. A task is canceled once its load has finished."""
+        """The load key and asyncio task of each withdrawn audit. A task is cancelled once its load has finished."""
 
     def assign(self, message: LoadAssignment) -> None:
         """Start and stop loads and write audits to match an assignment from the main process."""
         self._lease_end = message.lease_end
-        # A load whose `ledger` parameter is set needs a write audit, and does not start until that audit is assigned.
+        # A load whose `audit` parameter is set needs a write audit, and does not start until that audit is assigned.
         loads = {
-            key: load for key, load in message.loads.items() if load.parameters.ledger is None or key in message.audits
+            key: load for key, load in message.loads.items() if load.parameters.audit is None or key in message.audits
         }
         self._update_audits(message.audits)
         for key, running_load in list(self._assigned_loads.items()):

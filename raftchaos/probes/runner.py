@@ -89,7 +89,7 @@ class ProbeRunner:
             self._running[key] = probes[key], task
 
     async def _run_repeatedly(self, key: str, probe: ResolvedProbe, stagger_fraction: float) -> None:
-        """Run a probe until this task is canceled.
+        """Run a probe until this task is cancelled.
 
         Args:
             stagger_fraction: The fraction by which the first interval is shortened. Probes that always ran at the same

@@ -28,7 +28,7 @@ class TcpProber(Prober):
             seconds_held_open = await self._client.check_connection(*self._address, self.timeout)
         except ServiceUnreachableError as error:
             return error.failure
-        return check_latency(self._expect.below_ms, 1000 * (time.monotonic() - started_at - seconds_held_open))
+        return check_latency(self._expect.max_latency_ms, 1000 * (time.monotonic() - started_at - seconds_held_open))
 
     def pending_operation(self) -> PendingOperation | None:
         """Return the operation that must finish before connecting, such as a DNS lookup, or None if there is none."""

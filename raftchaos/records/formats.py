@@ -83,7 +83,7 @@ class Format:
 
 DATA_DIRECTORY: Final = Format(
     "data-directory",
-    8,
+    9,
     "revert any faults left there with `raftchaos fault revert --all --data-dir DIR` and start with an empty data "
     "directory",
 )
@@ -98,7 +98,7 @@ HALTS: Final = Format("halts", 1, "move the file away, which discards any halts 
 PROXIES: Final = Format("proxies", 2, "move the file away and add the proxies again")
 CLUSTER_SERVERS: Final = Format("cluster-servers", 1, "move the file away; the servers then get new proxy ports")
 """The servers of a proxied cluster, in the order of the proxy ports that were assigned to them."""
-TASK_REPORT: Final = Format("task-report", 9, "move the folder away; old reports then lack this node's observations")
+TASK_REPORT: Final = Format("task-report", 10, "move the folder away; old reports then lack this node's observations")
 RECORDING: Final = Format("recording", 1, "move the file away to start a new recording")
 """The metrics that this peer has recorded."""
 UNDO_JOURNAL: Final = Format("undo", 1, "revert its faults with that build and then move the file away")
@@ -112,7 +112,7 @@ RAFT_LOG: Final = Format("log", 2, _REJOIN)
 """The Raft log. Its version also covers the payloads of the entries, but not the commands inside those payloads."""
 RAFT_SNAPSHOT: Final = Format("raft-snapshot", 1, _REJOIN)
 RAFT_VOTE: Final = Format("raft-vote", 1, _REJOIN)
-BACKUP: Final = Format("backup", 9, "take a new backup from a cluster that runs this build")
+BACKUP: Final = Format("backup", 10, "take a new backup from a cluster that runs this build")
 
 DATA_DIRECTORY_FILES: Final = {
     "identity.msgpack": DATA_DIRECTORY,

@@ -23,15 +23,15 @@ _ADVICE_BY_FAILED_CLAIM: Final = {
     AssertionKind.RECOVERS: "Check what delays the recovery of the service: timeouts, backoff, or dead connections.",
     AssertionKind.AMPLIFICATION: fixes.limit_retries(),
     AssertionKind.BREAKER: "Add a circuit breaker, so that clients pause when most of their requests fail.",
-    AssertionKind.LEDGER: "Confirm a write only when a replica has it, and give each write an idempotency key.",
+    AssertionKind.AUDIT: "Confirm a write only when a replica has it, and give each write an idempotency key.",
     AssertionKind.DRAINS: "Check how long the workers take to reconnect, and when the queue delivers a job again.",
     AssertionKind.ANOMALIES: "Check what else the fault affected.",
 }
-"""The advice for a failed assertion, keyed by the assertion's kind (its `claim` field)."""
+"""The advice for a failed assertion, keyed by the assertion's kind."""
 _ADVICE_FOR_JOBS: Final = {
     "notDone": "Look for the jobs in the queue and in the workers' logs. If a worker still holds them, check when the "
     "queue delivers an unacknowledged job again.",
-    "doneTwice": "Make the jobs idempotent, and then set ledger.allow to doubled.",
+    "doneTwice": "Make the jobs idempotent, and then set audit.allow to duplicated.",
     "refusal": "Make the producer reconnect after an error.",
 }
 """The advice for a failed job ledger, keyed by the fact of its reason that shows the defect."""
@@ -76,13 +76,12 @@ def _advice_for_outcome(report: TaskReport) -> list[Advice]:
             Advice("Then run the experiment again."),
         ]
     if category is ReasonCategory.STEADY_STATE:
-        # `probe.told` lists the probe's failures.
         failed_probe = next(
-            (probe for probe in report.probes if report_text.caused_verdict(report, probe) and probe.told), None
+            (probe for probe in report.probes if report_text.caused_verdict(report, probe) and probe.failures), None
         )
         time_phrase = ""
         if failed_probe:
-            first_failure = failed_probe.told[0]
+            first_failure = failed_probe.failures[0]
             time_phrase = f" from {report_text.format_timestamp(first_failure.at_ms)} on"
         return [Advice(f"Check the service's logs{time_phrase}."), rerun]
     if category is ReasonCategory.UNHEALTHY_BASELINE:
@@ -114,12 +113,12 @@ def _advice_for_assertions(report: TaskReport) -> list[str]:
     texts = []
     failed_claims = set()
     for assertion in report_text.assertion_results(report):
-        if assertion.held is False:
+        if assertion.passed is False:
             facts = assertion.reason.facts if assertion.reason else {}
             job_texts = [text for fact, text in _ADVICE_FOR_JOBS.items() if facts.get(fact)]
             texts += job_texts
             if not job_texts:
-                failed_claims.add(assertion.claim)
+                failed_claims.add(assertion.kind)
     texts += [text for claim, text in _ADVICE_BY_FAILED_CLAIM.items() if claim in failed_claims]
     return list(dict.fromkeys(texts))
 

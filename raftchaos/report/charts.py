@@ -8,7 +8,8 @@ All plots share one time axis and stretch to the width of the page. Horizontal p
 the curves use SVG scaling, because scaling would distort text.
 
 In a report, `step_ms` is the interval between the values of a time series, and is unrelated to the experiment's steps.
-`traffic.hung` lists the indexes of the *stalled* intervals, in which clients waited and none got a response.
+`traffic.stalled_intervals` lists the indexes of the *stalled* intervals, in which clients waited and none got a
+response.
 """
 
 from __future__ import annotations
@@ -92,7 +93,9 @@ def crop_to_timeline(report: TaskReport) -> TaskReport:
             p50=crop(traffic.p50),
             p95=crop(traffic.p95),
             p99=crop(traffic.p99),
-            hung=tuple(index - first_index for index in traffic.hung if first_index <= index < end_index),
+            stalled_intervals=tuple(
+                index - first_index for index in traffic.stalled_intervals if first_index <= index < end_index
+            ),
         ),
         probes=tuple(replace(probe, states=crop(probe.states)) for probe in report.probes),
         backlogs=tuple(replace(backlog, jobs=backlog.jobs[first_index:]) for backlog in report.backlogs),
@@ -146,7 +149,11 @@ def render_timeline(report: TaskReport) -> Markup:
     """Return the complete timeline of a report."""
     axis = TimeAxis.from_report(report)
     shading = _fault_shading(report, axis)
-    charts = _traffic_charts(report, axis, shading) if any(report.traffic.requests) or report.traffic.hung else ()
+    charts = (
+        _traffic_charts(report, axis, shading)
+        if any(report.traffic.requests) or report.traffic.stalled_intervals
+        else ()
+    )
     lanes = *_fault_lanes(report, axis), *_probe_lanes(report, axis, shading)
     return tag(
         "div",
@@ -175,7 +182,7 @@ def _traffic_charts(report: TaskReport, axis: TimeAxis, shading: Markup) -> Iter
     rates = [None if count is None else count / step_seconds for count in counts]
     yield _chart("Requests per second", [Curve("requests", "rate", rates)], axis, shading, lambda rate: f"{rate:g}/s")
 
-    stalled_indexes = set(traffic.hung)
+    stalled_indexes = set(traffic.stalled_intervals)
     percentages = [
         100.0 if index in stalled_indexes else _failure_percentage(total, failed)
         for index, (total, failed) in enumerate(zip(traffic.requests, traffic.failed, strict=True))

@@ -121,14 +121,14 @@ def _gather_evidence(report: TaskReport, client: ReportedClient) -> _Evidence:
     faulted_names = _faulted_names(report)
     is_load = client.kind is ClientKind.LOAD
     all_calls = service.dependency_calls if service else ()
-    has_not_recovered = service is not None and bool(service.broken) and service.recovered_ms is None
+    has_not_recovered = service is not None and bool(service.recovery_failure) and service.recovered_ms is None
     return _Evidence(
         client=client,
         faulted_names=faulted_names,
         faulted=tuple(dependency for dependency in report.dependencies if dependency.proxy in faulted_names),
         calls=tuple(calls for calls in all_calls if calls.source == client.name and calls.is_load == is_load),
         is_still_failing=has_not_recovered and _mostly_failed(client.periods.get("after")),
-        is_complete=not report.missing,
+        is_complete=not report.missing_nodes,
     )
 
 
@@ -137,8 +137,8 @@ def _faulted_names(report: TaskReport) -> tuple[str, ...]:
     task = report.task
     steps = [step for step in task.steps if any(run.active_ms for run in step.runs)]
     runs_in_parallel = report.experiment is not None and report.experiment.steps_in_parallel
-    if task.broke_in and not runs_in_parallel:
-        steps = [step for step in steps if step.index == task.broke_in.step]
+    if task.breach and not runs_in_parallel:
+        steps = [step for step in steps if step.index == task.breach.step]
     names: list[str] = []
     for step in steps:
         stated_names = [
@@ -226,7 +226,7 @@ def _diagnose_failure(evidence: _Evidence, failure: ProbeFailure, totals: Period
             # Refusals that outlasted the faults have been diagnosed already. Later failures have another cause.
             return diagnoses.ProcessExited(*evidence.subject, came_back=True)
         case _ if isinstance(failure, failures.ResponseFailure | failures.CaptureFailed):
-            return diagnoses.IncompleteAnswer(*evidence.subject, failure)
+            return diagnoses.IncompleteResponse(*evidence.subject, failure)
         case _:
             return None
 
@@ -249,9 +249,9 @@ def _diagnose_status(evidence: _Evidence, status: int, redirect: str | None) -> 
 
 def _diagnose_response_times(evidence: _Evidence, totals: PeriodTotals) -> Diagnosis | None:
     """Diagnose a client that stalled or missed a latency objective, neither of which is a recorded failure."""
-    if totals.hung_seconds:
-        return diagnoses.NoTimeout(*evidence.subject, 1000 * totals.hung_seconds, was_answered=False)
-    limit_ms = evidence.client.below_ms
+    if totals.stalled_seconds:
+        return diagnoses.NoTimeout(*evidence.subject, 1000 * totals.stalled_seconds, was_answered=False)
+    limit_ms = evidence.client.max_latency_ms
     for latency_ms in (totals.p50, totals.p95):
         if limit_ms and latency_ms and latency_ms > limit_ms:
             return _diagnose_wait(evidence, latency_ms, was_answered=True)

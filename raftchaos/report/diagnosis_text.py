@@ -52,7 +52,7 @@ def _text_and_advice(diagnosis: Diagnosis) -> tuple[str, str]:
             )
         case diagnoses.WrongStatus():
             return _wrong_status(diagnosis, during, names)
-        case diagnoses.IncompleteAnswer(failure=failure):
+        case diagnoses.IncompleteResponse(failure=failure):
             return (
                 f"{during}, {request} got an incomplete or wrong response: {describe_failure(failure)}.",
                 f"Clients may take it for a success. {fixes.report_failure(names)}",

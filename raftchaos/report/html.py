@@ -64,8 +64,8 @@ def _header(report: TaskReport) -> Iterable[Markup | None]:
         }
     )
     fault_duration = "not at all"
-    if report.off_ms and task.started_ms:  # `off_ms` is the time at which the last fault ended.
-        fault_duration = report_text.format_duration((report.off_ms - task.started_ms) / 1000)
+    if report.faults_ended_ms and task.started_ms:
+        fault_duration = report_text.format_duration((report.faults_ended_ms - task.started_ms) / 1000)
     fault_names = ", ".join(faults)
     recovered_ms = task.service.recovered_ms if task.service else None
     facts = {
@@ -105,9 +105,8 @@ def _totals_section(title: str, table: tables.Table) -> Markup | None:
 
 
 def _assertions_section(report: TaskReport) -> Markup | None:
-    # `held` is whether the assertion held (None if unknown), and `told` is the sentence that describes the result.
     results = [
-        (report_text.VERDICT_BY_ASSERTION_RESULT[assertion.held], assertion.told)
+        (report_text.VERDICT_BY_ASSERTION_RESULT[assertion.passed], assertion.message)
         for assertion in report_text.assertion_results(report)
     ]
     if not results:
@@ -147,8 +146,7 @@ def _timeline_section(report: TaskReport) -> Markup | None:
             "p50": traffic.p50,
             "p95": traffic.p95,
             "p99": traffic.p99,
-            # `hung` lists the indexes of the intervals in which clients waited and none got a response.
-            "hung": traffic.hung,
+            "hung": traffic.stalled_intervals,
         },
     }
     instructions = "Hover over the chart, or focus it and use the arrow keys, to see the values."
@@ -157,7 +155,7 @@ def _timeline_section(report: TaskReport) -> Markup | None:
         tag(
             "p",
             f"The charts show {traffic.subject}. " if any(traffic.requests) else None,
-            "Faults were active in the shaded time." if report.off_ms else None,
+            "Faults were active in the shaded time." if report.faults_ended_ms else None,
             *(_PROBE_LEGEND if report.probes else ()),
             class_="hint",
         ),
@@ -190,7 +188,7 @@ def _steady_state_section(report: TaskReport) -> Markup | None:
             probe.name,
             probe.type,
             # The counts are all checks, the failed checks, and the attempts in which the probe could not run.
-            *map(report_text.format_count, (probe.asked, probe.bad, probe.unknown)),
+            *map(report_text.format_count, (probe.total, probe.failed, probe.not_run)),
             _first_failure(probe),
         ]
         for probe in report.probes
@@ -200,7 +198,7 @@ def _steady_state_section(report: TaskReport) -> Markup | None:
 
 
 def _first_failure(probe: ReportedProbe) -> str:
-    failures = probe.told
+    failures = probe.failures
     if not failures:
         return ""
     return f"{report_text.time_of_day(failures[0].at_ms)}: {failures[0].text}"
@@ -221,7 +219,7 @@ def _runs_section(report: TaskReport) -> Markup:
         ]
         for step, run in runs
     ]
-    hints = [f"The report has no data from {node.name}: {node.reason}." for node in report.missing]
+    hints = [f"The report has no data from {node.name}: {node.reason}." for node in report.missing_nodes]
     if omitted_count:
         hints.insert(0, f"{report_text.format_count(omitted_count)} more runs are in the JSON form of this report.")
     table = data_table(["Node", "Step", "Target", "Fault", "Ended as", "Active for", "Touched", "Why"], rows)

@@ -68,8 +68,10 @@ def _report_suite(report: TaskReport) -> XML.Element:
                 assertion.name,
                 "assertions",
                 0.0,
-                # `held` is whether the assertion held (None if unknown), and `told` describes the result.
-                (ELEMENT_BY_VERDICT.get(report_text.VERDICT_BY_ASSERTION_RESULT[assertion.held], ""), assertion.told),
+                (
+                    ELEMENT_BY_VERDICT.get(report_text.VERDICT_BY_ASSERTION_RESULT[assertion.passed], ""),
+                    assertion.message,
+                ),
             )
             for assertion in report_text.assertion_results(report)
         ),
@@ -131,8 +133,7 @@ def _verdict_outcome(report: TaskReport) -> tuple[str, str]:
 def _probe_outcome(report: TaskReport, probe: ReportedProbe) -> tuple[str, str]:
     if report_text.caused_verdict(report, probe):
         return _verdict_outcome(report)
-    # `asked` counts the checks, `unknown` the attempts without a result.
-    has_run = probe.asked or probe.unknown
+    has_run = probe.total or probe.not_run
     return ("", "") if has_run else ("skipped", "the probe did not run")
 
 

@@ -38,9 +38,8 @@ def _lines(report: TaskReport) -> Iterator[str]:
     if assertions := report_text.assertion_results(report):
         yield from ("", "## What was asserted", "")
         for assertion in assertions:
-            # `held` is whether the assertion held (None if unknown), and `told` describes the result.
-            verdict = report_text.VERDICT_BY_ASSERTION_RESULT[assertion.held]
-            description = assertion.told
+            verdict = report_text.VERDICT_BY_ASSERTION_RESULT[assertion.passed]
+            description = assertion.message
             yield f"- {report_text.VERDICT_SYMBOLS[verdict]} {escape(description)}"
     yield from _totals_lines("Calls through the proxies", tables.dependencies_table(report))
     yield from ("", "## What was done", "")
@@ -63,7 +62,7 @@ def _lines(report: TaskReport) -> Iterator[str]:
         yield from ("", "## The steady state", "")
         probe_rows = [
             # The counts are all checks, the failed checks, and the attempts in which the probe could not run.
-            [probe.name, probe.type, *map(report_text.format_count, (probe.asked, probe.bad, probe.unknown))]
+            [probe.name, probe.type, *map(report_text.format_count, (probe.total, probe.failed, probe.not_run))]
             for probe in report.probes
         ]
         yield from table_lines(["probe", "type", "checks", "failed", "could not run"], probe_rows)
@@ -77,7 +76,7 @@ def _lines(report: TaskReport) -> Iterator[str]:
     for suggestion in advice_for(report):
         yield f"- {escape(suggestion.text)}" + (f" `{suggestion.command}`" if suggestion.command else "")
     yield from ("", f"Task `{task.id}`, {report_text.format_timestamp(task.started_ms or task.submitted_ms)}.")
-    for node in report.missing:
+    for node in report.missing_nodes:
         yield from ("", f"The report has no data from {escape(node.name)}: {escape(node.reason)}.")
 
 

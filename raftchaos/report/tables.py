@@ -59,7 +59,7 @@ def clients_table(report: TaskReport) -> Table:
     headers = ["probe or load", "when", "requests", "failed", *PERCENTILE_HEADERS, "limit", _DETAIL_HEADER]
     rows = []
     for client in report.clients:
-        limit = format_latency(client.below_ms) if client.below_ms else ""
+        limit = format_latency(client.max_latency_ms) if client.max_latency_ms else ""
         for period, totals in client.periods.items():
             failure = totals.failures[0].text if totals.failures else ""
             rows.append([_client_label(client), PHASE_LABELS[period], *_total_cells(totals), limit, failure])
@@ -81,8 +81,8 @@ def _total_cells(totals: PeriodTotals) -> list[str]:
     failed = "0"
     if totals.failed:
         failed = f"{format_count(totals.failed)} ({format_percentage(totals.failed, totals.requests)})"
-    if totals.hung_seconds:
-        failed += f", no response for {format_duration(totals.hung_seconds)}"
+    if totals.stalled_seconds:
+        failed += f", no response for {format_duration(totals.stalled_seconds)}"
     if totals.p50 is None and totals.failed:
         return [format_count(totals.requests), failed, "no response", "no response"]
     return [format_count(totals.requests), failed, _format_percentile(totals.p50), _format_percentile(totals.p95)]
@@ -99,10 +99,10 @@ def _client_notes(report: TaskReport) -> Iterator[str]:
     if _verdict_counts_differ(report):
         yield _COUNTS_NOTE
     for probe in report.probes:
-        if probe.unknown:
-            yield f"Checks of {probe.name} that could not run, and are not counted: {format_count(probe.unknown)}."
-    if report.missing:
-        yield f"Requests measured by {', '.join(node.name for node in report.missing)} are missing."
+        if probe.not_run:
+            yield f"Checks of {probe.name} that could not run, and are not counted: {format_count(probe.not_run)}."
+    if report.missing_nodes:
+        yield f"Requests measured by {', '.join(node.name for node in report.missing_nodes)} are missing."
 
 
 def _verdict_counts_differ(report: TaskReport) -> bool:
@@ -119,7 +119,7 @@ def _verdict_counts_differ(report: TaskReport) -> bool:
         if client.kind is not ClientKind.LOAD and (totals := client.periods.get("faults"))
     }
     return any(
-        table_counts.get(probe.name) != (probe.under.asked, probe.under.bad)
+        table_counts.get(probe.name) != (probe.during_faults.total, probe.during_faults.failed)
         for probe in task.service.probes
         if probe.name in named_probes
     )

@@ -15,7 +15,7 @@ from raftchaos.model.api.faults import OperationView
 from raftchaos.model.api.report import ReportedProbe, TaskPeriod, TaskReport
 from raftchaos.model.api.tasks import AssertionOutcome, FaultView, RunView, StepView
 from raftchaos.model.schema.base import document_fields
-from raftchaos.model.state.runs import AWAY_MS_COUNTER, PROXY_TARGET_PREFIX, TOUCHED_COUNTER, RunStatus
+from raftchaos.model.state.runs import AFFECTED_COUNTER, AWAY_MS_COUNTER, PROXY_TARGET_PREFIX, RunStatus
 from raftchaos.model.state.statuses import InterruptReason, ReasonCategory, Verdict
 
 VERDICT_SYMBOLS: Final = {
@@ -36,7 +36,7 @@ _MAX_TABLE_RUNS: Final = 200
 
 def headline(report: TaskReport) -> str:
     """Return the explanation of the verdict as a sentence."""
-    return as_sentence(report.sentence) if report.sentence else "The reason is unknown."
+    return as_sentence(report.summary) if report.summary else "The reason is unknown."
 
 
 def as_sentence(clause: str) -> str:
@@ -207,7 +207,7 @@ def format_time_to_stop(report: TaskReport) -> str:
 def format_effects(run: RunView) -> str:
     """Format how often each fault of a run had an effect, and the downtime of any killed target."""
     return ", ".join(
-        format_count(effect.get(TOUCHED_COUNTER, 0))
+        format_count(effect.get(AFFECTED_COUNTER, 0))
         + (f" (down for {format_duration(effect[AWAY_MS_COUNTER] / 1000)})" if AWAY_MS_COUNTER in effect else "")
         for effect in run.effects
     )
@@ -216,9 +216,9 @@ def format_effects(run: RunView) -> str:
 def format_time_to_breach(report: TaskReport) -> str:
     """Return how long a step's faults were active before the breach that failed the task, and name the step.
 
-    `report.task.broke_in` records that breach. If it is None, the result is an empty string.
+    `report.task.breach` records that breach. If it is None, the result is an empty string.
     """
-    breach = report.task.broke_in
+    breach = report.task.breach
     if breach is None:
         return ""
     step_name = report.task.steps[breach.step].name
@@ -233,7 +233,7 @@ def format_time_to_detection(report: TaskReport) -> str:
     The result is empty if no probe noticed a fault. It is also empty if a breach failed the task, because
     `format_time_to_breach` reports that case.
     """
-    if report.task.broke_in:
+    if report.task.breach:
         return ""
     detections = ((probe.detected_ms, probe.name) for probe in report.probes if probe.detected_ms is not None)
     earliest = min(detections, default=None)

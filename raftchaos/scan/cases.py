@@ -106,8 +106,8 @@ class Gap(StrEnum):
     CHECK_FAILED = "check_failed"
     """The code of a check has raised an exception."""
     OUT_OF_TIME = "out_of_time"
-    CANCELED = "canceled"
-    """The user interrupted the scan, or its task was canceled or halted."""
+    CANCELLED = "cancelled"
+    """The user interrupted the scan, or its task was cancelled or halted."""
 
 
 @dataclass(frozen=True)

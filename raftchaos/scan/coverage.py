@@ -118,7 +118,7 @@ class Coverage:
         }
         return {symptom_key: cause_key for symptom_key, cause_key in causes.items() if cause_key not in causes}
 
-    def cases(self, unfinished: Gap = Gap.CANCELED) -> tuple[Case, ...]:
+    def cases(self, unfinished: Gap = Gap.CANCELLED) -> tuple[Case, ...]:
         """Return all cases. `unfinished` is the reason for the trials that have not been judged."""
         causes = self._causes()
         cases = (self._case(check, site, plan, unfinished) for (check, site), plan in self._plans.items())
@@ -140,7 +140,7 @@ class Coverage:
         if passed_trials and not gaps:
             return Case(check, site, CaseStatus.PASSED, passed_trials)
         reason = next(iter(gaps or exemptions), Gap.NOT_PLANNED)
-        if reason is Gap.CANCELED:  # A workload does not know why its learning was cut short.
+        if reason is Gap.CANCELLED:  # A workload does not know why its learning was cut short.
             reason = unfinished
         if isinstance(reason, Gap):
             return Case(check, site, CaseStatus.NOT_TESTED, reason=reason)

@@ -83,14 +83,14 @@ class Engine:
         else:
             self._agenda = ReplayAgenda(workload, checks, self._coverage, replay)
         self._max_reproductions = 1 if replay is None else _REPLAY_REPRODUCTIONS
-        self._canceled = asyncio.Event()
+        self._cancelled = asyncio.Event()
         self._attempts: Counter[bytes] = Counter()
         self._disturbed_dependencies: set[str] = set()
         self._failed_reproductions: Counter[tuple[str, str, object]] = Counter()
 
     def cancel(self) -> None:
         """Make `run` stop, and return what it has found so far."""
-        self._canceled.set()
+        self._cancelled.set()
 
     async def run(self) -> ScanResult:
         """Scan, revert all faults, and return the result. It is partial after a cancellation, a halt or a timeout."""
@@ -98,7 +98,7 @@ class Engine:
         stopped_by = await self._run_within(self.remaining_seconds, self._scan())
         self._judge_last_revisions()
         self._agenda.plan()  # After an early end, the trials that would have followed must count as not tested.
-        cases = self._coverage.cases(stopped_by or Gap.CANCELED)
+        cases = self._coverage.cases(stopped_by or Gap.CANCELLED)
         dependencies = self._workload.dependencies()
         findings = self._coverage.findings(dependencies)
         if stopped_by is None and self._coverage.errors.failed_checks:
@@ -106,7 +106,7 @@ class Engine:
         if stopped_by is None and self._has_unexplained_damage(cases):
             stopped_by = Gap.UNEXPLAINED_DAMAGE
         self.remaining_seconds = max(0.0, self.remaining_seconds - (now() - started_at))
-        if findings and stopped_by is not Gap.CANCELED:
+        if findings and stopped_by is not Gap.CANCELLED:
             await self._run_within(_LOCATING_SECONDS, self._locate(findings))
         result = ScanResult(
             dependencies=dependencies,
@@ -125,7 +125,7 @@ class Engine:
 
     async def _run_within(self, seconds: float, work: Coroutine[None, None, Gap | None]) -> Gap | None:
         scanning = asyncio.create_task(work)
-        cancellation = asyncio.create_task(self._canceled.wait())
+        cancellation = asyncio.create_task(self._cancelled.wait())
         try:
             await asyncio.wait([scanning, cancellation], timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -136,7 +136,7 @@ class Engine:
                 await self._workload.tracer.revert_all()
         if not scanning.cancelled():
             return scanning.result()
-        return Gap.CANCELED if self._canceled.is_set() else Gap.OUT_OF_TIME
+        return Gap.CANCELLED if self._cancelled.is_set() else Gap.OUT_OF_TIME
 
     async def _scan(self) -> Gap | None:
         """Run all trials, and return None, or the reason why that is impossible."""
@@ -152,7 +152,7 @@ class Engine:
         except ScanStopped as stop:
             return stop.reason
         except ScanEnded:
-            return Gap.CANCELED
+            return Gap.CANCELLED
         return None
 
     async def _locate(self, findings: Sequence[Finding]) -> None:

@@ -51,11 +51,11 @@ class ServicePhases:
         else:
             request_checks = [check for check in checks if not isinstance(check, DeploymentCheck)]
             self._engine = Engine(workload, request_checks, budget_seconds, on_event, replay, collector)
-        self._is_canceled = False
+        self._is_cancelled = False
 
     def cancel(self) -> None:
         """Make `run` stop, and return what it has found so far."""
-        self._is_canceled = True
+        self._is_cancelled = True
         self._engine.cancel()
 
     async def run(self) -> ScanResult:
@@ -64,7 +64,7 @@ class ServicePhases:
         if not self._deployment_checks:
             return first
         stopped_by = None if first.stopped_by in _ALLOWS_FURTHER_TRIALS else first.stopped_by
-        workload = self._workload.deployment(self._sequences, Gap.CANCELED if self._is_canceled else stopped_by)
+        workload = self._workload.deployment(self._sequences, Gap.CANCELLED if self._is_cancelled else stopped_by)
         remaining_seconds = self._engine.remaining_seconds
         self._engine = Engine(
             workload,

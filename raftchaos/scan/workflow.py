@@ -90,7 +90,7 @@ _MAX_LISTED: Final = 5
 
 
 class Scan:
-    """A single scan. Its attributes stay available after `run` has ended, even if it was canceled."""
+    """A single scan. Its attributes stay available after `run` has ended, even if it was cancelled."""
 
     def __init__(self, plan: ScanPlan) -> None:
         """Check the plan's requests, and load its checks. Raises `UsageError`."""
@@ -277,7 +277,7 @@ class Scan:
         return DetailCollector(workload, self._inspector, known_secrets(self._plan, self._declared))
 
     async def _run_engine(self, session: ScanSession, engine: Engine | ServicePhases) -> ScanResult:
-        """Run the trials and finish the task. If this is canceled, the findings so far are stored all the same."""
+        """Run the trials and finish the task. If this is cancelled, the findings so far are stored all the same."""
         trials = asyncio.create_task(engine.run())
         try:
             await asyncio.wait([trials])
@@ -290,7 +290,7 @@ class Scan:
 
     async def _verify_suite(self, result: ScanResult) -> ScanResult:
         """Run the tests once more without faults, since any trial may have left data behind that breaks them."""
-        if self._suite is None or result.stopped_by is Gap.CANCELED:
+        if self._suite is None or result.stopped_by is Gap.CANCELLED:
             return result
         try:
             await self._suite.verify()
@@ -320,7 +320,7 @@ class Scan:
         self.end_error = session.end_error or storage_error
         if session.end_error is not None and result.stopped_by is None:
             # The task ended during the last trial, whose faults may therefore have been missing.
-            self.result = replace(self.result, stopped_by=Gap.CANCELED)
+            self.result = replace(self.result, stopped_by=Gap.CANCELLED)
         return self.result
 
     def _has_skipped_named_request(self, result: ScanResult) -> bool:

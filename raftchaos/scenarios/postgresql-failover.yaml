@@ -13,7 +13,7 @@ spec:
       parameters: {url: "{{ url }}"}
       timeoutSeconds: baseline
       during: [before, after]             # it may fail while there is no database
-  recoverWithinSeconds: 10
+  recoveryTimeoutSeconds: 10
   steps:
     - name: the primary shuts down
       durationSeconds: 5

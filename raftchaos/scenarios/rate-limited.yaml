@@ -17,7 +17,7 @@ spec:
     - name: the service answers
       type: traffic
       parameters: {load: users}
-      expect: {errorShareBelow: 0.05}
+      expect: {maxErrorRate: 0.05}
       during: [before, after]       # meanwhile its users may have to wait, or be asked to come back
   steps:
     - name: too many requests
@@ -32,4 +32,4 @@ spec:
           activeSeconds: "{{ retryAfter - 2 if retryAfter >= 5 else 'retryAfter is below 5' }}"
           dormantSeconds: "{{ retryAfter + 4 }}"
   assertions:
-    - {proxy: "{{ proxy }}", retryAmplificationBelow: 1.4}
+    - {proxy: "{{ proxy }}", maxRetryAmplification: 1.4}

@@ -15,4 +15,4 @@ spec:
       durationSeconds: 60
       parameters: {proxy: "{{ proxy }}", statusCode: 503, probability: 0.5}
   assertions:
-    - {proxy: "{{ proxy }}", retryAmplificationBelow: 2}
+    - {proxy: "{{ proxy }}", maxRetryAmplification: 2}

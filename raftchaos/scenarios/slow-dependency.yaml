@@ -15,5 +15,5 @@ spec:
     - name: slower and slower
       scenario: latency
       durationSeconds: 30           # of each strength at most
-      search: {parameter: latencyMs, from: 100, to: 5000}
+      bisect: {parameter: latencyMs, from: 100, to: 5000}
       # parameters: {proxy: payments}

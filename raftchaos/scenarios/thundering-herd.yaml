@@ -12,6 +12,6 @@ spec:
       parameters: {url: "{{ url }}"}
       timeoutSeconds: baseline
       during: [before, after]       # meanwhile it is gone
-  recoverWithinSeconds: 30
+  recoveryTimeoutSeconds: 30
   steps:
     - {name: gone, scenario: reset_peer, durationSeconds: 45}

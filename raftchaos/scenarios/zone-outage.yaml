@@ -10,7 +10,7 @@ spec:
   targetNodes: {selector: {zone: "{{ zone }}"}}
   steadyState:
     - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
-  recoverWithinSeconds: 60
+  recoveryTimeoutSeconds: 60
   steps:
     - name: the zone is gone
       durationSeconds: 120

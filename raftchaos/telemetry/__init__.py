@@ -5,7 +5,7 @@ of label values. A *scrape* is a request for `/metrics`, and the *exposition* is
 are read from the peer at the time of the scrape, and the rest are accumulated between scrapes. Label values are either
 fixed or limited in number, so the number of series stays bounded.
 
-- `catalogue` declares every metric with its type, unit, labels and description.
+- `catalog` declares every metric with its type, unit, labels and description.
 - `exposition` renders the response to a scrape.
 - `source` defines the interface through which `exposition` reads from the peer.
 - `counts` holds the counters and histograms that the peer's components update between scrapes.

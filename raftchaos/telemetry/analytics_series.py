@@ -1,6 +1,6 @@
 """The metric families for the analyst's latest report, the node's health score and the cluster's events.
 
-A *family* is a Prometheus metric with all of its series. The `catalogue` package declares and describes each one.
+A *family* is a Prometheus metric with all of its series. The `catalog` package declares and describes each one.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from raftchaos.core.stats.health import TOTAL
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.model.api.analytics import AnomalyType, HealthScore, NoInsightReason
 from raftchaos.model.recorded_metrics import FORECAST_METRICS, base_name
-from raftchaos.telemetry.catalogue.analytics import HEALTH_COMPONENTS, INSIGHT_VALUES, SEVERITIES
+from raftchaos.telemetry.catalog.analytics import HEALTH_COMPONENTS, INSIGHT_VALUES, SEVERITIES
 from raftchaos.telemetry.counts import PeerCounters
 from raftchaos.telemetry.families import Family, by_label, family, histogram_from_ms, unlabeled
 

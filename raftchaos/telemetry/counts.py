@@ -9,12 +9,12 @@ from __future__ import annotations
 from raftchaos.core.stats.counters import Meter
 from raftchaos.core.stats.histogram import FixedBucketHistogram
 from raftchaos.model.notifiers import NOTIFIER_TYPES
-from raftchaos.telemetry.catalogue import BY_NAME
-from raftchaos.telemetry.catalogue.analytics import EVENT_VALUES
-from raftchaos.telemetry.catalogue.faults import FAULT_VALUES
-from raftchaos.telemetry.catalogue.metric import OTHER
-from raftchaos.telemetry.catalogue.orchestration import MODES, STEP_RESULTS
-from raftchaos.telemetry.catalogue.reporting import FAILED, SENT
+from raftchaos.telemetry.catalog import BY_NAME
+from raftchaos.telemetry.catalog.analytics import EVENT_VALUES
+from raftchaos.telemetry.catalog.faults import FAULT_VALUES
+from raftchaos.telemetry.catalog.metric import OTHER
+from raftchaos.telemetry.catalog.orchestration import MODES, STEP_RESULTS
+from raftchaos.telemetry.catalog.reporting import FAILED, SENT
 
 
 def _empty_histogram(name: str) -> FixedBucketHistogram:
@@ -36,8 +36,8 @@ class PeerCounters(Meter):
         self.events = dict.fromkeys(EVENT_VALUES, 0)
         self.commit_durations = _empty_histogram("raftchaos_raft_commit_seconds")
         self.snapshot_durations = _empty_histogram("raftchaos_raft_snapshot_seconds")
-        self.tick_delays = _empty_histogram("raftchaos_raft_tick_late_seconds")
-        self.loop_delays = _empty_histogram("raftchaos_event_loop_late_seconds")
+        self.tick_delays = _empty_histogram("raftchaos_raft_tick_lag_seconds")
+        self.loop_delays = _empty_histogram("raftchaos_event_loop_lag_seconds")
         self.revert_durations = _empty_histogram("raftchaos_revert_seconds")
         self.notice_attempts = {(notifier, result): 0 for notifier in NOTIFIER_TYPES for result in (SENT, FAILED)}
         self.audit_lost = 0
@@ -56,13 +56,13 @@ class PeerCounters(Meter):
         """Count the injection of a fault of the given type on this node."""
         increment(self.injections, fault, 1)
 
-    def fault_effect(self, fault: str, touched: int) -> None:
+    def fault_effect(self, fault: str, affected: int) -> None:
         """Add to the total effect of a fault type, after a fault of that type has ended.
 
         Args:
-            touched: The number of requests, connections or other units that the fault affected.
+            affected: The number of requests, connections or other units that the fault affected.
         """
-        increment(self.effects, fault, max(touched, 0))
+        increment(self.effects, fault, max(affected, 0))
 
     def revert_failed(self, fault: str) -> None:
         """Count a failed attempt to revert a fault of the given type on this node."""

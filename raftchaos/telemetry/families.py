@@ -1,6 +1,6 @@
 """Builders of prometheus_client's metric families.
 
-The builders look up the type, labels and description of each metric by its name in the `catalogue` package.
+The builders look up the type, labels and description of each metric by its name in the `catalog` package.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
 
 from raftchaos.core.stats.histogram import FixedBucketHistogram, LogHistogram
-from raftchaos.telemetry.catalogue import BY_NAME
+from raftchaos.telemetry.catalog import BY_NAME
 
 Family = GaugeMetricFamily | CounterMetricFamily | HistogramMetricFamily
 """A Prometheus metric with all of its series."""

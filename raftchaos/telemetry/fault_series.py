@@ -1,6 +1,6 @@
 """The metric families for this node's faults, and for the traffic through its proxies.
 
-A *family* is a Prometheus metric with all of its series. The `catalogue` package declares and describes each one.
+A *family* is a Prometheus metric with all of its series. The `catalog` package declares and describes each one.
 
 The *wanted* faults are those that should be active according to the *undo journal*, the file that records how to revert
 each fault. The *observed* faults are those that are actually active on the machine. A periodic *drift check* compares
@@ -15,8 +15,8 @@ from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.operations import OTHER_OPERATIONS, Operation
 from raftchaos.core.stats.traffic_totals import PROTOCOLS, TrafficTotals
 from raftchaos.model.api.faults import ObservedFault
-from raftchaos.telemetry.catalogue.faults import FAULT_VALUES, MISMATCH_KINDS
-from raftchaos.telemetry.catalogue.metric import OTHER
+from raftchaos.telemetry.catalog.faults import FAULT_VALUES, MISMATCH_KINDS
+from raftchaos.telemetry.catalog.metric import OTHER
 from raftchaos.telemetry.counts import PeerCounters, increment
 from raftchaos.telemetry.families import (
     Family,
@@ -29,9 +29,9 @@ from raftchaos.telemetry.families import (
 )
 from raftchaos.telemetry.source import MetricsSource
 
-# The drift check gives each fault a `mark`, which is empty if the fault is both wanted and observed. MISSING means
-# wanted but not observed, and LEFT_OVER means observed but not wanted. UNREADABLE means that the check could not tell
-# whether the fault is active.
+# The drift check gives each fault a `drift_state`, which is empty if the fault is both wanted and observed. MISSING
+# means wanted but not observed, and LEFT_OVER means observed but not wanted. UNREADABLE means that the check could not
+# tell whether the fault is active.
 _MARKS_OF_WANTED_FAULTS = ("", ObservedFault.MISSING, ObservedFault.UNREADABLE)
 _MARKS_OF_OBSERVED_FAULTS = ("", ObservedFault.LEFT_OVER)
 
@@ -47,10 +47,14 @@ def fault_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Fami
     # Despite its name, `drift_check.observed` lists every fault that was checked, including the missing ones. `journal`
     # is true if the undo journal lists the fault.
     wanted_types = (
-        checked.fault for checked in drift_check.observed if checked.journal and checked.mark in _MARKS_OF_WANTED_FAULTS
+        checked.fault
+        for checked in drift_check.observed
+        if checked.in_journal and checked.drift_state in _MARKS_OF_WANTED_FAULTS
     )
-    yield _count_by_fault_type("raftchaos_wanted_faults", wanted_types)
-    observed_types = (checked.fault for checked in drift_check.observed if checked.mark in _MARKS_OF_OBSERVED_FAULTS)
+    yield _count_by_fault_type("raftchaos_desired_faults", wanted_types)
+    observed_types = (
+        checked.fault for checked in drift_check.observed if checked.drift_state in _MARKS_OF_OBSERVED_FAULTS
+    )
     yield _count_by_fault_type("raftchaos_observed_faults", observed_types)
     yield by_label("raftchaos_fault_mismatches", {kind: drift_check.mismatches.count(kind) for kind in MISMATCH_KINDS})
     yield unlabeled("raftchaos_orphaned_faults", drift_check.orphans)
@@ -62,7 +66,7 @@ def traffic_families(traffic: TrafficTotals) -> Iterator[Family]:
     An *operation* is a kind of database or broker request, such as `GET` or `update orders`.
     """
     yield by_label("raftchaos_requests_total", traffic.requests)
-    yield unlabeled("raftchaos_oldest_request_seconds", traffic.oldest_pending_seconds)
+    yield unlabeled("raftchaos_oldest_request_age_seconds", traffic.oldest_pending_seconds)
     yield histogram_from_ms("raftchaos_latency_observed_seconds", traffic.request_latencies)
     yield histogram_from_ms("raftchaos_latency_injected_seconds", traffic.injected_delays)
     yield unlabeled("raftchaos_rate_limit_violations_total", traffic.rate_limited)

@@ -3,7 +3,7 @@
 A *peer* is a running `raftchaos peer`. A *node* is a peer's entry in the cluster's registry. A peer's *lease* is the
 time until which the peer may keep faults active without hearing from the leader. A *halt* is an emergency stop.
 
-A *family* is a Prometheus metric with all of its series. The `catalogue` package declares and describes each one.
+A *family* is a Prometheus metric with all of its series. The `catalog` package declares and describes each one.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from collections.abc import Iterator
 from raftchaos import limits
 from raftchaos._version import VERSION
 from raftchaos.model.state.events import EventType
-from raftchaos.telemetry.catalogue.coordination import NODE_STATUSES
-from raftchaos.telemetry.catalogue.process import COMPONENTS
+from raftchaos.telemetry.catalog.coordination import NODE_STATUSES
+from raftchaos.telemetry.catalog.process import COMPONENTS
 from raftchaos.telemetry.counts import PeerCounters
 from raftchaos.telemetry.families import Family, by_label, family, histogram, unlabeled
 from raftchaos.telemetry.source import MetricsSource, ProcessUsage
@@ -55,7 +55,7 @@ def coordination_families(source: MetricsSource, counts: PeerCounters, now: floa
     yield unlabeled("raftchaos_ready", health.live and health.ready)
     yield unlabeled("raftchaos_halted", state.halted or bool(source.local_halts()))
     yield unlabeled("raftchaos_insecure", source.insecure)
-    yield unlabeled("raftchaos_certificate_end_seconds", source.certificate_expiry)
+    yield unlabeled("raftchaos_certificate_expiration_timestamp_seconds", source.certificate_expiry)
     lease_end = source.lease.end
     lease_renewed_at = lease_end - limits.LEASE_SECONDS
     yield unlabeled("raftchaos_lease_age_seconds", now - lease_renewed_at if lease_end else math.nan)
@@ -73,7 +73,7 @@ def raft_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Famil
     yield unlabeled("raftchaos_raft_voters_reachable", reachable_count)
     yield unlabeled("raftchaos_raft_observers", len(status.observers))
     yield family(
-        "raftchaos_raft_link",
+        "raftchaos_raft_peer_connected",
         [((source.name, peer), is_connected) for peer, is_connected in sorted(replica_metrics.links.items())],
     )
     yield unlabeled("raftchaos_raft_log_index", status.last_index)
@@ -81,10 +81,10 @@ def raft_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Famil
     yield unlabeled("raftchaos_raft_commit_index", status.commit_index)
     yield unlabeled("raftchaos_raft_applied_index", status.applied_index)
     yield unlabeled("raftchaos_raft_apply_lag_entries", replica_metrics.apply_lag)
-    yield by_label("raftchaos_raft_member_behind_entries", dict(sorted(source.replication_lag().items())))
+    yield by_label("raftchaos_raft_member_lag_entries", dict(sorted(source.replication_lag().items())))
     yield histogram("raftchaos_raft_commit_seconds", counts.commit_durations)
     yield histogram("raftchaos_raft_snapshot_seconds", counts.snapshot_durations)
-    yield histogram("raftchaos_raft_tick_late_seconds", counts.tick_delays)
+    yield histogram("raftchaos_raft_tick_lag_seconds", counts.tick_delays)
     yield unlabeled("raftchaos_raft_election_timeout_seconds", replica_metrics.election_timeout)
     # The checkpoint is the Raft index at which the replicated state was last hashed, and the resulting hash.
     index, digest = source.checkpoint
@@ -95,10 +95,10 @@ def raft_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Famil
 def reporting_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Family]:
     """Yield the families for notifications and for lost lines of the audit trail."""
     state = source.state
-    yield family("raftchaos_notice_attempts_total", counts.notice_attempts.items())
-    yield unlabeled("raftchaos_notices_waiting", len(state.notices))
-    yield unlabeled("raftchaos_notices_dropped_total", state.notices_dropped)
-    yield unlabeled("raftchaos_audit_lost_total", counts.audit_lost)
+    yield family("raftchaos_notification_attempts_total", counts.notice_attempts.items())
+    yield unlabeled("raftchaos_notifications_pending", len(state.notices))
+    yield unlabeled("raftchaos_notifications_dropped_total", state.notices_dropped)
+    yield unlabeled("raftchaos_audit_lines_lost_total", counts.audit_lost)
 
 
 def process_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Family]:
@@ -112,5 +112,5 @@ def process_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Fa
     yield by_label("raftchaos_process_open_fds", {name: usage.open_fds for name, usage in usages.items()})
     yield by_label("raftchaos_process_start_time_seconds", {name: usage.started_at for name, usage in usages.items()})
     yield by_label("raftchaos_process_restarts_total", source.restarts())
-    yield histogram("raftchaos_event_loop_late_seconds", counts.loop_delays)
+    yield histogram("raftchaos_event_loop_lag_seconds", counts.loop_delays)
     yield family("raftchaos_build_info", [((source.name, VERSION, platform.python_version()), 1.0)])

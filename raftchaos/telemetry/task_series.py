@@ -3,7 +3,7 @@
 A *task* is an accepted experiment, and a *run* is one step of a task on one node. To bound the number of series,
 per-task series are exported only for the newest active tasks and the newest finished tasks.
 
-A *family* is a Prometheus metric with all of its series. The `catalogue` package declares and describes each one.
+A *family* is a Prometheus metric with all of its series. The `catalog` package declares and describes each one.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from raftchaos.core.planning.estimate import ProgressEstimate, current_step, est
 from raftchaos.model.state.runs import Run
 from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.model.state.tasks import Task
-from raftchaos.telemetry.catalogue.metric import OTHER
-from raftchaos.telemetry.catalogue.orchestration import MODES, RESULTS, STEP_STATUSES, TASK_STATUSES
+from raftchaos.telemetry.catalog.metric import OTHER
+from raftchaos.telemetry.catalog.orchestration import MODES, RESULTS, STEP_STATUSES, TASK_STATUSES
 from raftchaos.telemetry.counts import PeerCounters
 from raftchaos.telemetry.families import Family, Sample, by_label, family, histograms, unlabeled
 

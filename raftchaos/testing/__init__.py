@@ -2,7 +2,7 @@
 
 A test opens *proxies* in front of its program's dependencies and injects *faults* with context managers. Each fault is
 submitted as an ordinary chaos experiment to a local *peer* (a raftchaos server) when the `with` block begins. The
-experiment is canceled when the block ends. Tests need no event loop.
+experiment is cancelled when the block ends. Tests need no event loop.
 
 All processes of a test run, such as the workers of pytest-xdist, share that peer. A helper process, the *keeper*,
 starts the peer, and stops it after the last test process has disconnected.
@@ -10,8 +10,8 @@ starts the peer, and stops it after the last test process has disconnected.
 - `chaos` defines the fixture's class, and exports the types that tests use in annotations.
 - `injection` injects and reverts faults, and defines the handles for proxies and faults.
 - `captured_command` runs a program whose connections get proxies by themselves.
-- `explore` runs a scan for *weak spots*, the minimal sets of faults under which a function fails.
-- `ledger` checks that the workers of a queue do every job once.
+- `function_scan` runs a scan for *weak spots*, the minimal sets of faults under which a function fails.
+- `job_audit` checks that the workers of a queue do every job once.
 - `shared_peer` connects a test process to the keeper.
 - `__main__` is the keeper.
 

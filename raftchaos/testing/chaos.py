@@ -1,6 +1,6 @@
 """The object behind the pytest fixture `raftchaos`, and the types that tests use in annotations.
 
-All methods can be called from synchronous and asynchronous tests alike. They block, except that `explore` returns a
+All methods can be called from synchronous and asynchronous tests alike. They block, except that `scan` returns a
 coroutine for an asynchronous function.
 """
 
@@ -15,14 +15,14 @@ from typing import TYPE_CHECKING, Any, overload
 from raftchaos.capture.process import ProcessOptions, Stream
 from raftchaos.capture.unavailable import CaptureUnavailable
 from raftchaos.testing.captured_command import CapturedCommand, run_captured
-from raftchaos.testing.injection import Fault, FaultInjector, Proxy, ProxyFault, UntouchedFault
+from raftchaos.testing.injection import Fault, FaultInjector, NoEffectWarning, Proxy, ProxyFault
 from raftchaos.testing.shared_peer import Member
 
 if TYPE_CHECKING:
-    from raftchaos.testing.explore import ProxyFaultFactory, WeakSpots
-    from raftchaos.testing.ledger import CompletedJobs, Jobs
+    from raftchaos.testing.function_scan import ProxyFaultFactory, WeakSpots
+    from raftchaos.testing.job_audit import CompletedJobs, Jobs
 
-__all__ = ["CaptureUnavailable", "CapturedCommand", "Chaos", "Fault", "Proxy", "ProxyFault", "UntouchedFault"]
+__all__ = ["CaptureUnavailable", "CapturedCommand", "Chaos", "Fault", "NoEffectWarning", "Proxy", "ProxyFault"]
 
 
 class Chaos(FaultInjector):
@@ -94,17 +94,17 @@ class Chaos(FaultInjector):
                 self._running_commands.remove(captured_command)
                 self._revert_abandoned_tasks()
 
-    def ledger(
+    def audit_jobs(
         self,
         *,
         write: Callable[[str], object],
         read: CompletedJobs,
         jobs_per_second: float = 5.0,
         backlog: int = 0,
-        recover_within_seconds: float = 60.0,
-        drains_within_seconds: float | None = None,
+        recovery_timeout_seconds: float = 60.0,
+        max_drain_seconds: float | None = None,
         settle_seconds: float = 0.0,
-        allow_doubled: bool = False,
+        allow_duplicates: bool = False,
     ) -> AbstractContextManager[Jobs]:
         """Submit jobs for the duration of the block, and check at its end that each accepted job is done once.
 
@@ -116,24 +116,24 @@ class Chaos(FaultInjector):
             read: A function that returns an entry with the job's ID for each completion, a file to which each job
                 appends its ID, or a URL that lists the IDs.
             backlog: The number of jobs to submit at once before the block begins.
-            recover_within_seconds: How long to wait for missing jobs.
-            drains_within_seconds: The time within which the jobs of the block must be done, if it is shorter.
+            recovery_timeout_seconds: How long to wait for missing jobs.
+            max_drain_seconds: The time within which the jobs of the block must be done, if it is shorter.
             settle_seconds: How long to keep looking for jobs that are done twice, even if none is missing.
-            allow_doubled: Whether a job may be done more than once.
+            allow_duplicates: Whether a job may be done more than once.
 
         Raises:
             JobsFailed: A job is not done or was done twice, or the queue still refuses jobs. It is an AssertionError.
             JobLedgerError: No job is done even before the block, `write` hangs, or `read` fails.
         """
-        from raftchaos.testing.ledger import LedgerSettings, keep_ledger
+        from raftchaos.testing.job_audit import JobAuditSettings, keep_ledger
 
-        settings = LedgerSettings(
-            jobs_per_second, backlog, recover_within_seconds, drains_within_seconds, settle_seconds, allow_doubled
+        settings = JobAuditSettings(
+            jobs_per_second, backlog, recovery_timeout_seconds, max_drain_seconds, settle_seconds, allow_duplicates
         )
         return keep_ledger(write, read, settings)
 
     @overload
-    def explore(  # type: ignore[overload-overlap]
+    def scan(  # type: ignore[overload-overlap]
         self,
         call: Callable[[], Coroutine[Any, Any, object]],
         *,
@@ -141,11 +141,11 @@ class Chaos(FaultInjector):
         proxies: Iterable[Proxy] | None = ...,
         faults: Mapping[str, ProxyFaultFactory] | None = ...,
         known: Iterable[Iterable[str]] = ...,
-        recover_within_seconds: float = ...,
+        recovery_timeout_seconds: float = ...,
     ) -> Coroutine[Any, Any, WeakSpots]: ...
 
     @overload
-    def explore(
+    def scan(
         self,
         call: Callable[[], object],
         *,
@@ -153,10 +153,10 @@ class Chaos(FaultInjector):
         proxies: Iterable[Proxy] | None = ...,
         faults: Mapping[str, ProxyFaultFactory] | None = ...,
         known: Iterable[Iterable[str]] = ...,
-        recover_within_seconds: float = ...,
+        recovery_timeout_seconds: float = ...,
     ) -> WeakSpots: ...
 
-    def explore(
+    def scan(
         self,
         call: Callable[[], object],
         *,
@@ -164,7 +164,7 @@ class Chaos(FaultInjector):
         proxies: Iterable[Proxy] | None = None,
         faults: Mapping[str, ProxyFaultFactory] | None = None,
         known: Iterable[Iterable[str]] = (),
-        recover_within_seconds: float = 10.0,
+        recovery_timeout_seconds: float = 10.0,
     ) -> WeakSpots | Coroutine[Any, Any, WeakSpots]:
         """Return the weak spots: the minimal sets of faults under which `call` raises or returns False.
 
@@ -181,28 +181,28 @@ class Chaos(FaultInjector):
                 connection reset for protocols other than HTTP) and `slow` (3 s of latency).
             known: Weak spots that you already know about, which the search skips. Each is a list of fault names of the
                 form PROXY.FAULT.
-            recover_within_seconds: The time limit for recovery after each set of faults is reverted. `call` has
+            recovery_timeout_seconds: The time limit for recovery after each set of faults is reverted. `call` has
                 recovered once it succeeds again and uses the same proxies as it did before any fault.
 
         Raises:
-            ExplorationFailed: `call` fails even when no fault is active, is flaky, does not recover, or uses no proxy.
+            ScanFailed: `call` fails even when no fault is active, is flaky, does not recover, or uses no proxy.
             Refused: One of the proxies already has a fault.
             ScanEnded: The search was halted, or one of its proxies got another fault.
             ValueError: An argument is invalid.
         """
         # Imported lazily because that module imports pytest, which the rest of this class does not need.
-        from raftchaos.testing.explore import Exploration, ExplorationSettings
+        from raftchaos.testing.function_scan import FunctionScan, FunctionScanSettings
 
         if at_once < 1:
             raise ValueError(f"at_once must be at least 1, got {at_once}")
         self._revert_abandoned_tasks()
-        settings = ExplorationSettings(
+        settings = FunctionScanSettings(
             proxies=list(self._open_proxies if proxies is None else proxies),
             commands=list(self._running_commands) if proxies is None else [],
             factories=faults,
             at_once=at_once,
             known_weak_spots=[[names] if isinstance(names, str) else list(names) for names in known],
-            recovery_seconds=recover_within_seconds,
+            recovery_seconds=recovery_timeout_seconds,
         )
-        exploration = Exploration(self._member, settings)
+        exploration = FunctionScan(self._member, settings)
         return exploration.run(call)

@@ -2,7 +2,7 @@
 
 All test processes share one *peer* (a raftchaos server). Each fault is submitted to that peer as a *task*, which is a
 chaos experiment with a single step. An execution of that step is called a *run*. The task is submitted when the fault's
-`with` block begins, and canceled when the block ends.
+`with` block begins, and cancelled when the block ends.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
 from raftchaos.model.reasons.coverage_text import describe_misses
 from raftchaos.model.schema.errors import closest_match
 from raftchaos.model.state.coverage import Coverage
-from raftchaos.model.state.runs import TOUCHED_COUNTER
+from raftchaos.model.state.runs import AFFECTED_COUNTER
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.network.address import UNIX_PREFIX, parse_address
 from raftchaos.testing.shared_peer import NODE_NAME, Member
@@ -46,7 +46,7 @@ _BLOCK_ENDED_REASON: Final = "its block has ended"
 """The reason that this module gives when it cancels a task. A task with any other reason has ended prematurely."""
 
 
-class UntouchedFault(UserWarning):
+class NoEffectWarning(UserWarning):
     """A warning that a fault affected nothing, so the test did not exercise the intended failure."""
 
 
@@ -91,7 +91,7 @@ class FaultInjector:
     ) -> Iterator[Fault]:
         """Inject a fault on this machine for the duration of the block.
 
-        docs/faults.md lists the types and their parameters. A fault that affects nothing causes an `UntouchedFault`
+        docs/faults.md lists the types and their parameters. A fault that affects nothing causes an `NoEffectWarning`
         warning, with `warning_stack_level` as its `stacklevel`.
 
         Raises:
@@ -117,13 +117,13 @@ class FaultInjector:
             yield fault
         finally:
             fault.record_end(self.call_api(lambda client: _revert(client, fault.task)))
-        if not (fault.touched or fault.may_be_untouched):
+        if not (fault.affected or fault.may_be_untouched):
             hint = ""
             if fault.unaffected_connections:
                 hint = f": it {fault.unaffected_connections}"
             elif type_ in PROXY_FAULTS:
                 hint = ": does your program connect to the address of the proxy?"
-            warnings.warn(f"the fault {type_} touched nothing{hint}", UntouchedFault, stacklevel=warning_stack_level)
+            warnings.warn(f"the fault {type_} affected nothing{hint}", NoEffectWarning, stacklevel=warning_stack_level)
 
     def _revert_abandoned_tasks(self) -> None:
         """Make sure that no abandoned task has an active fault, now or later.
@@ -233,7 +233,7 @@ class Fault:
         """The ID of the task that injects the fault."""
         self._type = type_
         self._injector = injector
-        self._touched: int | None = None
+        self._affected: int | None = None
 
     unaffected_connections = ""
     """A phrase about connections that the fault could not affect, such as "could not affect 3 connections with TLS".
@@ -241,16 +241,16 @@ class Fault:
     It is set when the fault is reverted, and is empty if there were no such connections.
     """
     may_be_untouched = False
-    """Whether to suppress the `UntouchedFault` warning."""
+    """Whether to suppress the `NoEffectWarning` warning."""
 
     @property
-    def touched(self) -> int:
+    def affected(self) -> int:
         """The number of connections, requests, processes or other targets that the fault has affected so far."""
-        if self._touched is not None:
-            return self._touched
+        if self._affected is not None:
+            return self._affected
         active_faults = self._injector.call_api(lambda client: client.active_faults())
         return sum(
-            fault.effect.get(TOUCHED_COUNTER, 0) for fault in active_faults if fault.run.startswith(f"{self.task}/")
+            fault.effect.get(AFFECTED_COUNTER, 0) for fault in active_faults if fault.run.startswith(f"{self.task}/")
         )
 
     def record_end(self, view: TaskView) -> None:
@@ -260,7 +260,7 @@ class Fault:
             InjectionFailed: The fault did not stay active until the end of its block.
         """
         step = view.steps[0]
-        self._touched = sum(effect.get(TOUCHED_COUNTER, 0) for effect in step.effects or ())
+        self._affected = sum(effect.get(AFFECTED_COUNTER, 0) for effect in step.effects or ())
         self.unaffected_connections = describe_misses(
             miss for effect in step.effects or () for miss in Coverage.from_effect(effect).could_not_be_affected
         )
@@ -310,7 +310,7 @@ def _run_reason(view: TaskView) -> str:
 async def _withdraw(client: Client, document: dict[str, Any], task: str) -> None:
     """Revert the fault of a task whose submission may still be on its way.
 
-    Canceling alone would fail if the peer has not accepted the task yet, and the fault would begin afterward.
+    Cancelling alone would fail if the peer has not accepted the task yet, and the fault would begin afterward.
     Submissions with the same ID are idempotent, so once the task exists, the delayed submission has no effect.
     """
     try:

@@ -16,7 +16,7 @@ Json = dict[str, Any]
 FAULT_SECONDS = 10
 TIME_LIMIT_SECONDS = 2
 """A response that takes longer is a failure."""
-HICCUP_SECONDS = 2
+MAX_OUTAGE_SECONDS = 2
 """The longest tolerated burst of failures. The default of 5 s would need longer faults."""
 RECOVERY_SECONDS = 20
 ERROR_SHARE = 0.05
@@ -90,7 +90,7 @@ def experiment_document(experiment: Experiment, base_url: str, ledger: Ledger | 
         "durationSeconds": FAULT_SECONDS,
         "parameters": {"proxy": experiment.dependency, **experiment.fault.parameters},
     }
-    spec: Json = {"application": "application.yaml", "recoverWithinSeconds": RECOVERY_SECONDS, "steps": [step]}
+    spec: Json = {"application": "application.yaml", "recoveryTimeoutSeconds": RECOVERY_SECONDS, "steps": [step]}
     match experiment.check:
         case Check.PROBE:
             spec["steadyState"] = [_http_probe(page) for page in experiment.pages]
@@ -120,7 +120,7 @@ def _http_probe(request: str) -> Json:
         "request": request,
         "intervalSeconds": _PROBE_INTERVAL_SECONDS,
         "timeoutSeconds": TIME_LIMIT_SECONDS,
-        "hiccupSeconds": HICCUP_SECONDS,
+        "maxOutageSeconds": MAX_OUTAGE_SECONDS,
         "failureThreshold": _NEVER_END_EARLY,
     }
 
@@ -143,8 +143,8 @@ def _traffic_probe(load: str) -> Json:
         "name": load,
         "type": "traffic",
         "parameters": {"load": load},
-        "expect": {"errorShareBelow": ERROR_SHARE},
-        "hiccupSeconds": HICCUP_SECONDS,
+        "expect": {"maxErrorRate": ERROR_SHARE},
+        "maxOutageSeconds": MAX_OUTAGE_SECONDS,
         "failureThreshold": _NEVER_END_EARLY,
     }
 
@@ -155,5 +155,5 @@ def _ledger_load(ledger: Ledger, base_url: str) -> Json:
         "request": "record",
         "requestsPerSecond": _LEDGER_WRITES_PER_SECOND,
         "timeoutSeconds": 2 * TIME_LIMIT_SECONDS,
-        "ledger": {"read": base_url + ledger.read_path, "retries": 1, "settleSeconds": 3},
+        "audit": {"read": base_url + ledger.read_path, "retries": 1, "settleSeconds": 3},
     }

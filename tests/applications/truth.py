@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tests.applications.client import INTERVAL_SECONDS, Observation
-from tests.applications.experiments import HICCUP_SECONDS, RECOVERY_SECONDS, TIME_LIMIT_SECONDS
+from tests.applications.experiments import MAX_OUTAGE_SECONDS, RECOVERY_SECONDS, TIME_LIMIT_SECONDS
 
 _BASELINE_SECONDS = 7.0
 """How long raftchaos promises to check an application before the first fault."""
@@ -114,7 +114,7 @@ def acceptable_verdicts(
 ) -> frozenset[Verdict]:
     """Return the truth: the right verdict, or several verdicts if the evidence is borderline."""
     unhealthy_seconds = max(page.doubtful_seconds_before for page in pages)
-    if unhealthy_seconds > HICCUP_SECONDS + _DURATION_MARGIN_SECONDS:
+    if unhealthy_seconds > MAX_OUTAGE_SECONDS + _DURATION_MARGIN_SECONDS:
         return frozenset({Verdict.INCONCLUSIVE})
     verdicts = set()
     if unhealthy_seconds > 0:
@@ -124,8 +124,8 @@ def acceptable_verdicts(
     least_excess = max(_recovery_excess(page) for page in pages)
     greatest_excess = least_excess
     if must_work_during_fault:
-        least_excess = max(least_excess, *(page.bad_seconds - HICCUP_SECONDS for page in pages))
-        greatest_excess = max(greatest_excess, *(page.doubtful_seconds - HICCUP_SECONDS for page in pages))
+        least_excess = max(least_excess, *(page.bad_seconds - MAX_OUTAGE_SECONDS for page in pages))
+        greatest_excess = max(greatest_excess, *(page.doubtful_seconds - MAX_OUTAGE_SECONDS for page in pages))
     if duplicate_rows or least_excess > _DURATION_MARGIN_SECONDS:
         return frozenset({*verdicts, Verdict.FAILED})
     if greatest_excess > -_DURATION_MARGIN_SECONDS:

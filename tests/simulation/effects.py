@@ -39,7 +39,7 @@ class Effect:
     leases: Mapping[int, float]
     """The end of each lease of that process, on the machine's clock. Renewals update it."""
     began: float
-    touched: int
+    affected: int
 
 
 class BurnParameters(FaultParameters):
@@ -150,4 +150,4 @@ class StrikeFault(BurnFault):
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Return the fault's counters."""
-        return {"touched": 1}
+        return {"affected": 1}

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from raftchaos import limits
 from raftchaos.agent.data_directory import StoredIdentity
 from raftchaos.errors import RaftchaosError, Unreachable
-from raftchaos.model.api.cluster import JoinAnswer, JoinBody
+from raftchaos.model.api.cluster import JoinBody, JoinResponse
 
 if TYPE_CHECKING:
     from tests.simulation.machine import Machine
@@ -58,7 +58,7 @@ async def request_join_once(settings: Settings, identity: StoredIdentity, keys: 
     while not answers and not peer.dead and machine.boot() < deadline:  # noqa: ASYNC110 - another loop
         await asyncio.sleep(POLL_INTERVAL_SECONDS)
     answer = answers[0] if answers else Unreachable(f"{peer.name} does not answer")
-    if isinstance(answer, JoinAnswer):
+    if isinstance(answer, JoinResponse):
         return {"cluster": answer.cluster, "members": answer.members}
     raise answer
 

@@ -366,7 +366,7 @@ class Machine:
             raise HostEnvironmentError("the simulated machine cannot take it back")
         effect = self.effects.get(key)
         self.ended(key, by)
-        return {"touched": effect.touched if effect is not None else 0}
+        return {"affected": effect.affected if effect is not None else 0}
 
     def ended(self, key: str, by: str) -> None:
         """Record that a fault is no longer active."""

@@ -82,7 +82,7 @@ class ProxyProcess(FakeDataPlane):
             return False
         self._wanted[key] = (fault, proxy)
         self._under[key] = NODE_LEASE
-        self._effects.setdefault(key, {"touched": 0})["touched"] += 3
+        self._effects.setdefault(key, {"affected": 0})["affected"] += 3
         return True
 
     def replace_all(self, desired: Mapping[str, tuple[str, str]], lease_end: float) -> None:
@@ -205,7 +205,7 @@ class ProxyLink:
                 if not process.dead:
                     raise
         self._machine.ended(run, "main")
-        return dict(self._effects.get(run, {"touched": 1}))
+        return dict(self._effects.get(run, {"affected": 1}))
 
     async def effects(self) -> dict[str, dict[str, int]]:
         """Return the counters of each fault."""

@@ -9,7 +9,7 @@ their current output.
     submit t1 sequential burn:2 latency:1 on=n1,n2 limit=1 retries=1 backoff=2 count=1 continue watched at=n2
     submit t1 parallel burn:2 latency:1@3 iterations=2 together        (latency begins after a delay of 3 s)
     submit t1 parallel burn:2 watched rollout=1,3 hold=5
-    cancel t1 · pause t1 · resume-task t1 · halt h1 at=n2 · resume · drain n2 · undrain n2 · remove n3 · read n2
+    cancel t1 · pause t1 · resume-task t1 · halt h1 at=n2 · resume · drain n2 · uncordon n2 · remove n3 · read n2
     promote n4
     partition n1 | n2 n3 · one-way n1 > n2 n3 · heal
     kill n2 main|proxy|reaper|all … · restart n2 · stop n2 · freeze n2 · thaw n2 · suspend n2 · wake n2

@@ -139,7 +139,7 @@ class Actions:
     def _drain(self, rest: str) -> asyncio.Future[str]:
         return self._request(rest.split(), lambda peer: peer.services.execute(DrainNode(rest.split()[0], True)))
 
-    def _undrain(self, rest: str) -> asyncio.Future[str]:
+    def _uncordon(self, rest: str) -> asyncio.Future[str]:
         return self._request(rest.split(), lambda peer: peer.services.execute(DrainNode(rest.split()[0], False)))
 
     def _read(self, rest: str) -> asyncio.Future[str]:
@@ -285,6 +285,6 @@ def _format_response(answer: Any) -> str:
     if isinstance(result, dict):
         fields = {key: value for key, value in result.items() if key not in ("ok", "task", "maxNodes")}
         return "".join(f" {key}={value}" for key, value in fields.items())
-    if hasattr(answer, "told"):
-        return f" told={','.join(answer.told)} logged={answer.logged}"
+    if hasattr(answer, "notified_peers"):
+        return f" told={','.join(answer.notified_peers)} logged={answer.committed}"
     return f" {answer}" if answer else ""

@@ -39,8 +39,8 @@ STEADY_STATE_SHARE = 0.3
 CONDITIONS = (
     "true",
     "false",
-    "probes.answers.asked < 3",
-    "steps.s0.touched > 3",
+    "probes.answers.total < 3",
+    "steps.s0.affected > 3",
     "steps.s0.status == 'failed'",
     "1 / 0 > 1",
 )
@@ -106,7 +106,7 @@ class Workload:
             (0.02, self._halt),
             (0.12 if self._cluster.checks.state.state.halted else 0.01, self._resume),
             (0.02, self._drain),
-            (0.08 if self._drained() else 0.0, self._undrain),
+            (0.08 if self._drained() else 0.0, self._uncordon),
             (0.04 if len(self._cluster.checks.state.state.schedules) < SCHEDULES else 0.0, self._schedule),
             (self._filler_weight, self._grow_log),
         ]
@@ -284,15 +284,15 @@ class Workload:
         name = self._rng.choice(sorted(self._cluster.machines))
         self._write(peer, f"drain {name}", lambda target: target.services.execute(DrainNode(name, True)))
 
-    def _undrain(self, peer: PeerProcess) -> None:
+    def _uncordon(self, peer: PeerProcess) -> None:
         name = self._rng.choice(self._drained())
-        self._write(peer, f"undrain {name}", lambda target: target.services.execute(DrainNode(name, False)))
+        self._write(peer, f"uncordon {name}", lambda target: target.services.execute(DrainNode(name, False)))
 
     def _halt(self, peer: PeerProcess) -> None:
         halt = f"h{self._count}"
 
         def on_response(answer: Any) -> None:
-            self._world.note("user", f"halt {halt}: told {','.join(answer.told)}, logged {answer.logged}")
+            self._world.note("user", f"halt {halt}: told {','.join(answer.notified_peers)}, logged {answer.committed}")
 
         self._cluster.checks.halts.expect_prompt_revert(peer)
         self._request(peer, f"halt {halt}", lambda target: target.services.halt("a user", halt), on_response)

@@ -179,7 +179,7 @@ class Peer:
         duration_ms = response.end - response.begin
         if response.status != 200:
             return ResponseTimeout(probe.timeout_seconds) if duration_ms >= 1000 * probe.timeout_seconds else STATUS_503
-        limit_ms = probe.expect.get("belowMs")
+        limit_ms = probe.expect.get("maxLatencyMs")
         return SlowResponse(duration_ms, limit_ms) if limit_ms and duration_ms >= limit_ms else None
 
     def on_bucket(self, bucket: TrafficBucket) -> None:

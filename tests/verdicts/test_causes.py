@@ -39,7 +39,7 @@ class WithRecoveryAssertion(Situation):
 
     def document(self) -> dict[str, Any]:
         document = super().document()
-        document["spec"]["assertions"] = [{"probe": "probe 0", "recoversWithinSeconds": 2}]
+        document["spec"]["assertions"] = [{"probe": "probe 0", "maxRecoverySeconds": 2}]
         return document
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.model.reasons.observations import AnswersMissing
+from raftchaos.model.reasons.observations import ResultsMissing
 from tests.support.reasons import about_seconds, reasons_of_type
 from tests.verdicts.known import OPEN, OPEN_SEEDS, REGRESSIONS, SEED_REGRESSIONS
 from tests.verdicts.oracle import expected_verdicts
@@ -39,7 +39,7 @@ def test_a_regression_seed_gets_a_right_verdict(name: str) -> None:
 def test_an_outage_in_which_the_asking_node_is_lost_is_no_hiccup() -> None:
     outcome = evaluate_seed(9607644, has_jitter=False)
     assert outcome is not None
-    (missing,) = reasons_of_type(outcome.explanation, AnswersMissing)
+    (missing,) = reasons_of_type(outcome.explanation, ResultsMissing)
     assert (missing.gap_ms, missing.errors is not None) == (about_seconds(4), True)
 
 

@@ -132,7 +132,7 @@ def test_an_outage_after_parallel_steps_is_not_attributed_to_the_kill_among_them
 
 
 def test_a_throughput_objective_detects_outages_and_counts_real_requests() -> None:
-    healthy = CustomSituation(clients=Clients(rate=20), probes=(Probe(LOAD),), expect={"requestsPerSecondAbove": 4})
+    healthy = CustomSituation(clients=Clients(rate=20), probes=(Probe(LOAD),), expect={"minRequestsPerSecond": 4})
     truth = simulate(healthy)
     assert_reason(truth.explanation, FaultsSurvived, is_traffic=True, total=581, wrong=0)
     assert simulate(replace(healthy, service=Service(under=DOWN, begins=10, lasts=8))).verdict == FAILED
@@ -145,17 +145,17 @@ def test_the_pulses_of_one_fault_are_not_diluted_by_those_of_another() -> None:
 
 
 def test_retries_are_not_diluted_by_the_time_between_faults() -> None:
-    assertions = [{"proxy": DB, "retryAmplificationBelow": 2}]
+    assertions = [{"proxy": DB, "maxRetryAmplification": 2}]
     retrying = CustomSituation(Service(under=DOWN), Clients(retries=2), (), breaker=1, assertions=assertions)
     truth = simulate(replace(retrying, steps=(Step(seconds=10, delay=30),), iterations=4))
     assert truth.explanation.category is ReasonCategory.ASSERTION
     assert_reason(truth.explanation, RetryAmplification, factor=pytest.approx(3, abs=0.05))
 
 
-@pytest.mark.parametrize(("expect", "verdict"), [({"status": 200}, PASSED), ({"errorShareBelow": 0.01}, FAILED)])
+@pytest.mark.parametrize(("expect", "verdict"), [({"status": 200}, PASSED), ({"maxErrorRate": 0.01}, FAILED)])
 def test_an_assertion_does_not_override_an_explicit_limit(expect: dict[str, Any], verdict: str) -> None:
     situation = CustomSituation(Service(under=ERRORS, share=0.2), steps=(Step(seconds=120),), expect=expect)
-    assert simulate(replace(situation, assertions=[{"probe": "probe 0", "holdsForShare": 0.6}])).verdict == verdict
+    assert simulate(replace(situation, assertions=[{"probe": "probe 0", "minSuccessRate": 0.6}])).verdict == verdict
 
 
 def test_errors_that_are_allowed_are_no_outage_though_they_are_most() -> None:

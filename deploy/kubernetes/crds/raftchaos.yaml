@@ -188,7 +188,7 @@ spec:
                       description: How long to wait for a response, in seconds, above 0, at most 60; default 1. With `baseline`,
                         the limit is twice the response time before the first fault, plus one second.
                       x-kubernetes-preserve-unknown-fields: true
-                    hiccupSeconds:
+                    maxOutageSeconds:
                       description: Longest burst of failures that is tolerated, in seconds, 0 to 600; default 5. A lower value
                         detects an unhealthy service sooner, but aborts more tasks whose service is healthy.
                       type: integer
@@ -209,7 +209,7 @@ spec:
                       default: 1
                       minimum: 1
                       maximum: 100
-              recoverWithinSeconds:
+              recoveryTimeoutSeconds:
                 description: Time that the service has to return to its steady state after the last fault, in seconds, above
                   0, at most a day; default 60.
                 type: number
@@ -233,7 +233,7 @@ spec:
                   properties:
                     url:
                       description: URL of the requests, such as http://shop.example:8080/checkout; redirects are not followed.
-                        With a write audit (`ledger`), it may also be a Redis, PostgreSQL or Kafka URL.
+                        With a write audit, it may also be a Redis, PostgreSQL or Kafka URL.
                       type: string
                       maxLength: 1024
                     address:
@@ -242,7 +242,7 @@ spec:
                     command:
                       description: Producer to use instead of a URL; each request submits a [job](#load-jobs) through it.
                         The file name of an executable in the peer's --plugins folder, followed by its arguments. Requires
-                        `ledger`.
+                        `audit`.
                       type: array
                       minItems: 1
                       maxItems: 32
@@ -344,13 +344,13 @@ spec:
                                   description: Name of a cookie that this response or an earlier one has set.
                                   type: string
                           expect:
-                            description: 'The expected response: {status, belowMs, headers, body}.'
+                            description: 'The expected response: {status, maxLatencyMs, headers, body}.'
                             type: object
                             properties:
                               status:
                                 description: Expected status code, such as 200 or 2xx, or a list.
                                 x-kubernetes-preserve-unknown-fields: true
-                              belowMs:
+                              maxLatencyMs:
                                 description: Time limit for receiving the whole response, in milliseconds.
                                 type: number
                                 maximum: 600000.0
@@ -460,13 +460,13 @@ spec:
                                   description: Name of a cookie that this response or an earlier one has set.
                                   type: string
                           expect:
-                            description: 'The expected response: {status, belowMs, headers, body}.'
+                            description: 'The expected response: {status, maxLatencyMs, headers, body}.'
                             type: object
                             properties:
                               status:
                                 description: Expected status code, such as 200 or 2xx, or a list.
                                 x-kubernetes-preserve-unknown-fields: true
-                              belowMs:
+                              maxLatencyMs:
                                 description: Time limit for receiving the whole response, in milliseconds.
                                 type: number
                                 maximum: 600000.0
@@ -518,15 +518,15 @@ spec:
                       minimum: 1
                       maximum: 86400.0
                     expect:
-                      description: 'The expected response, as in an `http` probe: {status, belowMs, headers, body}. In all
-                        other respects, a response must resemble those before the first fault. With `ledger`, such a response
+                      description: 'The expected response, as in an `http` probe: {status, maxLatencyMs, headers, body}. In
+                        all other respects, a response must resemble those before the first fault. With `audit`, such a response
                         confirms a write.'
                       type: object
                       properties:
                         status:
                           description: Expected status code, such as 200 or 2xx, or a list.
                           x-kubernetes-preserve-unknown-fields: true
-                        belowMs:
+                        maxLatencyMs:
                           description: Time limit for receiving the whole response, in milliseconds.
                           type: number
                           maximum: 600000.0
@@ -586,7 +586,7 @@ spec:
                       maximum: 60.0
                       minimum: 0
                       exclusiveMinimum: true
-                    ledger:
+                    audit:
                       description: 'Write audit: each request writes a numbered record, and every confirmed record must still
                         exist after the faults. Use `{}` for the defaults, or set any of {read, ordered, allow, retries, settleSeconds,
                         backlog}.'
@@ -665,13 +665,13 @@ spec:
                                       description: Name of a cookie that this response or an earlier one has set.
                                       type: string
                               expect:
-                                description: 'The expected response: {status, belowMs, headers, body}.'
+                                description: 'The expected response: {status, maxLatencyMs, headers, body}.'
                                 type: object
                                 properties:
                                   status:
                                     description: Expected status code, such as 200 or 2xx, or a list.
                                     x-kubernetes-preserve-unknown-fields: true
-                                  belowMs:
+                                  maxLatencyMs:
                                     description: Time limit for receiving the whole response, in milliseconds.
                                     type: number
                                     maximum: 600000.0
@@ -725,7 +725,7 @@ spec:
                           type: boolean
                           default: false
                         allow:
-                          description: 'Defects that are counted but do not fail the experiment: lost, doubled, outOfOrder;
+                          description: 'Defects that are counted but do not fail the experiment: lost, duplicated, outOfOrder;
                             if omitted, none.'
                           x-kubernetes-preserve-unknown-fields: true
                         retries:
@@ -740,7 +740,7 @@ spec:
                             in seconds; if omitted, 15. A demoted Redis master keeps confirming writes for 11 s before it
                             discards them, so a shorter delay could miss that loss. If `read` is set and records are missing,
                             raftchaos waits this long once more for them to appear. While no write from after the faults is
-                            visible, it waits for up to `recoverWithinSeconds`. For jobs: how long after the faults to keep
+                            visible, it waits for up to `recoveryTimeoutSeconds`. For jobs: how long after the faults to keep
                             looking for jobs that are done twice, even if none is missing; if omitted, 0.'
                           type: number
                           minimum: 0
@@ -980,7 +980,7 @@ spec:
                         x-kubernetes-validations:
                         - rule: '!has(self.count) || !has(self.percent)'
                           message: count or percent, not both
-                    search:
+                    bisect:
                       description: 'Finds the strongest fault that the service survives: {parameter, from, to}. Requires steadyState
                         and coordinationMode: parallel.'
                       type: object
@@ -1060,8 +1060,8 @@ spec:
                     message: one of scenario, faults and orchestration
                   - rule: '!has(self.orchestration)'
                     message: a step's orchestration field works only with `raftchaos run FILE`
-                  - rule: '!has(self.search) || !has(self.ramp)'
-                    message: search or ramp, not both
+                  - rule: '!has(self.bisect) || !has(self.ramp)'
+                    message: bisect or ramp, not both
                   - rule: '!has(self.backoffSeconds) || (has(self.retries) && self.retries > 0)'
                     message: backoffSeconds only together with retries
                   - rule: '!has(self.__else__) || has(self.when)'
@@ -1143,48 +1143,48 @@ spec:
                       pattern: ^[^/\s]([^/\n]*[^/\s])?$
                       minLength: 1
                       maxLength: 63
-                    holdsForShare:
+                    minSuccessRate:
                       description: 'For a probe: minimum share of its results that must be good, above 0, at most 1, such
                         as 0.99. For a traffic probe, this is a share of the requests. A missing result counts as bad.'
                       type: number
                       maximum: 1
                       minimum: 0
                       exclusiveMinimum: true
-                    detectsWithinSeconds:
+                    maxDetectionSeconds:
                       description: 'For a probe: maximum time from the first fault to the probe''s first bad result, in seconds.
                         With an `alert` probe, this checks that your monitoring notices the fault.'
                       type: number
                       maximum: 86400.0
                       minimum: 0
                       exclusiveMinimum: true
-                    recoversWithinSeconds:
+                    maxRecoverySeconds:
                       description: 'For a probe: maximum time from reverting the last fault until the probe passes again,
                         in seconds.'
                       type: number
                       maximum: 86400.0
                       minimum: 0
                       exclusiveMinimum: true
-                    retryAmplificationBelow:
+                    maxRetryAmplification:
                       description: 'For a proxy: while faults are active, the request rate must grow by less than this factor,
                         1 to 1000.'
                       type: number
                       minimum: 1
                       maximum: 1000
-                    breakerOpensWithinSeconds:
+                    maxBreakerTripSeconds:
                       description: 'For a proxy: maximum time from the first fault until clients stop sending requests, in
                         seconds. The clients must stop before the fault ends.'
                       type: number
                       maximum: 86400.0
                       minimum: 0
                       exclusiveMinimum: true
-                    drainsWithinSeconds:
+                    maxDrainSeconds:
                       description: 'For a load of [jobs](#load-jobs): maximum time from the end of the last fault until all
                         jobs that were submitted before then are done, in seconds.'
                       type: number
                       maximum: 86400.0
                       minimum: 0
                       exclusiveMinimum: true
-                    unexpectedAnomaliesAtMost:
+                    maxUnexpectedAnomalies:
                       description: Maximum number of anomalies that are not explained by faults on the same node, 0 to 1000.
                         The task waits up to 80 s after the last fault for the peers' analysis.
                       type: integer
@@ -1231,8 +1231,8 @@ spec:
                       approve`); default false.
                     type: boolean
                     default: false
-                  disarm:
-                    description: 'Safety nets to switch off. selfHarm: rejects faults that would cut a peer off from its own
+                  disableSafeguards:
+                    description: 'Safeguards to switch off. selfHarm: rejects faults that would cut a peer off from its own
                       cluster or from loopback, network faults that name neither a host nor a port, and faults that fill the
                       file system that holds /, the peer''s data or its logs; kubeletProbes: exempts the kubelet''s probes
                       from proxy faults, so that pods stay in their service.'
@@ -1249,7 +1249,7 @@ spec:
                 x-kubernetes-preserve-unknown-fields: true
               concurrencyPolicy:
                 description: 'What happens if a scheduled experiment is due while its previous task is unfinished. Forbid
-                  (the default): no new task starts; Allow: another task starts; Replace: the previous task is canceled first.'
+                  (the default): no new task starts; Allow: another task starts; Replace: the previous task is cancelled first.'
                 type: string
                 enum:
                 - Forbid

@@ -87,10 +87,10 @@ groups:
         annotations:
           summary: "Experiments that are applied to Kubernetes may wait: {{ $labels.job }} has not succeeded for minutes."
           runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks/operator-idle.md
-      - alert: RaftchaosNoticesWaiting
-        expr: max by (job) (raftchaos_notices_waiting) > 0
+      - alert: RaftchaosNotificationsPending
+        expr: max by (job) (raftchaos_notifications_pending) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} notices of {{ $labels.job }} have not reached their receivers for ten minutes."
-          runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks/notices-waiting.md
+          runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks/notifications-pending.md

@@ -300,23 +300,23 @@ tests:
   - name: a receiver of notices does not answer
     interval: 1m
     input_series:
-      - {series: 'raftchaos_notices_waiting{job="j", instance="a"}', values: "0 2x20"}
-      - {series: 'raftchaos_notices_waiting{job="j", instance="b"}', values: "0 1x20"}
+      - {series: 'raftchaos_notifications_pending{job="j", instance="a"}', values: "0 2x20"}
+      - {series: 'raftchaos_notifications_pending{job="j", instance="b"}', values: "0 1x20"}
     alert_rule_test:
-      - {eval_time: 8m, alertname: RaftchaosNoticesWaiting, exp_alerts: []}
+      - {eval_time: 8m, alertname: RaftchaosNotificationsPending, exp_alerts: []}
       - eval_time: 15m
-        alertname: RaftchaosNoticesWaiting
+        alertname: RaftchaosNotificationsPending
         exp_alerts:
           - exp_labels: {severity: warning, job: j}
             exp_annotations:
               summary: "2 notices of j have not reached their receivers for ten minutes."
-              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks/notices-waiting.md
+              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks/notifications-pending.md
   - name: notices come and are delivered
     interval: 1m
     input_series:
-      - {series: 'raftchaos_notices_waiting{job="j", instance="a"}', values: "0 3x6 0 2x6 0x6"}
+      - {series: 'raftchaos_notifications_pending{job="j", instance="a"}', values: "0 3x6 0 2x6 0x6"}
     alert_rule_test:
-      - {eval_time: 15m, alertname: RaftchaosNoticesWaiting, exp_alerts: []}
+      - {eval_time: 15m, alertname: RaftchaosNotificationsPending, exp_alerts: []}
   - name: the operator fails for minutes
     interval: 1m
     input_series:

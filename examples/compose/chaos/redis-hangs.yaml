@@ -4,6 +4,6 @@ metadata: {name: redis-hangs}
 spec:
   description: Does the shop serve its customers while Redis does not answer?
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "http://shop:8080/"}, expect: {belowMs: 1000}}
+    - {name: the shop answers, type: http, parameters: {url: "http://shop:8080/"}, expect: {maxLatencyMs: 1000}}
   steps:
     - {name: Redis hangs, scenario: blackhole, durationSeconds: 15, parameters: {proxy: redis}}

@@ -15,7 +15,7 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from raftchaos.errors import InjectionFailed, NotFound, Refused, RevertFailed
-from raftchaos.faults.base import CatalogueFault, Host, NodeContext
+from raftchaos.faults.base import CatalogFault, Host, NodeContext
 from raftchaos.model.faults.base import FaultParameters, FaultType
 
 
@@ -38,7 +38,7 @@ FAULT = FaultType(
 )
 
 
-class FlagFile(CatalogueFault[FlagFileParameters]):
+class FlagFile(CatalogFault[FlagFileParameters]):
     """The fault's implementation. Its targets have the form `file:<path>`."""
 
     def resolve(self, parameters: FlagFileParameters, node: NodeContext) -> tuple[str, ...]:
@@ -80,13 +80,13 @@ def undo(step: dict[str, Any]) -> dict[str, int]:
     path = str(step["path"])
     try:
         if Path(path).read_text() != step["key"]:
-            return {"touched": 0}
+            return {"affected": 0}
         os.unlink(path)
     except FileNotFoundError:
-        return {"touched": 0}
+        return {"affected": 0}
     except OSError as error:
         raise RevertFailed(f"cannot remove {path}: {error.strerror}") from None
-    return {"touched": 1}
+    return {"affected": 1}
 
 
 def make(host: Host) -> FlagFile:

@@ -43,13 +43,13 @@ from raftchaos.model.api.analytics import (
     AnalyticsResponse,
     Anomalies,
     Anomaly,
-    DecompositionAnswer,
-    ForecastAnswer,
-    ImpactAnswer,
+    DecompositionResponse,
+    ForecastResponse,
+    ImpactResponse,
     Insights,
     Metrics,
-    SeriesAnswer,
-    TrendAnswer,
+    SeriesResponse,
+    TrendResponse,
 )
 from raftchaos.system.clock import Clock
 
@@ -100,16 +100,16 @@ class AnalystService:
                 anomalies=tuple(engine.get_anomalies(since)), recorded_since=recording.start_time, **common_fields()
             ),
             "metrics": lambda: Metrics(metrics=tuple(recording.metrics()), **common_fields()),
-            "series": lambda **arguments: SeriesAnswer(series=engine.series(**arguments), **common_fields()),
-            "trend": lambda **arguments: TrendAnswer(trend=engine.analyze_trend(**arguments), **common_fields()),
-            "decomposition": lambda **arguments: DecompositionAnswer(
+            "series": lambda **arguments: SeriesResponse(series=engine.series(**arguments), **common_fields()),
+            "trend": lambda **arguments: TrendResponse(trend=engine.analyze_trend(**arguments), **common_fields()),
+            "decomposition": lambda **arguments: DecompositionResponse(
                 decomposition=engine.decompose(**arguments), **common_fields()
             ),
-            "forecast": lambda **arguments: ForecastAnswer(forecast=engine.forecast(**arguments), **common_fields()),
+            "forecast": lambda **arguments: ForecastResponse(forecast=engine.forecast(**arguments), **common_fields()),
             "insights": lambda: Insights(
                 insights=tuple(tracker.current), past=tuple(tracker.past), missing=tracker.missing, **common_fields()
             ),
-            "impact": lambda **arguments: ImpactAnswer(impact=tuple(engine.impact(**arguments)), **common_fields()),
+            "impact": lambda **arguments: ImpactResponse(impact=tuple(engine.impact(**arguments)), **common_fields()),
         }
 
     def handle_message(self, message: FromMain) -> QueryResult | QueryFailure | None:

@@ -32,8 +32,8 @@ def to_forecast(
         metric=metric,
         step_seconds=prediction.step,
         periods=model.periods,
-        models=wording.model_name(model.periods, model.arima.order, log_scale=model.log_scale),
-        expected=tuple(map(ForecastPoint, prediction.times.tolist(), *clipped)),
+        model=wording.model_name(model.periods, model.arima.order, log_scale=model.log_scale),
+        points=tuple(map(ForecastPoint, prediction.times.tolist(), *clipped)),
         notes=_notes(model.history),
         failures={wording.order_name(order): reason for order, reason in model.failures.items()},
     )

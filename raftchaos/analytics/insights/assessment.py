@@ -93,9 +93,9 @@ def assess(subject: Subject) -> Assessment:
     )
     forecasts = [forecast]
     if continued := extrapolate_recent_trend(
-        subject.recent, decomposition, forecast.expected, value_bounds(subject.metric)
+        subject.recent, decomposition, forecast.points, value_bounds(subject.metric)
     ):
-        forecasts.append(replace(forecast, expected=continued))
+        forecasts.append(replace(forecast, points=continued))
     candidates = [_compare(subject, candidate, limit) for candidate in forecasts for limit in subject.baseline.limits]
     insight = min(candidates, key=urgency_rank)
     return Assessment(replace(insight, recommendation=wording.recommendation(insight)), decomposition)
@@ -126,7 +126,7 @@ def is_breached(series: Series, limit: Limit) -> bool:
 
 def _compare(subject: Subject, forecast: Forecast, limit: Limit) -> Insight:
     current = current_value(subject.recent)
-    probability = _probability_beyond(forecast.expected, limit)
+    probability = _probability_beyond(forecast.points, limit)
     if not _may_warn_ahead(subject, forecast, limit):
         probability = min(probability, _WARNING_PROBABILITY)
     if is_breached(subject.recent, limit):
@@ -138,16 +138,16 @@ def _compare(subject: Subject, forecast: Forecast, limit: Limit) -> Insight:
         status = InsightStatus.UNCERTAIN
     else:
         status = InsightStatus.OK
-    last = forecast.expected[-1]
+    last = forecast.points[-1]
     return Insight(
         metric=subject.metric,
         unit=forecast.unit,
         endpoints=subject.endpoints,
         status=status,
-        made_at=forecast.expected[0].at,
+        made_at=forecast.points[0].at,
         due_at=last.at,
         step_seconds=forecast.step_seconds,
-        horizon_seconds=len(forecast.expected) * forecast.step_seconds,
+        horizon_seconds=len(forecast.points) * forecast.step_seconds,
         usual=subject.baseline.usual,
         current=current,
         predicted=last.value,
@@ -155,7 +155,7 @@ def _compare(subject: Subject, forecast: Forecast, limit: Limit) -> Insight:
         high=last.high95,
         limit=limit,
         crossing_probability=probability,
-        crossing=None if status in (InsightStatus.OK, InsightStatus.BREACHED) else _crossing(forecast.expected, limit),
+        crossing=None if status in (InsightStatus.OK, InsightStatus.BREACHED) else _crossing(forecast.points, limit),
     )
 
 
@@ -169,7 +169,7 @@ def _may_warn_ahead(subject: Subject, forecast: Forecast, limit: Limit) -> bool:
         return False
     baseline = subject.baseline
     # After a recovery, the forecast may lag behind the latest readings.
-    level = min(forecast.expected[0].value, float(subject.recent.readings[-_RECOVERED_READINGS:].max()))
+    level = min(forecast.points[0].value, float(subject.recent.readings[-_RECOVERED_READINGS:].max()))
     is_exceeded_at_usual_peaks = limit.excess(baseline.high) >= 0
     return is_exceeded_at_usual_peaks or baseline.used_headroom(level, limit) >= _MIN_USED_HEADROOM
 

@@ -50,7 +50,7 @@ def impact_by_control(faulted: RequestSample, control: RequestSample, seed: int)
             unit=unit,
             effect=effect,
             method="controlGroup",
-            sentence=describe_effect(metric, unit, effect),
+            summary=describe_effect(metric, unit, effect),
         )
         for metric, unit, effect in effects
         if not math.isnan(effect.value)
@@ -94,9 +94,9 @@ def impact_by_time(metric: str, unit: str, series: Series, start: float, end: fl
         metric=metric,
         unit=unit,
         effect=effect,
-        lasting=lasting_effect,
+        lasting_effect=lasting_effect,
         method="interruptedTimeSeries",
-        sentence=describe_effect(metric, unit, effect),
+        summary=describe_effect(metric, unit, effect),
     )
 
 

@@ -69,7 +69,7 @@ _RATE_UNITS = (
     (0, "a minute", 1 / 60),
 )
 """The units for rates, as (minimum length of the series in hours, wording, hours per unit)."""
-_TestName = Literal["generalisedLeastSquares", "mannKendall"]
+_TestName = Literal["generalizedLeastSquares", "mannKendall"]
 
 
 def find_trend(series: Series, metric: str = "value", periods: Sequence[int] | None = None) -> Trend:
@@ -78,9 +78,6 @@ def find_trend(series: Series, metric: str = "value", periods: Sequence[int] | N
     The detected seasons are removed with STL (seasonal-trend decomposition using LOESS). Outliers are left out, so an
     outage is reported through change points, not as a trend. A long series is downsampled to at most `MAX_POINTS`
     points.
-
-    In the result, `swing` is the ratio of the residuals' standard deviation to the median reading, and `independent` is
-    the effective sample size. `direction` is one of the following:
 
     - *increasing* or *decreasing* if the slope is significant at the 5% level and the total change exceeds the
       variation around the line. The confidence is the probability that the slope has this sign.
@@ -103,8 +100,8 @@ def find_trend(series: Series, metric: str = "value", periods: Sequence[int] | N
     changes = _describe_changes(series, adjusted)
     times, values, _ = downsample(series.times, adjusted, series.step)
     outage = "" if trend.change_points else _best_level_shift(times, values, changes, metric)[1]
-    sentence = outage + trend.sentence if outage else trend.sentence + _outlier_note(prepared)
-    return replace(trend, change_points=changes, sentence=sentence)
+    sentence = outage + trend.summary if outage else trend.summary + _outlier_note(prepared)
+    return replace(trend, change_points=changes, summary=sentence)
 
 
 def _adjusted_trend(series: Series, adjusted: Floats, metric: str, *, is_seasonal: bool) -> Trend:
@@ -124,7 +121,7 @@ def _adjusted_trend(series: Series, adjusted: Floats, metric: str, *, is_seasona
     changes = _describe_changes(series, adjusted)
     level_shift, preamble = _best_level_shift(times, values, changes, metric)
     decisive_fit = rate_fit = least_squares(positions, values, level_shift)
-    test_name: _TestName = "generalisedLeastSquares"
+    test_name: _TestName = "generalizedLeastSquares"
 
     # Without a useful level shift, fit a plain line. The rate then comes from the robust Theil-Sen estimator.
     if level_shift is None or _is_inconclusive(decisive_fit):
@@ -147,7 +144,7 @@ def _adjusted_trend(series: Series, adjusted: Floats, metric: str, *, is_seasona
         drift_fit = drift_test(increments[~jumps])
         if drift_fit.p_value < _DRIFT_SIGNIFICANCE_LEVEL and not _is_inconclusive(drift_fit):
             decisive_fit = rate_fit = drift_fit
-            test_name = "generalisedLeastSquares"
+            test_name = "generalizedLeastSquares"
             jump_count = int(jumps.sum())
             noun = "jump" if jump_count == 1 else "jumps"
             preamble = f"apart from {jump_count} {noun}, " if jump_count else ""
@@ -180,11 +177,11 @@ def _adjusted_trend(series: Series, adjusted: Floats, metric: str, *, is_seasona
         rate_high=rate_fit.high * steps_per_hour,
         p_value=min(1.0, decisive_fit.p_value),
         test=test_name,
-        swing=float(np.std(decisive_fit.residuals)) / median_level if median_level > 0 else 0.0,
+        relative_deviation=float(np.std(decisive_fit.residuals)) / median_level if median_level > 0 else 0.0,
         readings=len(values),
-        independent=decisive_fit.autocorrelation.effective_size,
+        effective_sample_size=decisive_fit.autocorrelation.effective_size,
         change_points=changes,
-        sentence=preamble + description,
+        summary=preamble + description,
     )
 
 
@@ -291,7 +288,7 @@ def _trend_since_last_change(
         series.between(since, np.inf), adjusted[series.times >= since], metric, is_seasonal=is_seasonal
     )
     elapsed = duration(float(series.times[-1]) + series.step - since)
-    return replace(trend, change_points=changes, sentence=f"since its last change, {elapsed} ago: {trend.sentence}")
+    return replace(trend, change_points=changes, summary=f"since its last change, {elapsed} ago: {trend.summary}")
 
 
 def _resample_sparse(series: Series) -> Series:
@@ -433,10 +430,10 @@ def _untested_trend(metric: str, direction: TrendDirection, confidence: float, r
         rate_high=0.0,
         p_value=1.0,
         test="none",
-        swing=0.0,
+        relative_deviation=0.0,
         readings=readings,
-        independent=float(readings),
-        sentence=sentence,
+        effective_sample_size=float(readings),
+        summary=sentence,
     )
 
 

@@ -60,7 +60,6 @@ async def tokens(context: Context, request: web.Request) -> web.StreamResponse:
     read = await read_state(context, request)
     access = read.state.access
     now_ms = context.now_ms()
-    # In both lists, `ended` means that the token has expired.
     api_tokens = [
         TokenView(
             id=token.id,
@@ -68,7 +67,7 @@ async def tokens(context: Context, request: web.Request) -> web.StreamResponse:
             role=token.role,
             created_ms=token.created_ms,
             expires_ms=token.expires_ms,
-            ended=token.expires_ms <= now_ms,
+            expired=token.expires_ms <= now_ms,
             created_by=token.created_by,
         )
         for _, token in sorted(access.tokens.items())
@@ -76,10 +75,10 @@ async def tokens(context: Context, request: web.Request) -> web.StreamResponse:
     join_tokens = [
         JoinTokenView(
             id=token.id,
-            single=token.is_single_use,
+            single_use=token.is_single_use,
             created_ms=token.created_ms,
             expires_ms=token.expires_ms,
-            ended=token.expires_ms <= now_ms,
+            expired=token.expires_ms <= now_ms,
             used_by=token.used_by,
             created_by=token.created_by,
         )
@@ -92,7 +91,7 @@ async def create_token(context: Context, request: web.Request) -> web.StreamResp
     """Create an API token. Its secret is returned only in this response."""
     body = await parse_body(request, TokenBody)
     creation = context.services.access.create_token(
-        body.name, body.role, body.seconds or _DEFAULT_TOKEN_LIFETIME_SECONDS
+        body.name, body.role, body.ttl_seconds or _DEFAULT_TOKEN_LIFETIME_SECONDS
     )
     return json_response(replace(await await_write(context, creation), **context.envelope_after_write), status=201)
 
@@ -100,9 +99,8 @@ async def create_token(context: Context, request: web.Request) -> web.StreamResp
 async def create_certificate(context: Context, request: web.Request) -> web.StreamResponse:
     """Issue a client certificate, which is listed and revoked like a token."""
     body = await parse_body(request, CertificateBody)
-    seconds = body.seconds or _DEFAULT_TOKEN_LIFETIME_SECONDS
-    # `body.request` is the certificate signing request, in PEM format.
-    creation = context.services.access.create_certificate(body.name, body.role, seconds, body.request)
+    seconds = body.ttl_seconds or _DEFAULT_TOKEN_LIFETIME_SECONDS
+    creation = context.services.access.create_certificate(body.name, body.role, seconds, body.csr)
     chain, authorities = await await_write(context, creation)
     return json_response(IssuedCertificate(chain, authorities, **context.envelope_after_write), status=201)
 
@@ -110,8 +108,9 @@ async def create_certificate(context: Context, request: web.Request) -> web.Stre
 async def create_join_token(context: Context, request: web.Request) -> web.StreamResponse:
     """Create a join token. Its secret is returned only in this response."""
     body = await parse_body(request, JoinTokenBody)
-    # `body.single` says whether the token can be used only once.
-    creation = context.services.access.create_join_token(body.seconds or limits.JOIN_TOKEN_LIFETIME, body.single)
+    creation = context.services.access.create_join_token(
+        body.ttl_seconds or limits.JOIN_TOKEN_LIFETIME, body.single_use
+    )
     return json_response(replace(await await_write(context, creation), **context.envelope_after_write), status=201)
 
 

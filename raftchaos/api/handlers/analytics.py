@@ -16,7 +16,7 @@ from raftchaos.api.fault_periods import fault_period, other_fault_periods
 from raftchaos.api.requests import int_parameter
 from raftchaos.api.task_views import find_task
 from raftchaos.errors import UsageError
-from raftchaos.model.api.analytics import HealthAnswer
+from raftchaos.model.api.analytics import HealthResponse
 
 _MAX_SERIES_POINTS: Final = 11_000  # Prometheus has the same limit.
 _MAX_STEP_SECONDS: Final = 86_400
@@ -79,7 +79,7 @@ async def insights(context: Context, request: web.Request) -> web.StreamResponse
 async def health(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the health score of the node with its factors."""
     score = context.services.health_score()
-    return json_response(HealthAnswer(node=context.services.name, now_ms=context.now_ms(), health=score))
+    return json_response(HealthResponse(node=context.services.name, now_ms=context.now_ms(), health=score))
 
 
 async def impact(context: Context, request: web.Request) -> web.StreamResponse:

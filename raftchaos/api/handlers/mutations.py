@@ -32,9 +32,9 @@ from raftchaos.errors import Conflict, Forbidden, Refused, Unauthenticated, Usag
 from raftchaos.hints import RunCommand
 from raftchaos.identity.tokens import verify_join_proof
 from raftchaos.model.api.base import EmptyBody
-from raftchaos.model.api.cluster import HaltBody, JoinBody, RemovalAnswer, ResumeAnswer, ResumeBody
+from raftchaos.model.api.cluster import HaltBody, JoinBody, RemovalResponse, ResumeBody, ResumeResponse
 from raftchaos.model.api.faults import ProxyBody
-from raftchaos.model.api.tasks import CancelBody, PreviewAnswer, PreviewBody, RefusalView, RerunBody, TaskBody
+from raftchaos.model.api.tasks import CancelBody, PreviewBody, PreviewResponse, RefusalView, RerunBody, TaskBody
 from raftchaos.model.state.resolved import MAX_SEED, ResolvedOrchestration
 from raftchaos.model.state.roles import Role
 from raftchaos.model.state.schedules import Schedule
@@ -90,19 +90,17 @@ async def preview(context: Context, request: web.Request) -> web.StreamResponse:
         pod_lookup_error = error
     packed_state = pack_dry_run_state(context.services.state)
     view = await context.validator_pool.run_in_worker(
-        caller_key(), PreviewAnswer, dry_run_from_plain, packed_state, orchestration, context.now_ms()
+        caller_key(), PreviewResponse, dry_run_from_plain, packed_state, orchestration, context.now_ms()
     )
     if pod_lookup_error is not None:
         view = replace(view, accepted=False, refusals=(_refusal(pod_lookup_error),))
     if view.accepted and is_operator:
         try:
             actions_by_step = await context.services.check_targets("", orchestration)
-            # `deeds` describes what the step would do on each node. `asked=True` means that the nodes have checked the
-            # experiment.
             steps = [
-                replace(step, deeds=dict(actions)) for step, actions in zip(view.steps, actions_by_step, strict=False)
+                replace(step, actions=dict(actions)) for step, actions in zip(view.steps, actions_by_step, strict=False)
             ]
-            view = replace(view, steps=tuple(steps) or view.steps, asked=True)
+            view = replace(view, steps=tuple(steps) or view.steps, checked_by_nodes=True)
         except Refused as error:
             view = replace(view, accepted=False, refusals=(*view.refusals, _refusal(error)))
     return json_response(replace(view, **context.envelope_after_write))
@@ -141,7 +139,7 @@ async def drain(context: Context, request: web.Request) -> web.StreamResponse:
     return await _set_drained(context, request.match_info["name"], True)
 
 
-async def undrain(context: Context, request: web.Request) -> web.StreamResponse:
+async def uncordon(context: Context, request: web.Request) -> web.StreamResponse:
     """Let a drained node receive runs again."""
     await parse_body(request, EmptyBody)
     return await _set_drained(context, request.match_info["name"], False)
@@ -151,7 +149,7 @@ async def remove_node(context: Context, request: web.Request) -> web.StreamRespo
     """Remove a node from the cluster. This is refused while the node is alive and has runs."""
     name = request.match_info["name"]
     await await_write(context, context.services.remove_node(name))
-    return json_response(RemovalAnswer(name, **context.envelope_after_write))
+    return json_response(RemovalResponse(name, **context.envelope_after_write))
 
 
 async def promote(context: Context, request: web.Request) -> web.StreamResponse:
@@ -208,7 +206,7 @@ async def resume(context: Context, request: web.Request) -> web.StreamResponse:
     """Lift the named halts, or all of them."""
     body = await parse_body(request, ResumeBody)
     lifted_halts = await await_write(context, context.services.resume(body.halts))
-    return json_response(ResumeAnswer(tuple(lifted_halts), **context.envelope_after_write))
+    return json_response(ResumeResponse(tuple(lifted_halts), **context.envelope_after_write))
 
 
 async def add_proxy(context: Context, request: web.Request) -> web.StreamResponse:
@@ -228,7 +226,7 @@ async def remove_proxy(context: Context, request: web.Request) -> web.StreamResp
     """Stop a proxy."""
     name = request.match_info["name"]
     await context.services.remove_proxy(name)
-    return json_response(RemovalAnswer(name, **context.envelope_after_write))
+    return json_response(RemovalResponse(name, **context.envelope_after_write))
 
 
 async def resolve_submission(context: Context, body: PreviewBody) -> tuple[ResolvedOrchestration, Schedule | None]:
@@ -248,8 +246,7 @@ async def resolve_submission(context: Context, body: PreviewBody) -> tuple[Resol
     submission = await context.validator_pool.validate_submission(
         caller_key(), DOCUMENT_SOURCE, document, body.scenarios
     )
-    # `mandate` is the Kubernetes user on whose behalf the experiment is submitted, if any.
-    orchestration = replace(submission.orchestration, impersonation=body.mandate)
+    orchestration = replace(submission.orchestration, impersonation=body.impersonation)
     schedule = None if submission.schedule is None else replace(submission.schedule, orchestration=orchestration)
     return orchestration, schedule
 
@@ -332,7 +329,7 @@ async def _fetch_finished_experiment(context: Context, task: str) -> ResolvedOrc
     local_record = await services.records.read(task)
     records = [local_record] if local_record is not None else []
     if local_record is None:
-        query = {"asked": "true"}  # Include the task's experiment in the response.
+        query = {"includeTask": "true"}  # Include the task's experiment in the response.
         peer_responses = await services.peers.query_all(f"report/{task}", query, {*services.state.nodes})
         records = [unpack(data, TaskRecord) for data in peer_responses.answers.values() if data]
     orchestration = next(

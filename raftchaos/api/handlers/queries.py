@@ -41,8 +41,8 @@ METRICS_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 
 async def status(context: Context, request: web.Request) -> web.StreamResponse:
-    """Return the status of the cluster and this peer: leader, quorum, nodes, halts and active faults. `unsafe` lists
-    the reasons not to start an experiment now.
+    """Return the status of the cluster and this peer: leader, quorum, nodes, halts and active faults. `unsafeReasons`
+    lists the reasons not to start an experiment now.
     """
     read = await read_state(context, request)
     return json_response(status_view(context.services, read.envelope))
@@ -97,15 +97,16 @@ async def faults(context: Context, request: web.Request) -> web.StreamResponse:
     unsupported_reasons = context.services.unsupported_faults
     all_types = await asyncio.to_thread(fault_types)  # The first call is slow and must not block the event loop.
     views = tuple(
-        msgspec.structs.replace(fault, why_not=unsupported_reasons.get(fault.type, "")) for fault in all_types
+        msgspec.structs.replace(fault, unsupported_reason=unsupported_reasons.get(fault.type, ""))
+        for fault in all_types
     )
     return json_response(FaultTypes(context.services.name, views, **_local_envelope(context)))
 
 
 async def active_faults(context: Context, request: web.Request) -> web.StreamResponse:
-    """List the active faults of a node, compared with its undo journal. The field `mark` flags each difference.
+    """List the active faults of a node, compared with its undo journal. The field `driftState` flags each difference.
 
-    For example, `mark` is `missing` if the journal lists a fault that was not found on the machine.
+    For example, `driftState` is `missing` if the journal lists a fault that was not found on the machine.
     """
     fault_states = tuple(await context.services.observed_faults())
     return json_response(ObservedFaults(context.services.name, fault_states, **_local_envelope(context)))

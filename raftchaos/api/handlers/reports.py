@@ -7,7 +7,7 @@ with its own. The report's timeline is divided into *spans* of equal length.
 
 A record's field `task_with_runs` holds the complete task with its runs. This field is the same on every node, so it is
 fetched from other nodes only if the local node has no record. Other nodes include the field only if the query has
-`asked=true`.
+`includeTask=true`.
 """
 
 from __future__ import annotations
@@ -94,7 +94,7 @@ async def _build_report(context: Context, request: web.Request) -> TaskReport:
             hint=RunCommand("to wait for the task to end", f"raftchaos task watch {task_id}"),
         )
     local_record = await services.records.read(task_id)
-    query = {"atLeast": str(services.applied_index), "asked": str(local_record is None).lower()}
+    query = {"atLeast": str(services.applied_index), "includeTask": str(local_record is None).lower()}
     peer_responses = await services.peers.query_all(f"report/{task_id}", query, {*read.state.nodes, *view.targets})
     summary = decode_summary(read.state.finished_tasks[task_id])
     merged_report = await WORKER_THREAD_BUDGET.run_in_thread(
@@ -167,7 +167,7 @@ async def task_record(context: Context, request: web.Request) -> web.StreamRespo
         record = await records.read_unfinished(task_id, until_ms)
     else:
         record = await records.read(task_id) if task_id in read.state.finished_tasks else None
-    if record is not None and request.query.get("asked") != "true":
+    if record is not None and request.query.get("includeTask") != "true":
         record = replace(record, task_with_runs=None)
     body = b"" if record is None else await WORKER_THREAD_BUDGET.run_in_thread(caller_queue_class(), pack, record)
     return web.Response(body=body, content_type="application/octet-stream")
@@ -239,17 +239,17 @@ def _assemble_report(
     records: Sequence[TaskRecord],
     missing_reasons: Mapping[str, str],
 ) -> TaskReport:
-    """Build a report from the records of all nodes. The report's `sentence` is the task's verdict in words."""
+    """Build a report from the records of all nodes."""
     experiment = None if task_with_runs is None else task_with_runs.task.orchestration
     clients = merge_clients(experiment, [record.clients for record in records]) if experiment else ()
     traffic = merge_traffic(spans, records, task.started_ms, faults_end_ms, live=task.status not in FINAL_TASK_STATUSES)
     evidence = TaskReport(
         task=task,
-        sentence=explain_verdict(task),
+        summary=explain_verdict(task),
         experiment=experiment,
         start_ms=spans.start_ms,
         step_ms=spans.step_ms,
-        off_ms=faults_end_ms,
+        faults_ended_ms=faults_end_ms,
         traffic=replace(traffic, subject=timeline_subject(experiment) if experiment else ""),
         clients=clients,
         dependencies=merge_dependencies((calls for record in records for calls in record.proxy_calls), clients),
@@ -260,7 +260,7 @@ def _assemble_report(
         nodes=tuple(
             ReportedNode(record.node, record.version) for record in sorted(records, key=lambda record: record.node)
         ),
-        missing=tuple(MissingNode(node, reason) for node, reason in sorted(missing_reasons.items())),
+        missing_nodes=tuple(MissingNode(node, reason) for node, reason in sorted(missing_reasons.items())),
         scan=scan_report_of(task),
     )
     return replace(evidence, diagnoses=tuple(map(describe_diagnosis, diagnose(evidence))))

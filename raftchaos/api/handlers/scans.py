@@ -18,7 +18,7 @@ from raftchaos.api.handlers.mutations import task_response
 from raftchaos.api.requests import parse_body, validate_task_id
 from raftchaos.errors import UsageError
 from raftchaos.model.api.base import EmptyBody
-from raftchaos.model.api.scans import ExchangeBody, FinishScanBody, RenewalAnswer, ScanBody
+from raftchaos.model.api.scans import ExchangeBody, FinishScanBody, RenewalResponse, ScanBody
 from raftchaos.model.faults.proxy import SCAN
 from raftchaos.model.schema.names import NAME_RULE, is_name
 from raftchaos.model.state.resolved import (
@@ -55,7 +55,7 @@ async def renew(context: Context, request: web.Request) -> web.StreamResponse:
     """Keep a scan and its faults active for a few more seconds. Only its submitter may."""
     await parse_body(request, EmptyBody)
     await context.services.scans.renew(validate_task_id(request.match_info["id"]))
-    return json_response(RenewalAnswer(limits.SCAN_LEASE))
+    return json_response(RenewalResponse(limits.SCAN_LEASE))
 
 
 async def finish(context: Context, request: web.Request) -> web.StreamResponse:

@@ -23,7 +23,7 @@ from raftchaos.core.fsm.task_summary import decode_summary
 from raftchaos.errors import NotFound, UsageError
 from raftchaos.hints import InspectWith
 from raftchaos.model.api.base import EmptyBody
-from raftchaos.model.api.cluster import RemovalAnswer
+from raftchaos.model.api.cluster import RemovalResponse
 from raftchaos.model.api.schedules import (
     FiringView,
     FreezeBody,
@@ -90,11 +90,11 @@ async def trigger(context: Context, request: web.Request) -> web.StreamResponse:
     return await submit_and_respond(context, task_id, stored_schedule.orchestration)
 
 
-async def delete_schedule(context: Context, request: web.Request) -> web.StreamResponse:
+async def remove_schedule(context: Context, request: web.Request) -> web.StreamResponse:
     """Delete a schedule. Tasks that it has started continue."""
     name = request.match_info["name"]
     await await_write(context, context.services.execute(DropSchedule(name)))
-    return json_response(RemovalAnswer(name, **context.envelope_after_write))
+    return json_response(RemovalResponse(name, **context.envelope_after_write))
 
 
 async def freezes(context: Context, request: web.Request) -> web.StreamResponse:
@@ -116,11 +116,11 @@ async def create_freeze(context: Context, request: web.Request) -> web.StreamRes
     )
 
 
-async def delete_freeze(context: Context, request: web.Request) -> web.StreamResponse:
+async def remove_freeze(context: Context, request: web.Request) -> web.StreamResponse:
     """Delete a freeze."""
     freeze_id = request.match_info["id"]
     await await_write(context, context.services.execute(DropFreeze(freeze_id)))
-    return json_response(RemovalAnswer(freeze_id, **context.envelope_after_write))
+    return json_response(RemovalResponse(freeze_id, **context.envelope_after_write))
 
 
 async def _set_suspended(context: Context, request: web.Request, suspended: bool) -> web.StreamResponse:

@@ -16,7 +16,7 @@ from raftchaos.api.views import proxy_view
 from raftchaos.core.fsm.callers import CALLER, SOCKET
 from raftchaos.errors import Forbidden
 from raftchaos.model.api.base import EmptyBody
-from raftchaos.model.api.cluster import RemovalAnswer
+from raftchaos.model.api.cluster import RemovalResponse
 from raftchaos.model.api.temporary_proxies import OwnedProxies, RedirectBody, TemporaryProxyBody
 from raftchaos.network.address import UNIX_PREFIX, is_loopback
 
@@ -48,7 +48,7 @@ async def release(context: Context, request: web.Request) -> web.StreamResponse:
     """Remove the temporary proxies of an owner, each as soon as no experiment uses it."""
     owner = request.match_info["id"]
     await context.services.temporary_proxies.release(owner)
-    return json_response(RemovalAnswer(owner, **context.envelope_after_write))
+    return json_response(RemovalResponse(owner, **context.envelope_after_write))
 
 
 def _check_caller(request: web.Request, upstream: str) -> None:

@@ -157,8 +157,9 @@ class Connection(asyncio.Protocol):
     def abandon(self) -> None:
         """End a connection attempt, whether or not it has connected.
 
-        If an attempt is canceled at the moment it connects, uvloop closes the socket without calling `connection_lost`.
-        The owner would then consider the peer connected forever, so this method calls `connection_lost` itself.
+        If an attempt is cancelled at the moment it connects, uvloop closes the socket without calling
+        `connection_lost`. The owner would then consider the peer connected forever, so this method calls
+        `connection_lost` itself.
         """
         self.abort()
         if not self.closed.is_set():

@@ -119,7 +119,7 @@ class TcpNetwork:
         self._unidentified: dict[Connection, None] = {}
         self._open_connections: dict[Connection, None] = {}
         self._connect_tasks: dict[str, asyncio.Task[None]] = {}
-        self._canceled_tasks: set[asyncio.Task[None]] = set()
+        self._cancelled_tasks: set[asyncio.Task[None]] = set()
         self._keepalive_task: asyncio.Task[None] | None = None
         self._plain_server: asyncio.Server | None = None
         self._tls_server: TlsListener | None = None
@@ -179,7 +179,7 @@ class TcpNetwork:
             self._plain_server.close()
 
     def _tasks(self) -> list[asyncio.Task[None]]:
-        tasks = [*self._connect_tasks.values(), *self._canceled_tasks]
+        tasks = [*self._connect_tasks.values(), *self._cancelled_tasks]
         if self._keepalive_task is not None:
             tasks.append(self._keepalive_task)
         return tasks
@@ -209,8 +209,8 @@ class TcpNetwork:
         task = self._connect_tasks.pop(name, None)
         if task is not None:
             task.cancel()
-            self._canceled_tasks.add(task)
-            task.add_done_callback(self._canceled_tasks.discard)
+            self._cancelled_tasks.add(task)
+            task.add_done_callback(self._cancelled_tasks.discard)
         if name in self.connections:
             self.connections[name].close()
 

@@ -134,7 +134,7 @@ function Forecast({ node, metric }) {
   const { data, problem } = useQuery(forecastPath, EVERY_MINUTE);
   const history = useDecomposition(node, metric).data?.decomposition;
   const [cursorIndex, setCursorIndex] = useState(null);
-  const chart = useMemo(() => data && forecastChart(data.forecast.expected, history), [data, history]);
+  const chart = useMemo(() => data && forecastChart(data.forecast.points, history), [data, history]);
   if (!data) return <Unavailable title="Forecast" problem={problem} />;
   const { times, lines } = chart;
   const { unit } = data.forecast;
@@ -172,7 +172,7 @@ function Forecast({ node, metric }) {
         />
       </div>
       <p class="soft hint">
-        The next {HORIZON_MINUTES} minutes without faults, by {data.forecast.models}. {data.forecast.notes?.join(" ")}
+        The next {HORIZON_MINUTES} minutes without faults, by {data.forecast.model}. {data.forecast.notes?.join(" ")}
       </p>
     </Card>
   );

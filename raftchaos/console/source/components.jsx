@@ -10,7 +10,7 @@ export const StateBadge = ({ state, children }) => (
 
 /** The verdict of a task, or its status until it has one. A broken service takes precedence over the status. */
 export const OutcomeBadge = ({ task }) =>
-  task.brokeIn && !task.verdict ? (
+  task.breach && !task.verdict ? (
     <StateBadge state="failed">service broke</StateBadge>
   ) : (
     <StateBadge state={task.verdict ?? task.status} />

@@ -241,7 +241,7 @@ function Preview({ preview }) {
   for (const step of preview.steps) {
     const from = elapsedSeconds + step.delayBeforeSeconds;
     elapsedSeconds = from + step.durationSeconds;
-    if (step.stage && step.stage.searchName === steps.at(-1)?.stage?.searchName)
+    if (step.stage && step.stage.bisectionName === steps.at(-1)?.stage?.bisectionName)
       // All stages of a bisection share one row.
       steps.at(-1).lastStep = step;
     else steps.push({ ...step, from });
@@ -264,10 +264,10 @@ function Preview({ preview }) {
         {steps.map((step, index) => (
           <li key={index}>
             <div class="head">
-              <strong>{step.lastStep ? step.stage.searchName : step.name}</strong>
+              <strong>{step.lastStep ? step.stage.bisectionName : step.name}</strong>
               <span class="soft">
                 {step.lastStep
-                  ? `a search: ${formatDuration(step.durationSeconds)} for each strength, ${formatDuration(preview.deadlineSeconds)} at most`
+                  ? `a bisection: ${formatDuration(step.durationSeconds)} for each strength, ${formatDuration(preview.deadlineSeconds)} at most`
                   : `${formatDuration(step.durationSeconds)}, ${step.from ? `after ${formatDuration(step.from)}` : "at once"}`}
               </span>
             </div>
@@ -298,9 +298,9 @@ function Preview({ preview }) {
           <code>{load.target}</code> from {formatNames(load.nodes)}.
         </p>
       ))}
-      {preview.disarmed.length > 0 && (
+      {preview.disabledSafeguards.length > 0 && (
         <p>
-          <StateBadge state="paused">without safety nets</StateBadge> {preview.disarmed.join(", ")}
+          <StateBadge state="paused">without safeguards</StateBadge> {preview.disabledSafeguards.join(", ")}
         </p>
       )}
     </Card>
@@ -346,7 +346,7 @@ function ClientTraffic({ steps, load = [] }) {
 }
 
 /** The nodes and pods that a step would affect, and its targets on each node. */
-function Targets({ step: { deeds: effectsByNode = {}, pods = [], ...step } }) {
+function Targets({ step: { actions: effectsByNode = {}, pods = [], ...step } }) {
   const nodes = [...new Set(step.runs.map((run) => (run.node === "*" ? "whichever node asks first" : run.node)))];
   const proxies = [...new Set(step.faults.flatMap((fault) => fault.parameters.proxy ?? []))];
   return (

@@ -242,7 +242,7 @@ function StaleDataBanner({ status, connectionProblem, lacksQuorum, staleSinceMs 
 function BrokenServicesBanner({ exceptTaskId }) {
   // The API lists unfinished tasks first.
   const { data } = useQuery("/tasks?limit=12");
-  const brokenTasks = data?.tasks.filter((task) => task.brokeIn && !hasEnded(task) && task.id !== exceptTaskId) ?? [];
+  const brokenTasks = data?.tasks.filter((task) => task.breach && !hasEnded(task) && task.id !== exceptTaskId) ?? [];
   if (!brokenTasks.length) return null;
   return (
     <aside class="notice broken" aria-label="Broken services">

@@ -12,7 +12,7 @@ spec:
   steadyState: # what must stay true of the service; if it breaks, all faults are reverted at once
     - name: few requests fail
       type: traffic
-      expect: {errorShareBelow: 0.05}
+      expect: {maxErrorRate: 0.05}
   steps: []
 `;
 

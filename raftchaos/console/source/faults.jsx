@@ -49,8 +49,8 @@ export function Faults() {
               <li key={fault.type}>
                 <a href={`#/faults/${encodeURIComponent(fault.type)}`}>{fault.type}</a>
                 <span class="soft">{capitalize(fault.summary)}</span>
-                {fault.whyNot && (
-                  <span class="state doubt" title={fault.whyNot}>
+                {fault.unsupportedReason && (
+                  <span class="state doubt" title={fault.unsupportedReason}>
                     not on {data.node}
                   </span>
                 )}
@@ -77,9 +77,9 @@ export function Fault({ name }) {
   return (
     <>
       <PageTitle subtitle={capitalize(fault.summary)}>{fault.type}</PageTitle>
-      {fault.whyNot && (
+      {fault.unsupportedReason && (
         <p class="notice">
-          <strong>Not on {data.node}:</strong> {fault.whyNot}
+          <strong>Not on {data.node}:</strong> {fault.unsupportedReason}
         </p>
       )}
       <StepForm fault={fault} />

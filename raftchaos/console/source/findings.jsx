@@ -111,7 +111,9 @@ export const Health = ({ node }) => (
             rowKey={({ component }) => component}
             emptyMessage="Nothing lowers the score."
           />
-          {health.unknown.length > 0 && <p class="soft hint">Not measured: {health.unknown.join(", ")}.</p>}
+          {health.unmeasuredComponents.length > 0 && (
+            <p class="soft hint">Not measured: {health.unmeasuredComponents.join(", ")}.</p>
+          )}
         </>
       )
     }

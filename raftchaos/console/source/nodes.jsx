@@ -28,7 +28,7 @@ export function Nodes() {
     <span class="actions">
       {isOperator &&
         (node.drained ? (
-          <ActionButton perform={() => post(encodePath`/nodes/${node.name}/undrain`)}>Allow runs</ActionButton>
+          <ActionButton perform={() => post(encodePath`/nodes/${node.name}/uncordon`)}>Allow runs</ActionButton>
         ) : (
           <ActionButton perform={() => post(encodePath`/nodes/${node.name}/drain`)} title="It gets no new runs">
             Drain

@@ -59,7 +59,7 @@ function SafetySummary({ status, connectionProblem, scores }) {
     ([name, score]) => score < MIN_HEALTHY_SCORE && name !== status.name && !faultsMayLowerHealth,
   );
   const unsafeReasons = [
-    ...status.unsafe,
+    ...status.unsafeReasons,
     ...unhealthyNodes.map(([name, score]) => `the health of ${name} is ${Math.round(score)} of 100`),
   ];
   if (connectionProblem) unsafeReasons.splice(0, Infinity, "the state of the cluster is unknown");
@@ -122,7 +122,7 @@ function SafetySummary({ status, connectionProblem, scores }) {
 
 function RunningTask({ task }) {
   return (
-    <a class={`running card ${task.brokeIn ? "bad" : ""}`} href={encodePath`#/tasks/${task.id}`}>
+    <a class={`running card ${task.breach ? "bad" : ""}`} href={encodePath`#/tasks/${task.id}`}>
       <OutcomeBadge task={task} />
       <span class="grow">
         <strong>{task.name}</strong>

@@ -46,7 +46,7 @@ export function Task({ name: id }) {
   const lastReport = useRef(null);
   if (fetchedReport) lastReport.current = fetchedReport;
   const report = lastReport.current;
-  const state = task && (task.brokeIn ? "failed" : (task.verdict ?? camelCaseToWords(task.status)));
+  const state = task && (task.breach ? "failed" : (task.verdict ?? camelCaseToWords(task.status)));
   useEffect(() => void (state && (document.title = `${state}: ${task.name} · raftchaos`)), [state]);
   // The cluster discards the runs of long tasks, but the final report keeps them.
   const taskWithRuns = report?.task.endedMs ? report.task : task;
@@ -165,25 +165,25 @@ function describeCurrentStep({ steps }) {
 /** The summary at the top of the page: the outcome or the progress of the task, and its impact on clients. */
 function Verdict({ task, report }) {
   const { staleSinceMs } = useContext(Connectivity);
-  const { brokeIn, verdict } = task;
+  const { breach, verdict } = task;
   const ended = hasEnded(task);
   const progressText = STATUS_EXPLANATIONS[task.status] ?? describeCurrentStep(task);
-  const conclusion = report?.scan?.summary ?? (report?.sentence && `${capitalize(report.sentence)}.`);
+  const conclusion = report?.scan?.summary ?? (report?.summary && `${capitalize(report.summary)}.`);
   const stalePrefix = staleSinceMs > 0 && !ended ? `As of ${formatTime(staleSinceMs)}: ` : "";
   let headline;
-  if (brokeIn) headline = `The service did not survive “${task.steps[brokeIn.step]?.name ?? "a step"}”`;
+  if (breach) headline = `The service did not survive “${task.steps[breach.step]?.name ?? "a step"}”`;
   else if (ended) headline = conclusion;
   else headline = task.isScan && task.status === "running" ? "The scan is running." : progressText;
   return (
-    <div class={`verdict ${brokeIn ? "bad" : toneOf(verdict ?? task.status)}`}>
+    <div class={`verdict ${breach ? "bad" : toneOf(verdict ?? task.status)}`}>
       <p role="status">
         <OutcomeBadge task={task} />{" "}
         <strong>
-          {!brokeIn && stalePrefix}
+          {!breach && stalePrefix}
           {headline}
         </strong>
       </p>
-      {brokeIn && (conclusion || !ended) && (
+      {breach && (conclusion || !ended) && (
         <p>
           {stalePrefix}
           {!ended && progressText} {conclusion}
@@ -202,7 +202,7 @@ function Verdict({ task, report }) {
 /**
  * The state of faults, clients and probes: the current one, or for an ended task the one while the faults were active.
  */
-function Impact({ task: { brokeIn, steps }, report: { traffic, probes } }) {
+function Impact({ task: { breach, steps }, report: { traffic, probes } }) {
   const { reach, lacksQuorum } = useContext(Connectivity);
   const { now: currentTraffic, faults: trafficUnderFaults } = traffic.phases;
   const clientTraffic = currentTraffic ?? trafficUnderFaults;
@@ -213,7 +213,7 @@ function Impact({ task: { brokeIn, steps }, report: { traffic, probes } }) {
     step.runs.filter((run) => run.status === "active").map((run) => run.node),
   );
   const facts = {
-    "First failure after": brokeIn?.afterMs > 0 && formatDuration(brokeIn.afterMs / 1000),
+    "First failure after": breach?.afterMs > 0 && formatDuration(breach.afterMs / 1000),
     Faults:
       currentTraffic &&
       (!nodesWithFaults.length
@@ -263,8 +263,8 @@ const Probes = ({ probes, ended }) => (
         ["Probe", (probe) => probe.name],
         [ended ? "At the end" : "Latest result", (probe) => <StateBadge state={latestState(probe)} />],
         ["In all", describeProbeTotals],
-        ["Could not run", (probe) => (probe.unknown ? formatNumber(probe.unknown) : "–")],
-        ["First problem", (probe) => probe.told[0]?.text ?? "–"],
+        ["Could not run", (probe) => (probe.notRun ? formatNumber(probe.notRun) : "–")],
+        ["First problem", (probe) => probe.failures[0]?.text ?? "–"],
       ]}
     />
   </Card>
@@ -293,7 +293,7 @@ const AffectedTargets = ({ task }) => (
 );
 
 const describeEffect = (effect) =>
-  formatNumber(effect.touched ?? 0) + (effect.away_ms ? ` (away for ${formatDuration(effect.away_ms / 1000)})` : "");
+  formatNumber(effect.affected ?? 0) + (effect.away_ms ? ` (away for ${formatDuration(effect.away_ms / 1000)})` : "");
 
 const Runs = ({ runs }) => (
   <details>
@@ -304,7 +304,7 @@ const Runs = ({ runs }) => (
           <strong>{run.node}</strong> <StateBadge state={run.status} />{" "}
           {[
             run.effects.map(describeEffect).join(", ") && `affected ${run.effects.map(describeEffect).join(", ")}`,
-            run.why,
+            run.message,
           ]
             .filter(Boolean)
             .join("; ")}
@@ -347,10 +347,10 @@ const TaskDetails = ({ task }) => (
         <dd>{task.approvedBy}</dd>
       </div>
     )}
-    {task.disarmed.length > 0 && (
+    {task.disabledSafeguards.length > 0 && (
       <div>
-        <dt>Without safety nets</dt>
-        <dd>{task.disarmed.join(", ")}</dd>
+        <dt>Without safeguards</dt>
+        <dd>{task.disabledSafeguards.join(", ")}</dd>
       </div>
     )}
   </dl>

@@ -31,7 +31,7 @@ export function Timeline({ task, report }) {
   );
   // The runs are known up to the present, even where samples are not.
   const endMs = task.endedMs ? knownMs : Math.max(knownMs, task.nowMs, report.task.nowMs);
-  const brokeMs = task.brokeIn?.atMs > startMs && task.brokeIn.atMs;
+  const brokeMs = task.breach?.atMs > startMs && task.breach.atMs;
   const { staleSinceMs } = useContext(Connectivity);
   // Runs that have not ended are drawn up to this time.
   const openRunsEndMs = staleSinceMs || endMs;

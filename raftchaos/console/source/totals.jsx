@@ -77,9 +77,9 @@ const periodRows = (subject, periods) =>
 
 const formatOptional = (value, suffix) => (value == null ? "–" : `${formatNumber(value)}${suffix}`);
 
-const describeFailures = ({ requests, failed, hungSeconds }) =>
+const describeFailures = ({ requests, failed, stalledSeconds }) =>
   (failed ? `${formatNumber(failed)} (${formatNumber((100 * failed) / requests)} %)` : "0") +
-  (hungSeconds ? `, no response for ${formatDuration(hungSeconds)}` : "");
+  (stalledSeconds ? `, no response for ${formatDuration(stalledSeconds)}` : "");
 
 const totalColumns = (subjectHeading, countHeading) => [
   [subjectHeading, (row) => row.subject],

@@ -90,7 +90,7 @@ def create_join_token(transaction: Transaction, command: commands.CreateJoinToke
 def revoke_token(transaction: Transaction, command: commands.RevokeToken) -> CommandResult:
     """Revoke the token with a given ID or all API tokens with a given name, and cancel the tasks submitted with them.
 
-    In contrast, tasks are not canceled when their token expires, because a clock that is temporarily ahead can make a
+    In contrast, tasks are not cancelled when their token expires, because a clock that is temporarily ahead can make a
     token look expired.
     """
     access = transaction.access

@@ -30,7 +30,7 @@ from raftchaos.errors import UsageError
 from raftchaos.model.state.coverage import MissCause, miss_cause
 from raftchaos.model.state.events import EventType
 from raftchaos.model.state.nodes import Node, NodeStatus
-from raftchaos.model.state.runs import ANY_NODE, PROXY_TARGET_PREFIX, TOUCHED_COUNTER, Effect, Run, RunId, RunStatus
+from raftchaos.model.state.runs import AFFECTED_COUNTER, ANY_NODE, PROXY_TARGET_PREFIX, Effect, Run, RunId, RunStatus
 from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.state.tasks import Task
 
@@ -293,7 +293,7 @@ def _bounded_effect(effect: Mapping[str, int]) -> Effect:
             counts[name] = max(count, counts.get(name, 0))
         elif miss_cause(name):
             counts[MissCause.OTHER.value] = max(count, counts.get(MissCause.OTHER.value, 0))
-    names = sorted(counts, key=lambda name: (name != TOUCHED_COUNTER, not (counts[name] and miss_cause(name)), name))
+    names = sorted(counts, key=lambda name: (name != AFFECTED_COUNTER, not (counts[name] and miss_cause(name)), name))
     return {name: counts[name] for name in sorted(names[: limits.MAX_EFFECT_COUNTERS])}
 
 

@@ -28,7 +28,7 @@ from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.state.evaluation import Evaluation, StoredProbeSummary
 from raftchaos.model.state.events import EventType
-from raftchaos.model.state.probe_counts import CountsUnderFaults
+from raftchaos.model.state.probe_counts import CountsDuringFaults
 from raftchaos.model.state.resolved import HookAt, ResolvedOrchestration
 from raftchaos.model.state.runs import RunStatus, Survival
 from raftchaos.model.state.schedules import Schedule
@@ -302,7 +302,7 @@ def record_step_evaluation(transaction: Transaction, command: commands.RecordSte
     return results.ok(task=task.id)
 
 
-def _add_probe_counts(task: Task, step_counts: tuple[CountsUnderFaults, ...]) -> tuple[StoredProbeSummary, ...]:
+def _add_probe_counts(task: Task, step_counts: tuple[CountsDuringFaults, ...]) -> tuple[StoredProbeSummary, ...]:
     """Return the task's probe summaries, with one step's counts added to `counts_during_faults`.
 
     A *probe* is a repeated check of the service's health.
@@ -402,7 +402,7 @@ def wind_down(
 ) -> None:
     """Stop a task's runs, and record the status that the task gets once they have ended.
 
-    If the task already has a final status, that status is kept. Canceling an aborted task therefore only ends its wait
+    If the task already has a final status, that status is kept. Cancelling an aborted task therefore only ends its wait
     for the service to recover.
 
     Args:

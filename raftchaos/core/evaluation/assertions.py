@@ -10,7 +10,7 @@ The samples for an assertion about a proxy count the requests and connections th
 *analyst*, the process that detects anomalies in metrics. Such a sample gives the time up to which the analyst has
 examined the metrics, and the number of unexplained anomalies since the first fault.
 
-A *write audit* (`AssertionKind.LEDGER`) checks that a load's writes can still be read after the faults if the service
+A *write audit* (`AssertionKind.AUDIT`) checks that a load's writes can still be read after the faults if the service
 acknowledged them.
 """
 
@@ -32,12 +32,12 @@ from raftchaos.model.reasons.assertions import (
     FaultDetected,
     FaultNotDetected,
     FaultsTooShortToDetect,
-    GoodAnswerShare,
-    NoAnswersDuringFaults,
+    NoResultsDuringFaults,
     ProbeHealthyAtOnce,
     ProbeRecovered,
     ProbeStillFailing,
     RecoveryTimeUnknown,
+    SuccessRate,
     UnexplainedAnomalies,
 )
 from raftchaos.model.state.evaluation import StoredAssertionResult, StoredProbeSummary
@@ -76,7 +76,7 @@ class AssertionEvaluator:
         self._write_audits = {
             index: WriteAuditEvaluator(orchestration, assertion.subject)
             for index, assertion in enumerate(self._assertions)
-            if assertion.kind is AssertionKind.LEDGER
+            if assertion.kind is AssertionKind.AUDIT
         }
         job_loads = {load.name for load in orchestration.load if load.parameters.command is not None}
         self._job_ledgers = {
@@ -158,9 +158,9 @@ class AssertionEvaluator:
                     outcome = self._request_rates[index].evaluate_breaker(period, assertion.threshold)
                 case AssertionKind.DRAINS:
                     outcome = self._job_ledgers[assertion.subject].evaluate_drain(period.start_ms, assertion.threshold)
-                case AssertionKind.LEDGER if assertion.subject in self._job_ledgers:
+                case AssertionKind.AUDIT if assertion.subject in self._job_ledgers:
                     outcome = self._job_ledgers[assertion.subject].evaluate(period.start_ms)
-                case AssertionKind.LEDGER:
+                case AssertionKind.AUDIT:
                     outcome = AssertionFinding(*self._write_audits[index].evaluate(period.start_ms))
                 case AssertionKind.ANOMALIES:
                     outcome = self._evaluate_anomalies(assertion, period, nodes)
@@ -193,13 +193,12 @@ class AssertionEvaluator:
 
 def _evaluate_holds(assertion: ResolvedAssertion, summary: StoredProbeSummary) -> AssertionFinding:
     """Evaluate whether a large enough share of a probe's requests succeeded during the faults."""
-    total = summary.counts_during_faults.asked  # The number of requests.
+    total = summary.counts_during_faults.total  # The number of requests.
     if not total:
-        return AssertionFinding(NoAnswersDuringFaults(assertion.subject))
-    # `bad` is the number of requests that failed or were too slow.
-    good = total - summary.counts_during_faults.bad
+        return AssertionFinding(NoResultsDuringFaults(assertion.subject))
+    good = total - summary.counts_during_faults.failed
     return AssertionFinding(
-        GoodAnswerShare(assertion.subject, total, good / total, assertion.threshold),
+        SuccessRate(assertion.subject, total, good / total, assertion.threshold),
         good >= assertion.threshold * total,
     )
 

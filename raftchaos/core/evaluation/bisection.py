@@ -1,10 +1,10 @@
 """Find the strength at which a fault breaks a service, by exponential search followed by bisection.
 
 The *stages* of a search are consecutive steps of the experiment, in order of increasing strength. They share
-`stage.search_name`, the name of the step that they were generated from. The weakest stage runs first. The distance from
-one tried stage to the next (the *stride*) then doubles until a stage breaks the service. Finally, the search bisects
-the range between the strongest stage that the service survived and the weakest stage that broke it, until the two are
-adjacent.
+`stage.bisection_name`, the name of the step that they were generated from. The weakest stage runs first. The distance
+from one tried stage to the next (the *stride*) then doubles until a stage breaks the service. Finally, the search
+bisects the range between the strongest stage that the service survived and the weakest stage that broke it, until the
+two are adjacent.
 """
 
 from __future__ import annotations
@@ -94,7 +94,7 @@ def search_end(steps: Sequence[ResolvedStep], first: int) -> int:
         stage is not None
         and end < len(steps)
         and (other := steps[end].stage) is not None
-        and other.search_name == stage.search_name
+        and other.bisection_name == stage.bisection_name
     ):
         end += 1
     return end
@@ -125,7 +125,7 @@ def breaking_points(progress: Progress) -> Iterator[tuple[BreakingPoint, Bracket
         if stage is not None and progress.condition_held(index) is not False:
             bracket = bracket_of(stage_results(progress, index, end))
             values = [step.stage.value for step in steps[index:end] if step.stage is not None]
-            yield _breaking_point(stage.search_name, stage.parameter, values, bracket), bracket
+            yield _breaking_point(stage.bisection_name, stage.parameter, values, bracket), bracket
         index = end
 
 

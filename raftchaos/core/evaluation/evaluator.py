@@ -82,7 +82,7 @@ from raftchaos.model.reasons.steady_state import (
 )
 from raftchaos.model.state.evaluation import BreachLocation, Evaluation, StoredAssertionResult, StoredProbeSummary
 from raftchaos.model.state.nodes import NodeStatus
-from raftchaos.model.state.probe_counts import CountsUnderFaults
+from raftchaos.model.state.probe_counts import CountsDuringFaults
 from raftchaos.model.state.resolved import AssertionKind, ProbePhase
 from raftchaos.model.state.response_shapes import TaskBaselines
 from raftchaos.model.state.runs import Run, Survival
@@ -393,12 +393,12 @@ class SteadyStateEvaluator(Evaluator):
         attributed_results = []
         for assertion, result in zip(task.orchestration.assertions, results, strict=True):
             cause = None
-            if result.held is False and assertion.kind is AssertionKind.HOLDS:
+            if result.passed is False and assertion.kind is AssertionKind.HOLDS:
                 cause = self._find_independent_cause(task, [assertion.subject], period.start_ms, period.end_ms)
-            elif result.held is False and assertion.kind is AssertionKind.RECOVERS:
+            elif result.passed is False and assertion.kind is AssertionKind.RECOVERS:
                 deadline_ms = period.end_ms + int(1000 * assertion.threshold)
                 cause = self._find_independent_cause(task, [assertion.subject], deadline_ms, self._now_ms)
-            attributed_results.append(replace(result, reason=cause, held=None) if cause else result)
+            attributed_results.append(replace(result, reason=cause, passed=None) if cause else result)
         return tuple(attributed_results)
 
     def _summarize_probes(self, task: Task, runs: Sequence[Run]) -> tuple[StoredProbeSummary, ...]:
@@ -412,10 +412,10 @@ class SteadyStateEvaluator(Evaluator):
             )
             if not task.recovering_since_ms:
                 # Adding up the counts of overlapping steps would count a request more than once, so use the counts of
-                # the window that covers all those steps. `asked` is the number of requests.
+                # the window that covers all those steps.
                 for window in monitor.parallel_windows:
                     counts = counts_in_window(series, window, self._now_ms)
-                    if counts.asked:
+                    if counts.total:
                         summary = replace(summary, counts_during_faults=counts)
             summaries.append(summary)
         return tuple(summaries)
@@ -439,7 +439,8 @@ class SteadyStateEvaluator(Evaluator):
         # Suppose that the service became stable before the recovery deadline, and well before this leader's term began.
         # An earlier leader has then already seen the recovery, so treat the service as recovered.
         deadline_ms = min(
-            faults_ended_ms + 1000 * task.orchestration.recover_within_seconds, self._first_update_ms - STABLE_STREAK_MS
+            faults_ended_ms + 1000 * task.orchestration.recovery_timeout_seconds,
+            self._first_update_ms - STABLE_STREAK_MS,
         )
         was_stable_earlier = all(0 < objective.stats.stable_since_ms <= deadline_ms for objective in objectives)
         if monitor.last_healthy_ms <= faults_ended_ms and objectives and was_stable_earlier:
@@ -501,7 +502,7 @@ class SteadyStateEvaluator(Evaluator):
         if confounder is None and isinstance(result.breach, AfterOneShotFault):
             confounder = self._find_independent_cause(task, result.breach.probe_names(), since_ms, breach_end_ms)
         elif confounder is None:
-            deadline_ms = faults_ended_ms + int(1000 * task.orchestration.recover_within_seconds)
+            deadline_ms = faults_ended_ms + int(1000 * task.orchestration.recovery_timeout_seconds)
             late_probes = [
                 series.probe.name
                 for series, status in zip(monitor.series_in_phase(ProbePhase.AFTER), statuses, strict=True)
@@ -598,7 +599,7 @@ def _summarize_probe(
     series: ProbeSeries,
     stored_summaries: Iterable[StoredProbeSummary],
     runs: Iterable[Run],
-    overall_counts: CountsUnderFaults,
+    overall_counts: CountsDuringFaults,
 ) -> StoredProbeSummary:
     """Return a probe's stored summary, updated with the probe's current counts and response times."""
     name = series.probe.name
@@ -614,7 +615,7 @@ def _summarize_probe(
         latency_before=times_before or previous.latency_before,
         latency_during=times_during or previous.latency_during,
         latency_after=times_after or previous.latency_after,
-        latency_limit_ms=int(series.probe.expect.get("belowMs") or 0),
+        latency_limit_ms=int(series.probe.expect.get("maxLatencyMs") or 0),
     )
 
 
@@ -626,4 +627,4 @@ def _keep_decided(
     A result becomes unknown again if the node that measured it is lost.
     """
     pairs = zip(stored or current, current, strict=True)
-    return tuple(old if new.held is None and old.held is not None else new for old, new in pairs)
+    return tuple(old if new.passed is None and old.passed is not None else new for old, new in pairs)

@@ -5,7 +5,7 @@ one of its steps on one node. A *one-shot* fault, such as killing a process, has
 
 A *probe* is a repeated check of the service, and a task lists its probes in `steady_state`. A probe's summary has two
 sets of counts: `counts_during_faults` and `counts_since_first_fault`. The second also covers the time between and after
-the faults. In both, `asked` is the number of requests, `bad` is the number of requests that failed or were too slow,
+the faults. In both, `total` is the number of requests, `failed` is the number of requests that failed or were too slow,
 and `outage_ms` is the longest outage.
 """
 
@@ -71,24 +71,25 @@ def summarize_faults(
 
     probes = {probe.name: probe for probe in task.orchestration.steady_state if ProbePhase.CHAOS in probe.during}
     if not probes:
-        has_write_audit = any(load.parameters.ledger is not None for load in task.orchestration.load)
+        has_write_audit = any(load.parameters.audit is not None for load in task.orchestration.load)
         return None if has_write_audit else NotCheckedDuringFaults(exposure)
     probes_with_results = [
-        summary for summary in probe_summaries if summary.name in probes and summary.counts_during_faults.asked
+        summary for summary in probe_summaries if summary.name in probes and summary.counts_during_faults.total
     ]
     if not probes_with_results:
         return NoProbeRanDuringFaults(exposure)
     worst_summary = max(
-        probes_with_results, key=lambda summary: (summary.counts_during_faults.bad, summary.counts_during_faults.asked)
+        probes_with_results,
+        key=lambda summary: (summary.counts_during_faults.failed, summary.counts_during_faults.total),
     )
     return FaultsSurvived(
         exposure,
         worst_summary.name,
         is_traffic=probes[worst_summary.name].type == "traffic",
-        total=worst_summary.counts_during_faults.asked,
-        wrong=worst_summary.counts_during_faults.bad,
+        total=worst_summary.counts_during_faults.total,
+        wrong=worst_summary.counts_during_faults.failed,
         longest_outage_ms=worst_summary.counts_during_faults.outage_ms,
-        tolerated_outage_seconds=probes[worst_summary.name].hiccup_seconds,
+        tolerated_outage_seconds=probes[worst_summary.name].max_outage_seconds,
     )
 
 
@@ -99,13 +100,13 @@ def errors_outside_faults(probe_summaries: Iterable[StoredProbeSummary]) -> Erro
     """
     worst = max(
         probe_summaries,
-        key=lambda summary: summary.counts_since_first_fault.bad - summary.counts_during_faults.bad,
+        key=lambda summary: summary.counts_since_first_fault.failed - summary.counts_during_faults.failed,
         default=None,
     )
     if worst is None:
         return None
     has_more_errors = (
-        worst.counts_since_first_fault.bad >= _ERROR_FACTOR * worst.counts_during_faults.bad + _ERROR_MARGIN
+        worst.counts_since_first_fault.failed >= _ERROR_FACTOR * worst.counts_during_faults.failed + _ERROR_MARGIN
     )
     has_longer_outage = (
         worst.counts_since_first_fault.outage_ms >= worst.counts_during_faults.outage_ms + _OUTAGE_MARGIN_MS
@@ -113,8 +114,8 @@ def errors_outside_faults(probe_summaries: Iterable[StoredProbeSummary]) -> Erro
     if has_more_errors or has_longer_outage:
         return ErrorsOutsideFaults(
             worst.name,
-            worst.counts_since_first_fault.asked,
-            worst.counts_since_first_fault.bad,
+            worst.counts_since_first_fault.total,
+            worst.counts_since_first_fault.failed,
             worst.counts_since_first_fault.outage_ms,
         )
     return None

@@ -30,11 +30,11 @@ def shortfall(fault_type: str, effect: Mapping[str, int]) -> AmountNotReached | 
     `effect` holds the counters that the fault reported.
 
     A fault falls short if its `Coverage` has any miss. It also falls short if the achieved amount (the counter
-    `reached`) is clearly below the requested amount (the counter `asked`).
+    `reached`) is clearly below the requested amount (the counter `requested`).
     """
     if misses := Coverage.from_effect(effect).could_not_be_affected:
         return TargetPartlyMissed(misses)
-    requested = effect.get("asked", 0)
+    requested = effect.get("requested", 0)
     reached = effect.get("reached", 0)
     resource, required_share = _REQUIREMENTS_BY_FAULT.get(fault_type, ("other", _REQUIRED_SHARE))
     return AmountNotReached(resource, reached / requested) if reached < required_share * requested else None

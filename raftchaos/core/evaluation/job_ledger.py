@@ -29,7 +29,7 @@ READY_TIMEOUT_SECONDS: Final = 30.0
 
 
 def evaluate_jobs(
-    load: str, findings: Sequence[JobFindings], *, allows_doubled: bool, has_lost_ledger: bool = False
+    load: str, findings: Sequence[JobFindings], *, allows_duplicates: bool, has_lost_ledger: bool = False
 ) -> AssertionFinding:
     """Evaluate whether every accepted job was done once, and whether the queue accepts jobs again.
 
@@ -41,7 +41,7 @@ def evaluate_jobs(
     """
     gap = _evidence_gap(load, findings, has_lost_ledger)
     counted = _count(load, findings)
-    if counted.not_done or (counted.done_twice and not allows_doubled):
+    if counted.not_done or (counted.done_twice and not allows_duplicates):
         return AssertionFinding(counted, False)
     for ledger in findings:
         if ledger.lasting_refusal is not None:
@@ -127,12 +127,12 @@ class JobLedgerEvaluator:
         return evaluate_jobs(
             self._audit.load,
             self._findings(),
-            allows_doubled="doubled" in self._audit.allowed_defects,
+            allows_duplicates="duplicated" in self._audit.allowed_defects,
             has_lost_ledger=self._audit.inconclusive_reason(faults_started_ms) is not None,
         )
 
     def evaluate_drain(self, faults_started_ms: int, limit_seconds: float) -> AssertionFinding:
-        """Evaluate the assertion `drainsWithinSeconds`."""
+        """Evaluate the assertion `maxDrainSeconds`."""
         has_lost_ledger = self._audit.inconclusive_reason(faults_started_ms) is not None
         return evaluate_drain(self._audit.load, self._findings(), limit_seconds, has_lost_ledger=has_lost_ledger)
 

@@ -301,7 +301,7 @@ class PolledSeries(ProbeSeries):
 
     @property
     def _slow_response_ms(self) -> int:
-        return int(self.probe.expect.get("belowMs") or 1000 * self.probe.timeout_seconds)
+        return int(self.probe.expect.get("maxLatencyMs") or 1000 * self.probe.timeout_seconds)
 
     def on_sample(self, now_ms: int, node: str, sample: ProbeSample) -> None:
         total, bad = sample.counts[0]
@@ -411,7 +411,7 @@ class TrafficSeries(ProbeSeries):
         if not until_ms:
             return
         # A stall counts as an outage once it is longer than both the tolerated outage and any response so far.
-        stall_limit_ms = max(self._slowest_response_ms, 1000 * self.probe.hiccup_seconds)
+        stall_limit_ms = max(self._slowest_response_ms, 1000 * self.probe.max_outage_seconds)
         if now_ms - until_ms >= _STALL_WAIT_MS and len(self._stalled_seconds) * 1000 > stall_limit_ms:
             self._resolve_stalled_seconds((_FAILED_REQUEST,) * len(self._new_objectives()), windows)
         if now_ms - until_ms >= _STRAGGLER_TIMEOUT_MS:

@@ -172,7 +172,7 @@ def _sources_of(orchestration: ResolvedOrchestration) -> dict[int, _SourceInfo]:
     for index, load in enumerate(orchestration.load, start=len(orchestration.steady_state)):
         if load.parameters.command is not None:  # The calls for a job are made by a worker, at any later time.
             continue
-        has_audit = load.parameters.ledger is not None
+        has_audit = load.parameters.audit is not None
         url = None if load.parameters.sequence else load.parameters.url
         request = _request_name(load.name, url, load.parameters.method)
         interval_ms = 1000 / load.parameters.requests_per_second

@@ -1,6 +1,6 @@
 """Decide whether a service recovered in time after the last fault.
 
-A service has recovered if all probes are healthy again within `recoverWithinSeconds`, and remain healthy for
+A service has recovered if all probes are healthy again within `recoveryTimeoutSeconds`, and remain healthy for
 `CONFIRMATION_SECONDS`. After a one-shot fault, such as a killed process, the length of the outage is checked as well.
 
 A *breach* is proof that the service violated an objective. A *task* is an accepted experiment, and a *run* is one of
@@ -69,7 +69,7 @@ def evaluate_recovery(now_ms: int, task: Task, faults_ended_ms: int, statuses: l
         statuses: The current status of each probe that applies after the faults. `SloStatus.holds` is True if the
             probe's objectives are met, False if they are breached, and None if that is undecided.
     """
-    limit_seconds = task.orchestration.recover_within_seconds
+    limit_seconds = task.orchestration.recovery_timeout_seconds
     if not statuses:
         return Recovery(is_decided=True)
     unmet_statuses = [status for status in statuses if not status.holds]
@@ -114,7 +114,7 @@ def evaluate_one_shot_recovery(
     """Return a breach or an inconclusive result for the time after a one-shot fault, or None if there is neither.
 
     The check applies only if the last fault in `runs` was a one-shot fault. An outage in `window` that is longer than
-    the probe tolerates is then attributed to that fault, even if the service recovered within `recoverWithinSeconds`.
+    the probe tolerates is then attributed to that fault, even if the service recovered within `recoveryTimeoutSeconds`.
     """
     steps = task.orchestration.steps
     # The effects of a one-shot fault may appear after its run has ended. If steps run in parallel, the run is therefore

@@ -20,7 +20,7 @@ from itertools import accumulate
 from math import exp, lgamma, log, log1p
 from typing import Final
 
-from raftchaos.model.state.resolved import DEFAULT_HICCUP_SECONDS
+from raftchaos.model.state.resolved import DEFAULT_MAX_OUTAGE_SECONDS
 
 ALPHA: Final = 0.01
 """The significance level: the probability of ever reporting a breach of an objective that is met."""
@@ -59,7 +59,9 @@ class SequentialBreachTest:
     The *reserve* is handed to the block bettors gradually, so that they can still detect a breach that begins late.
     """
 
-    def __init__(self, allowed_share: float, alpha: float = ALPHA, burst_seconds: int = DEFAULT_HICCUP_SECONDS) -> None:
+    def __init__(
+        self, allowed_share: float, alpha: float = ALPHA, burst_seconds: int = DEFAULT_MAX_OUTAGE_SECONDS
+    ) -> None:
         """Start a test.
 
         Args:

@@ -9,8 +9,8 @@ limit: the service counts as healthy during that time. A *healthy streak* is the
 consistent with the objective.
 
 An objective allows a certain share of bad requests. It also allows one outage or burst of errors that lasts up to the
-probe's `hiccup_seconds`. In each window, the objective is met, breached or inconclusive. Both a breach and a pass have
-to be proven:
+probe's `max_outage_seconds`. In each window, the objective is met, breached or inconclusive. Both a breach and a pass
+have to be proven:
 
 `Objective.breach` interprets the measurements in the service's favor, and reports only what is statistically
 significant.
@@ -45,21 +45,21 @@ from raftchaos.core.evaluation.window_stats import (
 from raftchaos.core.evaluation.windows import FaultWindow
 from raftchaos.model.probes.base import DEFAULT_ERROR_SHARE
 from raftchaos.model.reasons.observations import (
-    AnswersMissing,
     ErrorCount,
+    FailedChecks,
     FailedRequests,
     LowThroughput,
-    NoAnswerInTime,
-    NoGoodAnswer,
+    NoResponseInTime,
+    NoSuccessfulCheck,
     Observation,
     OutageMaybeTooLong,
     OutageTooLong,
+    ResultsMissing,
     SeenTooBriefly,
     SlowRequests,
     StatusesMayHaveChanged,
-    TooFewGoodAnswers,
+    TooFewSuccessfulChecks,
     TooManyErrors,
-    WrongAnswers,
 )
 from raftchaos.model.state.probe_failures import is_slowness
 from raftchaos.model.state.resolved import ResolvedProbe
@@ -167,7 +167,7 @@ class Objective:
         self._probe_name = probe.name
         self.allowed_share = allowed_share
         self._alpha = alpha
-        self.tolerated_outage_ms = 1000 * probe.hiccup_seconds
+        self.tolerated_outage_ms = 1000 * probe.max_outage_seconds
         self._min_streak = max(MIN_HEALTHY_STREAK, probe.success_threshold)
         self.stats = WindowStats(allowed_share, max_coverage_ms + timeout_ms, self.tolerated_outage_ms, timeout_ms)
         self._baseline_counts = (0.0, 0.0)
@@ -288,7 +288,7 @@ class Objective:
         """
         stats = self.stats
         if stats.first_served_after_ms is None:
-            return NoGoodAnswer(self._error_count()) if stats.measurements else NoAnswerInTime(self._probe_name)
+            return NoSuccessfulCheck(self._error_count()) if stats.measurements else NoResponseInTime(self._probe_name)
 
         covered_ms = stats.covered_ms(until_ms)
         bad_share = stats.bad / max(stats.total, 1)
@@ -309,7 +309,7 @@ class Objective:
             gap_ms = stats.initial_gap_ms
         exceeds_handover = baseline_is_lost and gap_ms > self.tolerated_outage_ms + _HANDOVER_GAP_MS
         if gap_ms and (stats.bad or exceeds_handover):
-            return AnswersMissing(self._probe_name, gap_ms, self._error_count() if stats.bad else None)
+            return ResultsMissing(self._probe_name, gap_ms, self._error_count() if stats.bad else None)
 
         # In a short window, the length of a burst is known only if good measurements followed it.
         burst_has_ended = window_ms > self.tolerated_outage_ms or stats.streak_length >= _BURST_END_STREAK
@@ -399,7 +399,7 @@ class Objective:
         if stats.bad > 1 or (stats.bad and has_long_streak):
             return SloStatus(None, self._too_many_errors(), needs_more_samples=needs_more_samples)
         return SloStatus(
-            None, TooFewGoodAnswers(self._probe_name, stats.streak_length), needs_more_samples=needs_more_samples
+            None, TooFewSuccessfulChecks(self._probe_name, stats.streak_length), needs_more_samples=needs_more_samples
         )
 
     def _streak_proves_recovery(self) -> bool:
@@ -417,7 +417,7 @@ class Objective:
 
     def _error_count(self) -> ErrorCount:
         """Return the counts on which a breach or an inconclusive result rests."""
-        return WrongAnswers(self._probe_name, self.stats.total, self.stats.bad, self.stats.last_failure)
+        return FailedChecks(self._probe_name, self.stats.total, self.stats.bad, self.stats.last_failure)
 
     def _too_many_errors(self) -> TooManyErrors:
         within_limit = self.stats.bad <= self.allowed_share * self.stats.total
@@ -505,7 +505,7 @@ class PolledObjective(Objective):
             self.tolerated_outage_ms + _LATENCY_JITTER_MS, _MIN_OUTAGE_MEASUREMENTS * self._interval_ms
         ):
             return None
-        return OutageTooLong(WrongAnswers(self._probe_name, self.stats.total, self.stats.bad, check.failure), waited_ms)
+        return OutageTooLong(FailedChecks(self._probe_name, self.stats.total, self.stats.bad, check.failure), waited_ms)
 
     def observe_extra(self, measurement: Measurement) -> None:
         self._all_checks.add_counts(measurement)
@@ -538,7 +538,7 @@ class PolledObjective(Objective):
         stats = self._all_checks
         if stats.bad <= self.allowed_share * stats.total:
             return super()._too_many_errors()
-        errors = WrongAnswers(self._probe_name, stats.total, stats.bad, self.stats.last_failure)
+        errors = FailedChecks(self._probe_name, stats.total, stats.bad, self.stats.last_failure)
         return TooManyErrors(errors, self.allowed_share)
 
 
@@ -555,7 +555,7 @@ class TrafficObjective(Objective):
         super().__init__(probe, allowed_share, _MAX_TRAFFIC_COVERAGE_MS // 2, alpha)
         self._latency_limit_ms = latency_limit_ms
         self.stats.resolution_ms = 1000
-        self._sequential_test = SequentialBreachTest(allowed_share, alpha, max(1, probe.hiccup_seconds))
+        self._sequential_test = SequentialBreachTest(allowed_share, alpha, max(1, probe.max_outage_seconds))
 
     def set_baseline(self, baseline: Sequence[Measurement]) -> None:
         """Store the baseline, and derive from it the usual request rate and the time that a measurement covers."""
@@ -623,7 +623,7 @@ class ThroughputObjective(TrafficObjective):
         # The allowed share is the shortfall of a block whose throughput is exactly `min_rate`.
         super().__init__(probe, _THROUGHPUT_HEADROOM / (1 + _THROUGHPUT_HEADROOM), alpha)
         self._sequential_test = SequentialBreachTest(
-            self.allowed_share, alpha, ceil(max(1, probe.hiccup_seconds) / _THROUGHPUT_BLOCK_SECONDS)
+            self.allowed_share, alpha, ceil(max(1, probe.max_outage_seconds) / _THROUGHPUT_BLOCK_SECONDS)
         )
         self._min_rate = min_rate
         self._succeeded = 0.0
@@ -693,20 +693,20 @@ def objectives_for(probe: ResolvedProbe, asserted_share: float | None, alpha: fl
             correction).
     """
     if probe.type != "traffic":
-        allowed_share = probe.expect.get("errorShareBelow", DEFAULT_ERROR_SHARE)
+        allowed_share = probe.expect.get("maxErrorRate", DEFAULT_ERROR_SHARE)
         if asserted_share is not None and allowed_share == DEFAULT_ERROR_SHARE:
             allowed_share = asserted_share
         return [PolledObjective(probe, allowed_share)]
     expect = TrafficProbe.of(probe).expect
-    error_share = expect.error_share_below
+    error_share = expect.max_error_rate
     latency = expect.latency
-    min_rate = expect.requests_per_second_above
+    min_rate = expect.min_requests_per_second
     alpha /= sum(limit is not None for limit in (error_share, latency, min_rate))
     objectives: list[Objective] = []
     if error_share is not None:
         objectives.append(TrafficObjective(probe, error_share, alpha))
     if latency is not None:
-        objectives.append(TrafficObjective(probe, 1 - latency.for_share, alpha, latency.below_ms))
+        objectives.append(TrafficObjective(probe, 1 - latency.quantile, alpha, latency.max_latency_ms))
     if min_rate is not None:
         objectives.append(ThroughputObjective(probe, min_rate, alpha))
     return objectives

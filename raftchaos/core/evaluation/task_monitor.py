@@ -34,7 +34,7 @@ from raftchaos.model.reasons.steady_state import (
     SteadyStateReason,
 )
 from raftchaos.model.state.evaluation import BreachLocation
-from raftchaos.model.state.probe_counts import CountsUnderFaults
+from raftchaos.model.state.probe_counts import CountsDuringFaults
 from raftchaos.model.state.resolved import AssertionKind, ProbePhase, ResolvedProbe
 from raftchaos.model.state.runs import Run, Survival
 from raftchaos.model.state.tasks import Task
@@ -52,7 +52,7 @@ class WindowOutcome(NamedTuple):
     survival: Survival
     reason: SteadyStateReason | None = None
     """The reason why the service broke or the result is unclear. None if the service survived."""
-    probe_counts: tuple[CountsUnderFaults, ...] = ()
+    probe_counts: tuple[CountsDuringFaults, ...] = ()
     """The counts of each probe in the window."""
     outage_continues: bool = False
     """Whether the service was still down at the end of the window."""
@@ -216,11 +216,11 @@ class WindowEvidence:
         return any(series.awaits_responses(self._now_ms, self._window) for series in self._monitor.probe_series)
 
     def outcome(
-        self, survival: Survival, reason: SteadyStateReason | None = None, broke_in: BreachLocation | None = None
+        self, survival: Survival, reason: SteadyStateReason | None = None, breach: BreachLocation | None = None
     ) -> WindowOutcome:
         """Return an outcome with the counts of all probes."""
         counts = tuple(counts_in_window(series, self._window, self._now_ms) for series in self._monitor.probe_series)
-        return WindowOutcome(survival, reason, counts, self._outage_continues, broke_in)
+        return WindowOutcome(survival, reason, counts, self._outage_continues, breach)
 
     def _grace_seconds(self, task: Task, *, is_inconclusive: bool) -> float:
         """Return for how long after the end of the window its evaluation is postponed."""
@@ -233,7 +233,7 @@ class WindowEvidence:
             or not all(objective.stats.streak_length for objective in self._objectives)
         ):
             # The outage might still be in progress, and its length decides the outcome.
-            return task.orchestration.recover_within_seconds
+            return task.orchestration.recovery_timeout_seconds
         has_few_measurements = any(
             objective.stats.measurements < _MIN_ONE_SHOT_MEASUREMENTS for objective in self._objectives
         )
@@ -244,9 +244,9 @@ class WindowEvidence:
         return seconds
 
 
-def counts_in_window(series: ProbeSeries, window: FaultWindow, now_ms: int) -> CountsUnderFaults:
+def counts_in_window(series: ProbeSeries, window: FaultWindow, now_ms: int) -> CountsDuringFaults:
     """Return the counts of a probe in a window, taken from the objective and probing node with the most errors."""
     all_stats = (objective.reported_stats for objective in series.objectives_in(window))
     worst = max(all_stats, key=lambda stats: (stats.bad, stats.total))
     outage = worst.longest_outage(now_ms)
-    return CountsUnderFaults(int(worst.total), int(worst.bad), outage.estimated_ms if outage.measurements else 0)
+    return CountsDuringFaults(int(worst.total), int(worst.bad), outage.estimated_ms if outage.measurements else 0)

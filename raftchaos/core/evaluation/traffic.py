@@ -4,7 +4,7 @@ A *task* is an accepted experiment, and its *loads* are streams of requests that
 is the time in which one step's faults were active. The module has three parts:
 
 - `sample_from_bucket` runs on each node, and turns one second of traffic into a sample for a traffic probe. The sample
-  has a pair (total, bad) for each objective, in the order `errorShareBelow`, `latency`, `requestsPerSecondAbove`.
+  has a pair (total, bad) for each objective, in the order `maxErrorRate`, `latency`, `minRequestsPerSecond`.
 - `ClientTraffic` is the leader's record of all requests. It describes what clients experienced in a task that has no
   probes, and shows when their connection pools have recovered.
 - `StragglerTracker` estimates the *stragglers*: requests that were sent under a fault and end after it. An exact count
@@ -177,16 +177,16 @@ def _matching_totals(bucket: bytes, parameters: TrafficParameters) -> RequestTot
 def _counts_per_objective(traffic: RequestTotals, expect: TrafficExpected) -> tuple[tuple[int, int], ...]:
     """Return a pair (total requests, bad requests) for each objective. A bad request failed or was too slow."""
     pairs = []
-    if expect.error_share_below is not None:
+    if expect.max_error_rate is not None:
         pairs.append((traffic.requests, traffic.errors))
     if expect.latency is not None:
-        fast = traffic.latencies.cumulative_counts([expect.latency.below_ms])[0]
+        fast = traffic.latencies.cumulative_counts([expect.latency.max_latency_ms])[0]
         slow = traffic.answered - min(fast, traffic.answered)
         # A response can be both slow and an error. The number of such responses is not recorded, so the overlap is
         # assumed to be as large as possible.
         unanswered = traffic.requests - traffic.answered
         pairs.append((traffic.requests, unanswered + max(slow, traffic.errors - unanswered)))
-    if expect.requests_per_second_above is not None:
+    if expect.min_requests_per_second is not None:
         pairs.append((traffic.requests, traffic.errors))
     return tuple(pairs)
 

@@ -23,9 +23,9 @@ from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.execution import (
     AmountNotReached,
     ContinuedWithoutNodes,
+    FaultAffectedNothing,
     FaultFellShort,
     FaultNotReverted,
-    FaultTouchedNothing,
     MissingEvidence,
     NoConditionHeld,
     NoNodeMatched,
@@ -40,7 +40,7 @@ from raftchaos.model.reasons.explanation import AnyReason, Explanation
 from raftchaos.model.state.coverage import CAUSES_WITH_SOURCES
 from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.model.state.resolved import AssertionKind, ProbePhase
-from raftchaos.model.state.runs import ANY_NODE, TOUCHED_COUNTER, Run, RunStatus
+from raftchaos.model.state.runs import AFFECTED_COUNTER, ANY_NODE, Run, RunStatus
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus, Verdict
 from raftchaos.model.state.tasks import Task
 
@@ -118,7 +118,7 @@ def first_assertion(evaluation: Evaluation, *, held: bool | None) -> AnyReason |
 
     `held` is True for an assertion that was met, False for one that was violated, and None for an undecided one.
     """
-    return next((assertion.reason for assertion in evaluation.assertions if assertion.held is held), None)
+    return next((assertion.reason for assertion in evaluation.assertions if assertion.passed is held), None)
 
 
 def _verdict_after_early_end(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Explanation]:
@@ -188,7 +188,7 @@ def _pass_if_reached(evaluation: Evaluation, explanation: Explanation) -> tuple[
 def _verdict_without_probes(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Explanation]:
     """Return the verdict of a task whose assertions all hold, but that states no objective during or after its faults.
 
-    Such a task passes only if it has a write audit (`AssertionKind.LEDGER`): the service has then kept the confirmed
+    Such a task passes only if it has a write audit (`AssertionKind.AUDIT`): the service has then kept the confirmed
     writes, and the recovery check of the load has seen it accept writes again. The other assertions prove nothing,
     because a dead service would satisfy them too.
     """
@@ -200,7 +200,7 @@ def _verdict_without_probes(progress: Progress, evaluation: Evaluation) -> tuple
 def _write_audit_result(progress: Progress, evaluation: Evaluation) -> AnyReason | None:
     """Return the result of the task's first write audit, or None if it has none."""
     results = zip(progress.task.orchestration.assertions, evaluation.assertions, strict=False)
-    return next((result.reason for assertion, result in results if assertion.kind is AssertionKind.LEDGER), None)
+    return next((result.reason for assertion, result in results if assertion.kind is AssertionKind.AUDIT), None)
 
 
 def _tolerated_losses(progress: Progress) -> ContinuedWithoutNodes | None:
@@ -243,7 +243,7 @@ def not_reverted(run: Run) -> FaultNotReverted:
 
 def effect_count(runs: list[Run], fault_index: int) -> int:
     """Return how many requests, processes or resources one fault of a step affected, summed over the runs."""
-    return sum(run.effects[fault_index].get(TOUCHED_COUNTER, 0) for run in runs if fault_index < len(run.effects))
+    return sum(run.effects[fault_index].get(AFFECTED_COUNTER, 0) for run in runs if fault_index < len(run.effects))
 
 
 def missing_evidence(progress: Progress) -> MissingEvidence | None:
@@ -275,7 +275,7 @@ def missing_evidence(progress: Progress) -> MissingEvidence | None:
                     return FaultFellShort(fault.type, step_name, run.node, deficit, _miss_sources(run, deficit))
             if effect_count(runs, fault_index) <= 0:
                 run_reason = next((run.reason for run in runs if run.status in _SELF_ENDED_STATUSES and run.reason), "")
-                return FaultTouchedNothing(
+                return FaultAffectedNothing(
                     fault.type, step_name, "" if run_reason == run_reasons.STAGE_BROKE_SERVICE else run_reason
                 )
     return None

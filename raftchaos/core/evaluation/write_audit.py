@@ -3,7 +3,7 @@
 A *load* is a stream of requests that raftchaos generates. Each node that sends the load keeps a *write log*, a record
 of its writes, in memory. The node compares that log with the service's store after the faults, and reports the result
 to the leader (see `raftchaos.core.stats.write_audit`). A lost, duplicated or reordered write fails the experiment,
-unless the experiment allows that defect. Experiment documents call the write audit a `ledger`.
+unless the experiment allows that defect.
 
 The audit passes only if every known write log was compared, and if every node that shared the load had opened a write
 log before the first fault. If a node or its process dies and takes a write log with it, the result is therefore
@@ -18,10 +18,10 @@ from typing import Final, NamedTuple
 from raftchaos.core.evaluation.baseline.responses import RATE_LIMITED_LOAD_TIMEOUT_MS
 from raftchaos.core.stats.write_audit import WriteAuditStatus
 from raftchaos.model.reasons.assertions import (
+    AuditNotFinished,
+    AuditReadFailed,
+    AuditStateLost,
     DefectiveWrites,
-    LedgerComparisonFailed,
-    LedgerLost,
-    LedgerNotCompared,
     WriteAuditGap,
     WritesVerified,
 )
@@ -37,13 +37,13 @@ _REPORT_DELAY_SECONDS: Final = 5.0
 """The time that a node's result may take to reach the leader."""
 _FIRST_WRITE_TIMEOUT_MS: Final = 10_000
 """The longest time to wait for the first confirmed write of a load."""
-_FIELD_BY_DEFECT: Final[dict[Defect, str]] = {"lost": "lost", "doubled": "duplicated", "outOfOrder": "out_of_order"}
+_FIELD_BY_DEFECT: Final[dict[Defect, str]] = {"lost": "lost", "duplicated": "duplicated", "outOfOrder": "out_of_order"}
 """For each kind of defect, the name of its field in `WriteAuditStatus.findings`."""
 
 
 def read_timeout_seconds(orchestration: ResolvedOrchestration) -> float:
     """Return for how long a node tries to read the writes back from the store."""
-    return max(_MIN_READ_TIMEOUT_SECONDS, orchestration.recover_within_seconds)
+    return max(_MIN_READ_TIMEOUT_SECONDS, orchestration.recovery_timeout_seconds)
 
 
 class WriteLogReport(NamedTuple):
@@ -59,14 +59,14 @@ class WriteAuditEvaluator:
 
     def __init__(self, orchestration: ResolvedOrchestration, load_name: str) -> None:
         load_parameters = next(load.parameters for load in orchestration.load if load.name == load_name)
-        assert load_parameters.ledger is not None  # The assertion exists only for a load with a write audit.
+        assert load_parameters.audit is not None  # The assertion exists only for a load with a write audit.
         self.load = load_name
-        self.allowed_defects = load_parameters.ledger.allow or ()
+        self.allowed_defects = load_parameters.audit.allow or ()
         # The store is allowed `settle_seconds` to make writes visible. If writes are read back individually
-        # (`ledger.read`), the last write may need the same time again.
-        settle_seconds = load_parameters.ledger.store_settle_seconds * (2 if load_parameters.ledger.read else 1)
+        # (`audit.read`), the last write may need the same time again.
+        settle_seconds = load_parameters.audit.store_settle_seconds * (2 if load_parameters.audit.read else 1)
         self._timeout_ms = 1000 * (
-            orchestration.recover_within_seconds
+            orchestration.recovery_timeout_seconds
             + settle_seconds
             + load_parameters.timeout_seconds
             + read_timeout_seconds(orchestration)
@@ -132,7 +132,7 @@ class WriteAuditEvaluator:
             failed_but_stored=_clamp(sum(status.findings.unconfirmed.count for status in statuses if status.findings)),
             complete=inconclusive_reason is None,
             lost=defects["lost"],
-            doubled=defects["doubled"],
+            duplicated=defects["duplicated"],
             out_of_order=defects["outOfOrder"],
         )
         return result, not is_breached
@@ -142,12 +142,12 @@ class WriteAuditEvaluator:
         reports = self._reports.values()
         for node, _, status in reports:
             if not status.is_final:
-                return LedgerNotCompared(self.load, node)
+                return AuditNotFinished(self.load, node)
             if status.failure is not None:
-                return LedgerComparisonFailed(self.load, node, status.failure)
+                return AuditReadFailed(self.load, node, status.failure)
         complete_logs = sum(report.opened_ms <= faults_started_ms and report.status.confirmed > 0 for report in reports)
         if complete_logs < max((report.status.sender_count for report in reports), default=1):
-            return LedgerLost(self.load)
+            return AuditStateLost(self.load)
         return None
 
 

@@ -109,7 +109,7 @@ class RecordedPeriod(Record, frozen=True, array_like=True):
     failed: Count
     latencies: tuple[Count, ...]
     """The latency histogram, in the format of `LogHistogram.pack`."""
-    hung_seconds: Count
+    stalled_seconds: Count
     failures: FailureCounts
     failed_by_status_class: dict[str, Count]
 
@@ -151,7 +151,7 @@ class _Totals:
         self.requests = 0
         self.failed = 0
         self.latencies = LogHistogram()
-        self.hung_seconds = 0
+        self.stalled_seconds = 0
         self.failures: FailureCounts = ()
         self.failed_by_status_class: Counter[str] = Counter()
 
@@ -258,12 +258,12 @@ def record_clients(
                 total.requests,
                 total.failed,
                 tuple(total.latencies.pack()),
-                total.hung_seconds,
+                total.stalled_seconds,
                 total.failures,
                 dict(+total.failed_by_status_class),
             )
             for period, total in totals.items()
-            if total.requests or total.hung_seconds
+            if total.requests or total.stalled_seconds
         )
         recorded_clients.append(RecordedClient(periods, via_proxy if periods else ""))
     return tuple(recorded_clients)
@@ -289,7 +289,7 @@ def _total_seconds(seconds: Iterable[TrafficSecond], faults: FaultPeriod) -> dic
             total = totals[faults.classify(second.at_ms, second.at_ms + 999)]
             total.add(second)
             if is_stall:
-                total.hung_seconds += 1
+                total.stalled_seconds += 1
     return totals
 
 
@@ -358,7 +358,7 @@ def _time_limit_ms(client: ResolvedProbe | ResolvedLoad) -> float | None:
     if isinstance(client, ResolvedLoad):
         return None
     expectation = client.expect.get("latency") or client.expect
-    limit_ms: float | None = expectation.get("belowMs")
+    limit_ms: float | None = expectation.get("maxLatencyMs")
     return limit_ms
 
 
@@ -377,7 +377,7 @@ def _merge_period(parts: Sequence[RecordedPeriod]) -> PeriodTotals:
         p95=rounded_quantile(latencies, 0.95),
         p99=rounded_quantile(latencies, 0.99),
         # A stall counts only for as long as it lasted on every node.
-        hung_seconds=min(part.hung_seconds for part in parts),
+        stalled_seconds=min(part.stalled_seconds for part in parts),
         failures=tuple(FailureCount(count, describe_failure(failure), failure) for failure, count in failures),
         failed_by_status_class=dict(failed_by_status_class.most_common()),
     )

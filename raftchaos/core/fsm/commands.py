@@ -32,7 +32,7 @@ from raftchaos.model.reasons.scan import ScanObstacle
 from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.model.scan.verdict import ScanTally
 from raftchaos.model.state.evaluation import BreachLocation, Evaluation
-from raftchaos.model.state.probe_counts import CountsUnderFaults
+from raftchaos.model.state.probe_counts import CountsDuringFaults
 from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import HookAt, Pod, ResolvedOrchestration
 from raftchaos.model.state.response_shapes import TaskBaselines
@@ -43,7 +43,7 @@ from raftchaos.records import record
 from raftchaos.records.formats import EARLIER_BUILD_HINT, UPGRADE_HINT
 from raftchaos.records.record import Count, Finite, Integer, Record
 
-VERSION = 9
+VERSION = 10
 """The format version of commands; see `raftchaos.records.formats` for when to raise it."""
 FIRST_RELEASE = "0.1.0"
 """The first release of raftchaos. Every release supports the commands of this one."""
@@ -251,7 +251,7 @@ class RecordStepEvaluation(LeaderCommand, frozen=True):
     """The node that the result is about, or empty for all nodes."""
     inconclusive_reason: SteadyStateReason | None = None
     """The reason why `survival` is unclear, if it is."""
-    probe_counts: tuple[CountsUnderFaults, ...] = ()
+    probe_counts: tuple[CountsDuringFaults, ...] = ()
     """For each probe (health check), the counts of its results during the step."""
     needs_recovery: bool = False
     """Whether the service has to recover before the next fault."""

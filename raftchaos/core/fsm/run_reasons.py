@@ -22,7 +22,7 @@ PEER_RESTARTED: Final = str(InterruptReason.RESTART)
 LEASE_EXPIRED: Final = str(InterruptReason.LEASE)
 """The node lost contact with the leader for too long, and reverted its faults as a precaution."""
 CANCELLED: Final = str(InterruptReason.CANCEL)
-"""The task was canceled."""
+"""The task was cancelled."""
 HALTED: Final = str(InterruptReason.HALT)
 """The cluster was halted (an emergency stop)."""
 DEADLINE_PASSED: Final = str(InterruptReason.DEADLINE)

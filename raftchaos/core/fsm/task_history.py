@@ -489,7 +489,7 @@ def merge_traffic(
             )
             for name, (begin, end) in periods.items()
         },
-        hung=tuple(index for index, is_hung in enumerate(is_hung_by_span) if is_hung),
+        stalled_intervals=tuple(index for index, is_hung in enumerate(is_hung_by_span) if is_hung),
     )
 
 
@@ -522,7 +522,7 @@ def _summarize_period(
         p50=rounded_quantile(merged, 0.5),
         p95=rounded_quantile(merged, 0.95),
         p99=rounded_quantile(merged, 0.99),
-        hung_seconds=hung_spans * spans.step_ms / 1000,
+        stalled_seconds=hung_spans * spans.step_ms / 1000,
     )
 
 
@@ -594,11 +594,11 @@ def _meets_objectives(probe: TrafficProbe, counts: _Counts, seconds: float) -> b
     The result only decides the span's color in a chart. For the verdict, the leader evaluates all spans together.
     """
     expect = probe.expect
-    max_slow_share = None if expect.latency is None else 1 - expect.latency.for_share
-    max_shares = [share for share in (expect.error_share_below, max_slow_share) if share is not None]
+    max_slow_share = None if expect.latency is None else 1 - expect.latency.quantile
+    max_shares = [share for share in (expect.max_error_rate, max_slow_share) if share is not None]
     if any(bad > share * total for (total, bad), share in zip(counts, max_shares, strict=False)):
         return False
-    min_rate = expect.requests_per_second_above
+    min_rate = expect.min_requests_per_second
     if min_rate is None:
         return True
     requests, bad_requests = counts[-1]  # The throughput objective is the last one.

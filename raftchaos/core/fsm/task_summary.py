@@ -1,7 +1,7 @@
 """Compact summaries of finished tasks, which every peer keeps in the replicated state.
 
 A *task* is an accepted experiment, and a *run* is one of its steps on one node. The *effects* of a fault are counters
-of what the fault did. For example, `TOUCHED_COUNTER` counts the requests, processes or resources that it affected.
+of what the fault did. For example, `AFFECTED_COUNTER` counts the requests, processes or resources that it affected.
 
 A summary takes at most `limits.MAX_FINISHED_TASK_BYTES` bytes. If the full summary is larger, details are dropped in
 the fixed order of `TRIM_STEPS`, and the summary names the dropped details. The number of nodes with each outcome is
@@ -31,7 +31,7 @@ from raftchaos.model.reasons.sentences import describe_explanation
 from raftchaos.model.request_names import first_url
 from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.model.state.resolved import ResolvedOrchestration
-from raftchaos.model.state.runs import ANY_NODE, AWAY_MS_COUNTER, TOUCHED_COUNTER, Effect, Run, RunId, RunStatus
+from raftchaos.model.state.runs import AFFECTED_COUNTER, ANY_NODE, AWAY_MS_COUNTER, Effect, Run, RunId, RunStatus
 from raftchaos.model.state.statuses import CoordinationMode, TaskStatus, Verdict
 from raftchaos.records.record import Count, Finite, Record, pack, unpack
 
@@ -206,7 +206,7 @@ def full_summary(progress: Progress, conclusion: Conclusion, evaluation: Evaluat
         nodes=nodes,
         outcomes=Counter(node.outcome for node in nodes.values()),
         description=clip(orchestration.description, limits.MAX_REASON_LENGTH),
-        disabled_safeguards=tuple(orchestration.disarmed_safety_nets),
+        disabled_safeguards=tuple(orchestration.disabled_safeguards),
         services=task.services,
         runs=tuple(map(_summarize_run, progress.runs)),
         recovering_ms=task.recovering_since_ms,
@@ -279,7 +279,7 @@ def _summarize_node(runs: list[Run]) -> FinishedNode:
     outcome = worst_status(runs)
     reason = next((run.reason for run in runs if str(run.status) == outcome and run.reason), "")
     effects = _merge_effects([effect for run in runs for effect in run.effects])
-    return FinishedNode(outcome, reason, len(runs), effects.get(TOUCHED_COUNTER, 0), effects)
+    return FinishedNode(outcome, reason, len(runs), effects.get(AFFECTED_COUNTER, 0), effects)
 
 
 def worst_status(runs: list[Run]) -> str:
@@ -356,7 +356,7 @@ def _shorten_steps(task: FinishedTask) -> FinishedTask:
         replace(
             step,
             name=clip(step.name, _SHORT_STEP_NAME_BYTES),
-            effects=tuple({TOUCHED_COUNTER: effect.get(TOUCHED_COUNTER, 0)} for effect in step.effects),
+            effects=tuple({AFFECTED_COUNTER: effect.get(AFFECTED_COUNTER, 0)} for effect in step.effects),
         )
         for step in task.steps
     )

@@ -23,17 +23,17 @@ from raftchaos.core.planning.modes import PlanningRound, next_commands
 from raftchaos.core.planning.planner import count_runs_per_node
 from raftchaos.core.planning.probe_assignment import assigned_nodes
 from raftchaos.model.api.tasks import (
+    BisectionStage,
     BlastRadiusView,
     PlannedLoad,
     PlannedRun,
     PlannedStep,
-    PreviewAnswer,
+    PreviewResponse,
     RefusalView,
-    SearchStage,
 )
 from raftchaos.model.redaction import fault_view, redact_load
 from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedStep
-from raftchaos.model.state.runs import TOUCHED_COUNTER, Run, RunId, RunStatus, Survival
+from raftchaos.model.state.runs import AFFECTED_COUNTER, Run, RunId, RunStatus, Survival
 from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import from_plain
@@ -55,7 +55,7 @@ def pack_dry_run_state(state: ClusterState) -> bytes:
     return snapshot.pack(snapshot.Snapshot(0, state, ResultCache()))
 
 
-def dry_run_from_plain(state: str, orchestration: object, now_ms: int) -> PreviewAnswer:
+def dry_run_from_plain(state: str, orchestration: object, now_ms: int) -> PreviewResponse:
     """Perform a dry run on JSON-compatible data.
 
     This function is called in a separate process, because planning a large task takes a long time.
@@ -68,14 +68,14 @@ def dry_run_from_plain(state: str, orchestration: object, now_ms: int) -> Previe
     return dry_run(cluster_state, from_plain(orchestration, ResolvedOrchestration), now_ms)
 
 
-def dry_run(state: ClusterState, orchestration: ResolvedOrchestration, now_ms: int) -> PreviewAnswer:
+def dry_run(state: ClusterState, orchestration: ResolvedOrchestration, now_ms: int) -> PreviewResponse:
     """Return what would happen if an experiment were submitted now."""
     decision = admission.admit(state, DRY_RUN_TASK_ID, orchestration, now_ms)
     task = decision.task
     safety_limits = orchestration.limits
     active_node_count = len(targeting.schedulable_nodes(state.nodes))
     node_limit = min(targeting.max_nodes(safety_limits, active_node_count), max(active_node_count, 1))
-    return PreviewAnswer(
+    return PreviewResponse(
         accepted=decision.accepted is not None,
         refusals=tuple(
             RefusalView(refusal["code"], refusal["error"], refusal.get("hint", "")) for refusal in decision.refusals
@@ -84,10 +84,10 @@ def dry_run(state: ClusterState, orchestration: ResolvedOrchestration, now_ms: i
         mode=orchestration.mode,
         deadline_seconds=orchestration.deadline_seconds,
         # The safety checks that the experiment disables.
-        disarmed=tuple(orchestration.disarmed_safety_nets),
+        disabled_safeguards=tuple(orchestration.disabled_safeguards),
         targets=() if task is None else task.targets,
         # The number of nodes on which each step runs at a time.
-        takers=0 if task is None else max_concurrent_nodes(task),
+        max_concurrent_nodes=0 if task is None else max_concurrent_nodes(task),
         # For an experiment that extends to more nodes in stages, the nodes of each stage.
         stages=() if task is None else tuple(map(task.targets_in, range(1, max(task.first_stages, default=0) + 1))),
         limits=BlastRadiusView(active_node_count, safety_limits.max_nodes, safety_limits.max_percent, node_limit),
@@ -131,7 +131,7 @@ def _describe_steps(
             pods=tuple(map(str, step.pods)),
             runs=tuple(step_runs),
             when="" if step.when is None else str(step.when),
-            stage=_search_stage(step),
+            stage=_bisection_stage(step),
         )
 
 
@@ -154,7 +154,7 @@ def _simulate_runs(state: ClusterState, task: Task, now_ms: int) -> list[tuple[R
             run = RunId.parse(run_id_text)
             simulated_runs.append((run, seconds))
             # Pretend that each fault affected something.
-            effects = ({TOUCHED_COUNTER: 1},) * len(steps[run.step].faults)
+            effects = ({AFFECTED_COUNTER: 1},) * len(steps[run.step].faults)
             ended_run = Run(
                 run, RunStatus.SUCCEEDED, run.node, ended_ms=now_ms, effects=effects, survival=Survival.SURVIVED
             )
@@ -171,11 +171,11 @@ def _simulate_runs(state: ClusterState, task: Task, now_ms: int) -> list[tuple[R
     return simulated_runs
 
 
-def _search_stage(step: ResolvedStep) -> SearchStage | None:
+def _bisection_stage(step: ResolvedStep) -> BisectionStage | None:
     """Return the step's stage in a bisection, or None if the step is not part of one.
 
     A bisection searches for the strength at which a fault breaks the service, and each stage tries one strength.
     """
     if step.stage is None:
         return None
-    return SearchStage(step.stage.search_name, step.stage.parameter, step.stage.value)
+    return BisectionStage(step.stage.bisection_name, step.stage.parameter, step.stage.value)

@@ -31,7 +31,7 @@ from raftchaos.errors import NoQuorum, UsageError, error_from_code
 from raftchaos.hints import HINT_KEYS, Hint, RunCommand, decode_hint
 from raftchaos.model.api.access import AuditLine, IssuedToken
 from raftchaos.model.api.analytics import HealthScore
-from raftchaos.model.api.cluster import HaltAnswer, JoinAnswer, JoinBody
+from raftchaos.model.api.cluster import HaltResponse, JoinBody, JoinResponse
 from raftchaos.model.api.faults import ActiveFault, ObservedFault
 from raftchaos.model.api.temporary_proxies import TemporaryProxyBody
 from raftchaos.model.proxy_statistics import ProxyStatistics
@@ -94,7 +94,7 @@ class DriftReport:
     mismatches: tuple[str, ...] = ()
     """The state of each fault that disagreed with the undo journal in two consecutive checks.
 
-    Each state is an `ObservedFault.mark`, such as `missing` or `leftOver`.
+    Each state is an `ObservedFault.drift_state`, such as `missing` or `leftOver`.
     """
     orphans: int = 0
     """The number of faults that two consecutive checks found active without a lease or an undo record.
@@ -202,8 +202,8 @@ class AccessServices(Protocol):
         """
         ...
 
-    async def create_join_token(self, seconds: float, single: bool) -> IssuedToken:
-        """Issue a join token. It admits one peer if `single` is true, and any number of peers otherwise."""
+    async def create_join_token(self, seconds: float, single_use: bool) -> IssuedToken:
+        """Issue a join token. It admits one peer if `single_use` is true, and any number of peers otherwise."""
         ...
 
     async def revoke_token(self, token: str) -> str:
@@ -527,7 +527,7 @@ class PeerServices(Protocol):
         """
         ...
 
-    async def join(self, body: JoinBody) -> JoinAnswer:
+    async def join(self, body: JoinBody) -> JoinResponse:
         """Add a new peer to the cluster. The call is idempotent.
 
         The request must already be authorized: either the new peer has proved that it holds the join token, or the API
@@ -540,7 +540,7 @@ class PeerServices(Protocol):
 
     # Halts
 
-    async def halt(self, reason: str, halt_id: str = "") -> HaltAnswer:
+    async def halt(self, reason: str, halt_id: str = "") -> HaltResponse:
         """Halt the cluster. This works without a quorum and never raises `NoQuorum`.
 
         The peer reverts its own faults, records the halt on disk, and notifies every reachable peer. If there is a

@@ -295,7 +295,7 @@ class ProxyControl(Protocol):
     async def effects(self) -> dict[str, dict[str, int]]:
         """Return the effect counters of each fault, by key. Reverted faults are included until `forget` is called.
 
-        The counter `touched` is the number of requests or connections that a fault affected.
+        The counter `affected` is the number of requests or connections that a fault affected.
         """
         ...
 
@@ -372,7 +372,7 @@ class RevertResult:
     effects: tuple[dict[str, int], ...]
     """The effects of each fault, in the step's order.
 
-    The counter `touched` is the number of requests, processes or resources that the fault affected.
+    The counter `affected` is the number of requests, processes or resources that the fault affected.
     """
     error: str = ""
     """The reason why some faults are not reverted."""

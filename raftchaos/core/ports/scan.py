@@ -14,7 +14,7 @@ from msgspec import field
 
 from raftchaos.core.ports.proxy_spec import BootTime
 from raftchaos.model.api.scan_report import ScanReport
-from raftchaos.model.api.scans import ExchangeAnswer
+from raftchaos.model.api.scans import ExchangeResponse
 from raftchaos.model.reasons.scan import ScanObstacle
 from raftchaos.model.scan.trials import Trace, TrialFault
 from raftchaos.records.record import Count, Record
@@ -51,11 +51,11 @@ class ScanServices(Protocol):
         """Wait until the proxies of an accepted scan record calls.
 
         Raises:
-            Refused: The scan would have to wait for other faults, or did not start in time. Its task is canceled.
+            Refused: The scan would have to wait for other faults, or did not start in time. Its task is cancelled.
         """
         ...
 
-    async def exchange(self, task_id: str, sequence: int, faults: Sequence[TrialFault]) -> ExchangeAnswer:
+    async def exchange(self, task_id: str, sequence: int, faults: Sequence[TrialFault]) -> ExchangeResponse:
         """Carry out an exchange; see `ScanSession.exchange`. Repeating the latest `sequence` repeats its response."""
         ...
 

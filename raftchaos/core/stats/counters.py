@@ -24,10 +24,10 @@ class Meter:
     def fault_injected(self, fault: str) -> None:
         """Record the first injection of a run's fault on this peer. `fault` is the fault's type."""
 
-    def fault_effect(self, fault: str, touched: int) -> None:
+    def fault_effect(self, fault: str, affected: int) -> None:
         """Record the effect of a fault that has ended on this peer.
 
-        `touched` is the number of requests, connections, packets or processes that the fault affected.
+        `affected` is the number of requests, connections, packets or processes that the fault affected.
         """
 
     def revert_failed(self, fault: str) -> None:

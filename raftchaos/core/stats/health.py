@@ -134,7 +134,7 @@ def compute_health(target: str, measurements: Mapping[str, float]) -> HealthScor
         target=target,
         score=score,
         factors=tuple(sorted(factors, key=lambda factor: (factor.impact, factor.component))),
-        unknown=tuple(name for name in COMPONENT_SCALES if name not in values),
+        unmeasured_components=tuple(name for name in COMPONENT_SCALES if name not in values),
     )
 
 

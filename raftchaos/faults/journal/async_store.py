@@ -112,7 +112,7 @@ class AsyncUndoJournal:
     async def exclusive_writer(self) -> AsyncIterator[None]:
         """Make the current asyncio task this process's only writer. Its first write takes the journal's lock.
 
-        If the task is canceled during a write, `_writer_lock` and the journal's lock are held until that write
+        If the task is cancelled during a write, `_writer_lock` and the journal's lock are held until that write
         finishes, because concurrent writes would corrupt the file.
         """
         await self._writer_lock.acquire()

@@ -2,7 +2,7 @@
 
 An *undo plan* is a list of idempotent steps, in the form of plain data, that revert faults. Each record of the undo
 journal holds one plan. A plan covers several *injections* (one fault on one target). A step succeeds if its target no
-longer exists. It returns *effect counters* that record what the fault did. For example, `touched` counts the things
+longer exists. It returns *effect counters* that record what the fault did. For example, `affected` counts the things
 that the fault affected, such as packets or processes. A *pass* is one attempt to execute the plans. Proxy faults are
 reverted by a request to the *data plane*, the process that runs the proxies.
 
@@ -147,7 +147,7 @@ class UndoPass:
         else:
             outcomes += map(undo, slow_injections)
         fault_count = max((fault_index for fault_index, *_ in outcomes), default=-1) + 1
-        totals: list[dict[str, int]] = [{"touched": 0} for _ in range(fault_count)]
+        totals: list[dict[str, int]] = [{"affected": 0} for _ in range(fault_count)]
         for fault_index, effect, _ in outcomes:
             counters.add(totals[fault_index], effect)
         unique_failures = dict.fromkeys(failure for *_, failures in outcomes for failure in failures)
@@ -160,7 +160,7 @@ class UndoPass:
 
         Returns the index of the injection's fault, the summed counters, and a message for each failed step.
         """
-        total = {"touched": 0}
+        total = {"affected": 0}
         failures = []
         for index in steps:
             step = plan[index]

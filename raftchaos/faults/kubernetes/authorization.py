@@ -82,8 +82,7 @@ def authorize_fault(radius: TargetBlastRadius, node: str, step: ResolvedStep) ->
         raise Refused(
             f"the node {node} does not allow faults", hint=f"kubectl annotate node {node} {CONSENT_ANNOTATION}=enabled"
         )
-    # `spared` lists the namespaces whose pods the experiment must not affect.
-    protected_namespaces = step.impersonation.spared if step.impersonation else ()
+    protected_namespaces = step.impersonation.protected_namespaces if step.impersonation else ()
     checker = ConsentChecker(server)
     for pod in _affected_pods(server, radius, node, step):
         # The last argument, "", means that no consent is assumed: the pod or its namespace must have the annotation.
@@ -106,9 +105,11 @@ def authorize_requests(server: Kubernetes, experiment: ResolvedOrchestration) ->
         NotFound: If a host cannot be resolved.
         ApiServerFailed: If the Kubernetes API cannot be queried.
     """
-    # There are two possible restrictions: the rights of a known `user`, or confinement to the namespace `within` if the
-    # user is unknown. If neither applies, there is nothing to check.
-    if experiment.impersonation is None or not (experiment.impersonation.user or experiment.impersonation.within):
+    # There are two possible restrictions: the rights of a known `user`, or confinement to the namespace
+    # `allowed_namespace` if the user is unknown. If neither applies, there is nothing to check.
+    if experiment.impersonation is None or not (
+        experiment.impersonation.user or experiment.impersonation.allowed_namespace
+    ):
         return
     probes = (*experiment.steady_state, *(hook.action for hook in experiment.hooks))
     requests: list[tuple[type[SpecModel] | None, Mapping[str, Any]]] = [
@@ -192,8 +193,8 @@ class ConsentChecker:
 def _check_user(server: Kubernetes, impersonation: Impersonation, namespaces: Collection[str]) -> None:
     """Raise `Refused` unless the experiment's user has access to all of the namespaces."""
     for namespace in sorted(namespaces):
-        if impersonation.within and namespace != impersonation.within:
-            own_namespace = impersonation.within
+        if impersonation.allowed_namespace and namespace != impersonation.allowed_namespace:
+            own_namespace = impersonation.allowed_namespace
             message = (
                 f"the user who applied the experiment is unknown, "
                 f"so the experiment is confined to the namespace {own_namespace}"

@@ -194,7 +194,7 @@ class PodRedirector:
     async def _start_proxy(self, target: str, port: PodPort) -> socket.socket:
         listeners: list[socket.socket] = []
         try:
-            # The thread stores the socket in the list, so that the socket can be closed even if this task is canceled.
+            # The thread stores the socket in the list, so that the socket can be closed even if this task is cancelled.
             await run_blocking(lambda: listeners.append(_listen_in_pod(port.netns)))
             await self._host.proxy.add_proxy(
                 await run_blocking(self._proxy_spec, target, port, listeners[0]), listeners[0]

@@ -2,9 +2,9 @@
 
 Its parameters are defined in `raftchaos.model.faults.host.node_drain`.
 
-An *injection* is one use of the fault, identified by a key and a target. The counter `touched` is the number of evicted
-pods. A pod that should have been evicted but is still in place at the end counts as a miss, because a real drain would
-still be waiting for it.
+An *injection* is one use of the fault, identified by a key and a target. The counter `affected` is the number of
+evicted pods. A pod that should have been evicted but is still in place at the end counts as a miss, because a real
+drain would still be waiting for it.
 """
 
 from __future__ import annotations
@@ -111,7 +111,7 @@ class NodeDrain(Cordon[NodeDrainParameters]):
             **Counter(obstacle.cause.value for obstacle in list(drain.remaining.values())),
             UNMATCHED_COUNTER: len(drain.exempt),
             "evicted": len(drain.evicted),
-            "touched": len(drain.evicted),
+            "affected": len(drain.evicted),
         }
 
     def miss_sources(self, key: str, target: str) -> Sequence[str]:
@@ -135,7 +135,7 @@ class NodeDrain(Cordon[NodeDrainParameters]):
         """Request the eviction of every evictable pod on the node, stopping if the injection is reverted.
 
         This method runs in a worker thread. It records each eviction itself rather than returning a result, because the
-        asyncio task that awaits it can be canceled.
+        asyncio task that awaits it can be cancelled.
         """
         server = Kubernetes(in_cluster_url())
         try:

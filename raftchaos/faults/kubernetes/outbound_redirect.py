@@ -70,7 +70,7 @@ class OutboundCalls:
     closing_task: asyncio.Task[None] | None = None
     """The task that closes the connections which predate the redirect."""
     counters: dict[str, int] = field(default_factory=dict)
-    """How many connections that predate the redirect were closed (`closed_before`) or stayed open (`escaped`)."""
+    """How many earlier connections were closed (`closed_before`) or stayed open (`not_redirected`)."""
 
 
 def certificate_volume(pod: Pod) -> Path:
@@ -115,8 +115,8 @@ def _outbound_connections(port: int) -> list[TcpSocket]:
 async def close_existing(netns: NetNamespace, port: int, calls: OutboundCalls, existing: Collection[TcpSocket]) -> None:
     """Close the connections in `existing` that go to a known address of `calls.host`.
 
-    Connections to other addresses stay open and are counted as `escaped`, because the host name for which they were
-    opened is unknown.
+    Connections to other addresses stay open and are counted as `not_redirected`, because the host name for which they
+    were opened is unknown.
     """
     connections_to_host = [
         connection

@@ -4,7 +4,7 @@ The *peer* is the raftchaos daemon that runs this code. An *injection* is one fa
 plain data that lets the *reaper*, a watchdog process, restore the resource. The step is also stored in a ConfigMap, so
 that another peer can restore the resource if this node is lost. These ConfigMaps form the *remote journal*.
 
-The counter `touched` is the number of resources that the fault changed.
+The counter `affected` is the number of resources that the fault changed.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Generic, TypeVar
 
 from raftchaos.errors import ApiServerFailed, InjectionFailed, NotFound
-from raftchaos.faults.base import CatalogueFault, Host, NodeContext
+from raftchaos.faults.base import CatalogFault, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes import remote_journal
 from raftchaos.faults.runtime.target_cache import TargetCache
@@ -56,14 +56,14 @@ class ResourceChange:
         ]
 
 
-class PatchFault(CatalogueFault[P], Generic[P]):
+class PatchFault(CatalogFault[P], Generic[P]):
     """A fault that patches resources. Subclasses implement `plan_changes`."""
 
     ends_targets = True
     """A patch can stop pods on purpose, so the fault is not injected again into their replacements."""
 
-    def __init__(self, catalogue: FaultType, parameters: type[P], host: Host) -> None:
-        super().__init__(catalogue, parameters, host)
+    def __init__(self, catalog: FaultType, parameters: type[P], host: Host) -> None:
+        super().__init__(catalog, parameters, host)
         self._resolved: TargetCache[ResourceChange] = TargetCache()
         self._injections: dict[tuple[str, str], tuple[ResourceChange, UndoStep]] = {}
 
@@ -120,9 +120,9 @@ class PatchFault(CatalogueFault[P], Generic[P]):
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Execute the undo step in the same way as the reaper."""
         if (key, target) not in self._injections:
-            return {"touched": 0}
+            return {"affected": 0}
         _, step = self._injections[key, target]
-        return {"touched": 0, **await run_blocking(remote_journal.revert, step)}
+        return {"affected": 0, **await run_blocking(remote_journal.revert, step)}
 
     async def observe(self) -> list[tuple[str, str]] | None:
         """Return the injections whose resources still have the patched values."""

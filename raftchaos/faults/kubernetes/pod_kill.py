@@ -4,7 +4,7 @@ Its parameters are defined in `raftchaos.model.faults.host.pod_kill`.
 
 Pods that have the same controller, such as a ReplicaSet, are *siblings*. The fault is *one-shot*: it cannot be
 reverted, but it can be repeated. An *injection* is one use of the fault, identified by a key and a target. The counter
-`touched` is the number of deleted pods.
+`affected` is the number of deleted pods.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from raftchaos.errors import ApiServerFailed, InjectionFailed
-from raftchaos.faults.base import CatalogueFault, Host, NodeContext
+from raftchaos.faults.base import CatalogFault, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.patch_fault import NOT_ON_KUBERNETES_NODE, fetch_pod
 from raftchaos.faults.runtime.target_cache import TargetCache
@@ -42,7 +42,7 @@ class _ResolvedPod(NamedTuple):
     """The number of ready pods among the pod and its siblings."""
 
 
-class PodKill(CatalogueFault[PodKillParameters]):
+class PodKill(CatalogFault[PodKillParameters]):
     """A one-shot fault that deletes a pod. A target is `pod:<namespace>/<name>`.
 
     Once the pod is gone, each further repetition deletes a random sibling.
@@ -100,7 +100,7 @@ class PodKill(CatalogueFault[PodKillParameters]):
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Return the number of pods that the last repetition deleted. There is nothing to revert."""
         _, count = self._kills.get((key, target), (0, 0))
-        return {"deleted": count, "touched": count}
+        return {"deleted": count, "affected": count}
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
         """Return the same counters as `revert`."""

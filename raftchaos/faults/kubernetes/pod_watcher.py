@@ -82,7 +82,7 @@ class PodWatcher:
         return {name: count for name, count in counts.items() if count}
 
     async def watch(self, has_injections: asyncio.Event) -> None:
-        """Poll the pods while `has_injections` is set, until canceled."""
+        """Poll the pods while `has_injections` is set, until cancelled."""
         thread = DedicatedThread("the pod status check")
         while await has_injections.wait():
             await asyncio.sleep(_POLL_SECONDS)

@@ -57,7 +57,7 @@ def revert(step: dict[str, Any]) -> dict[str, int]:
     mutating webhook can discard a change that the API server then reports as successful.
 
     Returns:
-        The fault's counters. Both `changed` and `touched` are the number of restored resources.
+        The fault's counters. Both `changed` and `affected` are the number of restored resources.
 
     Raises:
         RevertFailed: If the step must be retried.
@@ -72,7 +72,7 @@ def revert(step: dict[str, Any]) -> dict[str, int]:
             reason = str(error)
         else:
             reason = "the API server accepted the change, but the resource still has the fault's values"
-            counters = {"changed": 1, "touched": 1}
+            counters = {"changed": 1, "affected": 1}
         try:
             remaining_patch = read_remaining_patch(server, step)
         except ApiServerFailed as error:

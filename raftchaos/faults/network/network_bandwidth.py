@@ -43,16 +43,17 @@ class NetworkBandwidth(TcFault[NetworkBandwidthParameters]):
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Remove the limit, and return the fault's counters.
 
-        `held_up` counts how often outgoing packets were delayed, and `dropped` counts the incoming packets that were
-        dropped. `touched` is the number of packets that matched the fault, or zero if none was delayed or dropped.
+        `delayed_packets` counts how often outgoing packets were delayed, and `dropped` counts the incoming packets that
+        were dropped. `affected` is the number of packets that matched the fault, or zero if none was delayed or
+        dropped.
         """
         injection = self._injections.get((key, target))
         if injection is not None and injection.uses_qdisc and injection.may_be_active:
-            earlier_count = injection.effect.get("held_up", 0)
+            earlier_count = injection.effect.get("delayed_packets", 0)
             overlimit_count = await run_blocking(self._count_overlimits, injection.location)
-            injection.effect["held_up"] = earlier_count + overlimit_count
+            injection.effect["delayed_packets"] = earlier_count + overlimit_count
         effect = await super().revert(key, target)
-        return effect if effect.get("held_up") or effect.get("dropped") else {**effect, "touched": 0}
+        return effect if effect.get("delayed_packets") or effect.get("dropped") else {**effect, "affected": 0}
 
     def _count_overlimits(self, location: TargetLocation) -> int:
         """Return how often the limit has delayed packets ("overlimits" in `tc`), or 0 if the count cannot be read."""

@@ -4,7 +4,7 @@ The rules match packets by host, port and interface, and count the matches. They
 period during which this machine may keep faults active. A *peer* is the raftchaos daemon on one machine.
 
 An *injection* is one fault on one target. It is identified by the fault's `key` and the target's name. Its *effect* is
-a dictionary of counters, in which `touched` is the number of affected packets. Its *undo steps* are plain data that
+a dictionary of counters, in which `affected` is the number of affected packets. Its *undo steps* are plain data that
 tell the *reaper*, a watchdog process, how to revert the injection.
 
 `NftFault` is the abstract base class. `PacketFilterFault` is a concrete subclass for faults that only drop or reject
@@ -22,7 +22,7 @@ from functools import partial
 from typing import Generic, TypeVar
 
 from raftchaos.errors import InjectionFailed, NotFound, Refused, RevertFailed
-from raftchaos.faults.base import CatalogueFault, EndedInjections, Host, NodeContext, check_discovered_target
+from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, check_discovered_target
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.network import (
     host_resolver,
@@ -85,19 +85,19 @@ class NetworkInjection:
     """
     uses_qdisc: bool = False
     """Whether the injection relies on a queueing discipline (qdisc) that the peer installed on the interface."""
-    effect: dict[str, int] = field(default_factory=lambda: {"touched": 0})
+    effect: dict[str, int] = field(default_factory=lambda: {"affected": 0})
     host_watcher: host_resolver.HostWatcher | None = None
     """The watcher that adds new addresses to the rules when the remote hosts' names resolve differently."""
 
 
-class NftFault(CatalogueFault[P], Generic[P]):
+class NftFault(CatalogFault[P], Generic[P]):
     """A fault made of nftables rules. Subclasses define which packets match and what happens to them."""
 
     # The kernel deactivates the rules when the lease ends, so `renew` must be called.
     holds_deadline = True
 
-    def __init__(self, catalogue: FaultType, parameters: type[P], host: Host) -> None:
-        super().__init__(catalogue, parameters, host)
+    def __init__(self, catalog: FaultType, parameters: type[P], host: Host) -> None:
+        super().__init__(catalog, parameters, host)
         self._owner = host.owner_id
         self._table = ruleset.table_name(host.owner_id)
         self._install_batcher: Batcher[NamespacedScript, None] = Batcher(
@@ -160,7 +160,7 @@ class NftFault(CatalogueFault[P], Generic[P]):
         networks += host_resolver.resolve_names_blocking(host_names)
         locations: dict[str, TargetLocation] = {}
         for namespace in target_resolver.resolve_namespaces(parameters.namespace, node.pods):
-            locations |= self.locate_targets(parameters, namespace, SELF_HARM in node.disarmed, networks)
+            locations |= self.locate_targets(parameters, namespace, SELF_HARM in node.disabled_safeguards, networks)
         for location in locations.values():
             cluster_endpoints, _ = self_isolation_check.split_cluster_addresses(self._host.cluster_addresses())
             # This call is made only for its safety check, which may raise `Refused`.
@@ -197,7 +197,7 @@ class NftFault(CatalogueFault[P], Generic[P]):
         """Resolve the host names, repeat the safety checks, and install rules that expire with the lease."""
         injection = self._injections[key, target]
         await self._stop_host_watcher(injection)
-        injection.effect = {"touched": 0}
+        injection.effect = {"affected": 0}
         networks, host_names = host_resolver.split_hosts(parameters.remote_hosts or ())
         networks += await host_resolver.resolve_names(host_names)
 
@@ -257,7 +257,7 @@ class NftFault(CatalogueFault[P], Generic[P]):
         """Run the same undo steps that the reaper would run, and return the injection's effect."""
         injection = self._injections.get((key, target))
         if injection is None:
-            return {"touched": 0}
+            return {"affected": 0}
         injection.is_installed = False
         await self._stop_host_watcher(injection)
         problems = []
@@ -318,11 +318,11 @@ class NftFault(CatalogueFault[P], Generic[P]):
         """Return the current values of the injection's counters."""
         injection = self._injections.get((key, target))
         if injection is None or not injection.may_be_active:
-            return {"touched": 0}
+            return {"affected": 0}
         try:
             current = await run_blocking(undo.read_effect, injection.location.namespace, self._table, injection.name)
         except (CommandError, NamespaceGoneError):
-            current = {"touched": 0}
+            current = {"affected": 0}
         total = dict(injection.effect)
         counters.add(total, current)
         return total
@@ -366,7 +366,7 @@ def _pin_namespace(injection: NetworkInjection) -> None:
     """Keep the injection's namespace alive by opening it, and refer to it through the descriptor from now on.
 
     This function runs in a worker thread. It stores the descriptor instead of returning it, because a result would be
-    lost if the awaiting task were canceled.
+    lost if the awaiting task were cancelled.
     """
     injection.namespace_fd = netns.open_namespace(injection.location.namespace)
     injection.location = replace(
@@ -379,7 +379,7 @@ def _delete_rules_batch(batch: Sequence[tuple[NetworkInjection, UndoStep]]) -> l
     """Delete the rules of several injections, and return the final counters or the error of each.
 
     This function runs in a worker thread. It also adds the counters to each injection's effect, because the result
-    would be lost if the awaiting task were canceled.
+    would be lost if the awaiting task were cancelled.
     """
     outcomes = undo.delete_rules([step for _, step in batch])
     for (injection, _), outcome in zip(batch, outcomes, strict=True):
@@ -400,13 +400,13 @@ class PacketFilterFault(NftFault[NetworkParametersT], Generic[NetworkParametersT
 
     def __init__(
         self,
-        catalogue: FaultType,
+        catalog: FaultType,
         parameters: type[NetworkParametersT],
         host: Host,
         make_action: Callable[[NetworkParametersT], PacketAction],
     ) -> None:
         """Create the fault. `make_action` derives the packet action from the parameters."""
-        super().__init__(catalogue, parameters, host)
+        super().__init__(catalog, parameters, host)
         self._make_action = make_action
 
     def packet_match(self, parameters: NetworkParametersT, interface: str) -> PacketMatch:

@@ -13,5 +13,6 @@ from raftchaos.model.faults.host.packet_reject import FAULT, PacketRejectParamet
 
 def make(host: Host) -> PacketFilterFault[PacketRejectParameters]:
     """Create the fault."""
-    # `answer` selects the error that the sender receives, such as a TCP reset.
-    return PacketFilterFault(FAULT, PacketRejectParameters, host, lambda parameters: reject_action(parameters.answer))
+    return PacketFilterFault(
+        FAULT, PacketRejectParameters, host, lambda parameters: reject_action(parameters.reject_with)
+    )

@@ -239,14 +239,14 @@ def render_host_sets(table: str, name: str, hosts: Sequence[Network]) -> str:
 def effect_from_counters(counters: Mapping[str, tuple[int, int]]) -> dict[str, int]:
     """Convert nftables counters, given as (packets, bytes) by name, into the counters that the fault reports.
 
-    `touched` is the total number of affected packets.
+    `affected` is the total number of affected packets.
     """
     if not counters:
-        return {"touched": 0}
+        return {"affected": 0}
     packets_in, bytes_in = counters.get(INCOMING, (0, 0))
     packets_out, bytes_out = counters.get(OUTGOING, (0, 0))
     effect = {
-        "touched": packets_in + packets_out,
+        "affected": packets_in + packets_out,
         "packets_in": packets_in,
         "packets_out": packets_out,
         "bytes": bytes_in + bytes_out,

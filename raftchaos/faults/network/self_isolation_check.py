@@ -6,7 +6,7 @@ A *peer* is one raftchaos daemon of the cluster. A fault is refused in any of th
 - It matches loopback traffic on all ports.
 - It matches connections between this peer and another peer, in either direction.
 
-An experiment can turn the check off with `safety.disarm: [selfHarm]`. The module performs no I/O.
+An experiment can turn the check off with `safety.disableSafeguards: [selfHarm]`. The module performs no I/O.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ from typing import Final
 
 from raftchaos.errors import Refused
 from raftchaos.faults.network.ruleset import PacketMatch, Ports
-from raftchaos.model.spec.safety import DISARM_HINT
+from raftchaos.model.spec.safety import DISABLE_SAFEGUARD_HINT
 from raftchaos.network.address import parse_address
 
 _LOOPBACK: Final = (ipaddress.ip_network("127.0.0.0/8"), ipaddress.ip_network("::1/128"))
 _LOOPBACK_HOSTS: Final = (ipaddress.ip_network("127.0.0.1/32"), ipaddress.ip_network("::1/128"))
-SELF_ISOLATION_HINT: Final = f"choose other hosts or ports, or {DISARM_HINT}"
+SELF_ISOLATION_HINT: Final = f"choose other hosts or ports, or {DISABLE_SAFEGUARD_HINT}"
 _MAX_EPHEMERAL_FRACTION: Final = 0.1
 """The largest fraction of the ephemeral ports that a fault may match.
 

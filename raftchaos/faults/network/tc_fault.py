@@ -38,8 +38,8 @@ class TcFault(NftFault[P], Generic[P]):
     qdisc_part: str
     """The feature that this fault adds to the qdisc: `tc.LIMIT` or `tc.DELAY`."""
 
-    def __init__(self, catalogue: FaultType, parameters: type[P], host: Host) -> None:
-        super().__init__(catalogue, parameters, host)
+    def __init__(self, catalog: FaultType, parameters: type[P], host: Host) -> None:
+        super().__init__(catalog, parameters, host)
         self._handle = tc.handle_of(self._owner)
 
     @abstractmethod

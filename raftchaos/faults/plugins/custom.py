@@ -1,8 +1,8 @@
 """The `custom` fault, which runs the `inject` and `revert` executables of a plug-in.
 
 An *injection* is one use of the fault, identified by a key and a target. Its *undo step* is plain data that lets the
-reaper (a watchdog process) run `revert` if the raftchaos daemon dies. The counter `touched` is the number of items that
-the plug-in reports as affected.
+reaper (a watchdog process) run `revert` if the raftchaos daemon dies. The counter `affected` is the number of items
+that the plug-in reports as affected.
 
 The fault's parameters are defined in `raftchaos.model.faults.host.custom`.
 """
@@ -13,7 +13,7 @@ import asyncio
 from pathlib import Path
 
 from raftchaos.errors import InjectionFailed, NotFound, Refused
-from raftchaos.faults.base import CatalogueFault, Host, NodeContext
+from raftchaos.faults.base import CatalogFault, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.plugins import executables
 from raftchaos.faults.runtime import counters
@@ -28,7 +28,7 @@ TARGET_PREFIX = "plugin:"
 _MAX_OUTPUT_BYTES = 4096
 
 
-class CustomFault(CatalogueFault[CustomParameters]):
+class CustomFault(CatalogFault[CustomParameters]):
     """A fault that runs executable plug-ins.
 
     The target is `plugin:<name>`. A target can have only one such fault at a time, so each plug-in is active at most
@@ -80,7 +80,7 @@ class CustomFault(CatalogueFault[CustomParameters]):
         """Run the `inject` executable to completion. Any processes that it leaves running are killed on revert."""
         step = {**self.undo_steps(key, target)[0], "parameters": undo_parameters(parameters)}
         self._undo_steps[key, target] = step
-        self._counters[key, target] = {"touched": 0}
+        self._counters[key, target] = {"affected": 0}
         path = Path(step["folder"]) / "inject"
         environment = executables.environment(step, seed=seed, lease_end=repr(lease_end))
         try:
@@ -103,14 +103,14 @@ class CustomFault(CatalogueFault[CustomParameters]):
         """Run the `revert` executable as the reaper would, and return the counters that it reports."""
         step = self._undo_steps.get((key, target))
         if step is None:
-            return {"touched": 0}
+            return {"affected": 0}
         await run_blocking(self._run_revert, (key, target), step)
         return dict(self._counters[key, target])
 
     def _run_revert(self, injection_id: tuple[str, str], step: UndoStep) -> None:
         """Run `revert` and store its counters.
 
-        The worker thread stores them instead of returning them, so they are not lost if the awaiting task is canceled.
+        The worker thread stores them instead of returning them, so they are not lost if the awaiting task is cancelled.
         """
         counters.add(self._counters[injection_id], executables.revert(step))
 

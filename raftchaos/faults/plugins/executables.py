@@ -3,7 +3,7 @@
 Both executables receive the environment variables RAFTCHAOS_KEY (an ID of this use of the fault), RAFTCHAOS_TARGET and
 RAFTCHAOS_ARGUMENTS (JSON). `inject` also receives RAFTCHAOS_SEED and RAFTCHAOS_LEASE_END (the fault's current deadline,
 in seconds of CLOCK_BOOTTIME). Exit code 0 means success. The last line that `revert` prints may be a JSON object of
-counters. The counter `touched` is the number of items that the fault affected.
+counters. The counter `affected` is the number of items that the fault affected.
 
 In this module, `step` is an *undo step*: a dictionary that is saved before the fault is injected and says how to revert
 it. The reaper, a watchdog process that executes undo steps, imports this module, so the module must not use third-party
@@ -88,15 +88,15 @@ def revert(step: dict[str, Any]) -> dict[str, int]:
 
 
 def parse_counters(output: str) -> dict[str, int]:
-    """Parse the counters in the last line of `revert`'s output. `touched` defaults to 0."""
+    """Parse the counters in the last line of `revert`'s output. `affected` defaults to 0."""
     try:
         parsed = json.loads(output.strip().splitlines()[-1])
     except (ValueError, IndexError):
-        return {"touched": 0}
+        return {"affected": 0}
     if not isinstance(parsed, dict):
-        return {"touched": 0}
+        return {"affected": 0}
     counters = {str(name): value for name, value in parsed.items() if type(value) is int and value >= 0}
-    return {"touched": 0, **counters}
+    return {"affected": 0, **counters}
 
 
 def _run(path: Path, variables: dict[str, str]) -> tuple[int, str]:

@@ -1,7 +1,7 @@
 """The `process_kill` fault, which sends a signal to processes.
 
 An *injection* is one use of the fault, identified by a key and a target. A *selection* matches processes, for example
-by name or port. The counter `touched` is the number of affected processes.
+by name or port. The counter `affected` is the number of affected processes.
 
 The fault's parameters are defined in `raftchaos.model.faults.host.process_kill`.
 """
@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.core.fsm.results import join_names
 from raftchaos.errors import InjectionFailed, NotFound
-from raftchaos.faults.base import CatalogueFault, Host, NodeContext, check_discovered_target
+from raftchaos.faults.base import CatalogFault, Host, NodeContext, check_discovered_target
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.process import selector, signals
 from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, read_process
@@ -52,7 +52,7 @@ class _SignaledProcesses(NamedTuple):
     pids: set[int]
 
 
-class ProcessKill(CatalogueFault[ProcessKillParameters]):
+class ProcessKill(CatalogFault[ProcessKillParameters]):
     """A one-shot fault that signals processes. There is nothing to revert."""
 
     def __init__(self, host: Host) -> None:
@@ -150,7 +150,7 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Return how many processes received the signal and how many ignored it. Nothing is reverted."""
         count, ignored_count = self._signal_counts.get((key, target), (0, 0))
-        effect = {"signalled": count, "touched": count}
+        effect = {"signalled": count, "affected": count}
         if ignored_count:
             effect[MissCause.SIGNAL_IGNORED.value] = ignored_count
         return effect

@@ -1,7 +1,7 @@
 """The `process_pause` fault, which suspends processes with SIGSTOP and resumes them with SIGCONT.
 
 An *injection* is one use of the fault on one process, identified by a key and a target. Its *effect* is a set of
-counters, of which `touched` is 1 if the process was paused and 0 otherwise.
+counters, of which `affected` is 1 if the process was paused and 0 otherwise.
 
 The fault's parameters are defined in `raftchaos.model.faults.host.process_pause`.
 """
@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftchaos.errors import InjectionFailed, Refused
-from raftchaos.faults.base import CatalogueFault, EndedInjections, Host, NodeContext
+from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.process import selector, undo
 from raftchaos.faults.process.procfs import ProcessHandle, read_process
@@ -37,7 +37,7 @@ class _Pause:
     effect: dict[str, int] | None = None
 
 
-class ProcessPause(CatalogueFault[ProcessPauseParameters]):
+class ProcessPause(CatalogFault[ProcessPauseParameters]):
     """A fault that pauses processes. Its targets are `process:<pid>`."""
 
     def __init__(self, host: Host) -> None:
@@ -77,7 +77,7 @@ class ProcessPause(CatalogueFault[ProcessPauseParameters]):
     ) -> None:
         """Send SIGSTOP and wait until the process has stopped. A missing process is not counted as affected."""
         pause = self._pauses[key, target]
-        pause.effect = {"touched": 0}
+        pause.effect = {"affected": 0}
         with ProcessHandle(pause.pid, pause.start_ticks) as handle:
             try:
                 if not handle.send_signal(signal.SIGSTOP):
@@ -93,13 +93,13 @@ class ProcessPause(CatalogueFault[ProcessPauseParameters]):
                 await asyncio.sleep(_POLL_INTERVAL_SECONDS)
         if proc is not None:
             pause.stopped_at = time.monotonic()
-            pause.effect = {"signalled": 1, "touched": 1}
+            pause.effect = {"signalled": 1, "affected": 1}
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Resume the process and return the effect, in which `pausedMs` is the length of the pause in milliseconds."""
         pause = self._pauses.get((key, target))
         if pause is None:
-            return {"touched": 0}
+            return {"affected": 0}
         undo.resume({"pid": pause.pid, "start": pause.start_ticks})
         effect = self._current_effect(pause)
         pause.stopped_at = 0.0
@@ -109,7 +109,7 @@ class ProcessPause(CatalogueFault[ProcessPauseParameters]):
     async def effects(self, key: str, target: str) -> dict[str, int]:
         """Return the effect so far, including the current length of the pause."""
         pause = self._pauses.get((key, target))
-        return {"touched": 0} if pause is None else self._current_effect(pause)
+        return {"affected": 0} if pause is None else self._current_effect(pause)
 
     async def ended_early(self) -> EndedInjections:
         """Return the injections that ended because another program resumed the process.
@@ -139,7 +139,7 @@ class ProcessPause(CatalogueFault[ProcessPauseParameters]):
         return active
 
     def _current_effect(self, pause: _Pause) -> dict[str, int]:
-        effect = dict(pause.effect or {"touched": 0})
+        effect = dict(pause.effect or {"affected": 0})
         if pause.stopped_at:
             effect["pausedMs"] = int((time.monotonic() - pause.stopped_at) * 1000)
         return effect

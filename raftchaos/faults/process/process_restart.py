@@ -1,8 +1,8 @@
 """The `process_restart` fault, which restarts a service through systemd or a plug-in command.
 
 A successful command does not prove that the service was restarted. A process counts as restarted only once it has
-exited, and the counter `touched` is the number of such processes. An *injection* is one use of the fault, identified by
-a key and a target.
+exited, and the counter `affected` is the number of such processes. An *injection* is one use of the fault, identified
+by a key and a target.
 
 The fault's parameters are defined in `raftchaos.model.faults.host.process_restart`.
 """
@@ -18,7 +18,7 @@ from subprocess import DEVNULL
 from typing import Final
 
 from raftchaos.errors import InjectionFailed, Refused
-from raftchaos.faults.base import CatalogueFault, Host, NodeContext
+from raftchaos.faults.base import CatalogFault, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.process import selector, systemd
 from raftchaos.faults.process.procfs import ProcessStatus
@@ -50,7 +50,7 @@ class _Restart:
         return sum(not proc.is_still_running() for proc in self.snapshot.processes)
 
 
-class ProcessRestart(CatalogueFault[ProcessRestartParameters]):
+class ProcessRestart(CatalogFault[ProcessRestartParameters]):
     """A one-shot fault that restarts a service. Its targets are `unit:<name>` and `command:<file name>`."""
 
     def __init__(self, host: Host) -> None:
@@ -157,16 +157,16 @@ class ProcessRestart(CatalogueFault[ProcessRestartParameters]):
         """Wait briefly for the original processes to exit, and return how many have exited. Nothing is reverted."""
         restart = self._restarts.get((key, target))
         if restart is None or restart.command is None:
-            return {"touched": 0}
+            return {"affected": 0}
         await self._wait_until(restart, lambda _: restart.count_exited() == len(restart.snapshot.processes))
         count = restart.count_exited()
-        return {"restarted": count, "touched": count}
+        return {"restarted": count, "affected": count}
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
         """Return how many of the original processes have exited so far."""
         restart = self._restarts.get((key, target))
         count = 0 if restart is None else restart.count_exited()
-        return {"restarted": count, "touched": count}
+        return {"restarted": count, "affected": count}
 
     async def forget(self, key: str, target: str) -> None:
         """Discard the state of an injection. A running command continues until it finishes or times out."""

@@ -20,7 +20,7 @@ def resume(step: dict[str, Any]) -> dict[str, int]:
 
     Returns:
         The fault's counters, or an empty dictionary if the process was not stopped. `signalled` counts the processes
-        that were signaled. `touched` is the counter in which every fault reports how many things it affected.
+        that were signaled. `affected` is the counter in which every fault reports how many things it affected.
     """
     with ProcessHandle(int(step["pid"]), int(step["start"])) as handle:
         proc = handle.read_info()
@@ -30,4 +30,4 @@ def resume(step: dict[str, Any]) -> dict[str, int]:
             handle.send_signal(signal.SIGCONT)
         except PermissionError:
             raise RevertFailed(f"cannot resume process {proc}: raftchaos lacks the capability CAP_KILL") from None
-    return {"signalled": 1, "touched": 1} if proc.is_stopped else {}
+    return {"signalled": 1, "affected": 1} if proc.is_stopped else {}

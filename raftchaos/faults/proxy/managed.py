@@ -15,7 +15,7 @@ from collections.abc import Iterable, Sequence
 from raftchaos.core.ports.components import ProxyControl
 from raftchaos.core.ports.proxy_spec import FaultSpec, encode_for_proxy
 from raftchaos.errors import NotFound, RaftchaosError, Refused
-from raftchaos.faults.base import CatalogueFault, EndedInjections, Fault, Host, NodeContext
+from raftchaos.faults.base import CatalogFault, EndedInjections, Fault, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.inbound_redirect import PodRedirector
 from raftchaos.faults.proxy.bypass import BypassDetector
@@ -24,12 +24,12 @@ from raftchaos.model.catalog_text import explain_protocol_mismatch
 from raftchaos.model.faults.base import FaultType
 from raftchaos.model.faults.proxy import SCAN, proxy_fault_type
 from raftchaos.model.faults.proxy_base import ConnectionOrRequestParameters, ProxyParameters
-from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFETY_NET
+from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFEGUARD
 from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
 from raftchaos.system import portability
 
 
-class ProxyFault(CatalogueFault[ProxyParameters]):
+class ProxyFault(CatalogFault[ProxyParameters]):
     """A fault that a proxy injects. A target is `proxy:<name>`: a proxy of the node, or one inside a pod."""
 
     # The data plane switches a periodic fault on and off by itself.
@@ -37,14 +37,14 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
     # The data plane also ends the fault when the lease expires.
     holds_deadline = True
 
-    def __init__(self, catalogue: FaultType, host: Host) -> None:
-        assert issubclass(catalogue.parameters, ProxyParameters)
-        super().__init__(catalogue, catalogue.parameters, host)
+    def __init__(self, catalog: FaultType, host: Host) -> None:
+        assert issubclass(catalog.parameters, ProxyParameters)
+        super().__init__(catalog, catalog.parameters, host)
         self._proxy = host.proxy
         self._mitm_proxies = host.mitm_proxies
         self._upstream_cluster_proxies = host.upstream_cluster_proxies
         self._active: set[tuple[str, str]] = set()
-        self._pod_redirector = PodRedirector(host, catalogue.type)
+        self._pod_redirector = PodRedirector(host, catalog.type)
         self._injections_with_pod_proxy: set[tuple[str, str]] = set()
         self._bypass_detectors: dict[tuple[str, str], BypassDetector] = {}
 
@@ -60,9 +60,8 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
             terminates_tls = parameters.needs_issued_certificate or self._requires_http(parameters)
             return self._pod_redirector.resolve_calls(node.pods, parameters.calls.lower(), terminate_tls=terminates_tls)
         if node.pods:
-            # `node.disarmed` lists the safety checks that the experiment has disabled.
             return self._pod_redirector.resolve(
-                node.pods, exempt_kubelet=KUBELET_PROBES_SAFETY_NET not in node.disarmed
+                node.pods, exempt_kubelet=KUBELET_PROBES_SAFEGUARD not in node.disabled_safeguards
             )
         selected = parameters.target_proxies(list(node.proxies))
         missing = [name for name in selected if name not in node.proxies]
@@ -104,7 +103,7 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
         return tuple(PROXY_TARGET_PREFIX + name for name in sorted(names))
 
     def _requires_http(self, parameters: ProxyParameters) -> bool:
-        return self._catalogue.protocol == "http" or (
+        return self._catalog.protocol == "http" or (
             isinstance(parameters, ConnectionOrRequestParameters) and parameters.needs_http()
         )
 

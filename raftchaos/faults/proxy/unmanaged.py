@@ -218,7 +218,7 @@ class UnmanagedFaults:
         self._wakeup.set()
 
     async def run(self) -> None:
-        """Renew `MAIN_LEASE` and revert faults that must end, until canceled.
+        """Renew `MAIN_LEASE` and revert faults that must end, until cancelled.
 
         Each revert has its own task, so a slow one delays neither the renewal nor other reverts.
         """

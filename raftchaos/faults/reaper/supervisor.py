@@ -207,7 +207,7 @@ class ReaperSupervisor:
     # ---- supervision
 
     async def run(self) -> None:
-        """Keep a reaper running until `stop` is called. Canceling this task leaves the reaper running."""
+        """Keep a reaper running until `stop` is called. Cancelling this task leaves the reaper running."""
         backoff = Backoff(_MIN_RESTART_DELAY_SECONDS, _MAX_RESTART_DELAY_SECONDS)
         while not self._stopping.is_set():
             started_at = self._clock.boot()

@@ -1,6 +1,6 @@
 """Arithmetic on effect counters, which record what a fault did to its targets.
 
-An *effect* maps the names of counters to their values. The counter `touched` says how many things (such as packets or
+An *effect* maps the names of counters to their values. The counter `affected` says how many things (such as packets or
 processes) a fault affected, so it is zero if the fault did nothing.
 """
 
@@ -9,16 +9,16 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 
-def touched_count(effect: Mapping[str, int]) -> int:
-    """Return the counter `touched`. If it is missing, return the largest counter that is not a size or a duration."""
-    if "touched" in effect:
-        return effect["touched"]
+def affected_count(effect: Mapping[str, int]) -> int:
+    """Return the counter `affected`. If it is missing, return the largest counter that is not a size or a duration."""
+    if "affected" in effect:
+        return effect["affected"]
     return max((count for name, count in effect.items() if not name.endswith(("bytes", "_ms"))), default=0)
 
 
 def add(total: dict[str, int], effect: Mapping[str, int]) -> None:
-    """Add the counters of one target to the fault's `total` in place, always including `touched`."""
-    counters = {**effect, "touched": touched_count(effect)}
+    """Add the counters of one target to the fault's `total` in place, always including `affected`."""
+    counters = {**effect, "affected": affected_count(effect)}
     for name, count in counters.items():
         total[name] = total.get(name, 0) + int(count)
 

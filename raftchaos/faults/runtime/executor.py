@@ -205,7 +205,7 @@ class FaultExecutor:
     # ---- background tasks
 
     async def run(self) -> None:
-        """Forward lease renewals to faults, drive pulses and monitor active faults, until canceled."""
+        """Forward lease renewals to faults, drive pulses and monitor active faults, until cancelled."""
         async with asyncio.TaskGroup() as group:
             self._task_group = group
             group.create_task(self._watch_faults())
@@ -394,7 +394,7 @@ class FaultExecutor:
         self._report_early_end(run, run_reasons.TARGET_RECOVERED)
 
     async def _pulse(self, run: str, injection: Injection, permit: Callable[[], float]) -> None:
-        """Inject and revert a fault according to its beats, until canceled or until an injection or revert fails."""
+        """Inject and revert a fault according to its beats, until cancelled or until an injection or revert fails."""
         assert injection.beats is not None
         beat = injection.first_beat
         due_at = self._clock.boot() + injection.first_beat.delay

@@ -1,7 +1,7 @@
 """Injections, and functions that inject or revert several of them concurrently.
 
 A *run* is one step of an experiment on one node, and an *injection* is one fault of a run on one target. The *effect*
-of an injection is a set of counters that record what it did. The counter `touched` says how many things, such as
+of an injection is a set of counters that record what it did. The counter `affected` says how many things, such as
 packets or processes, the injection affected.
 
 A *beat* is one active period of a fault that is switched on and off. A *one-shot* fault, such as killing a process,
@@ -58,14 +58,14 @@ class Injection:
     """Whether the fault may be active. For a one-shot fault, this is true until `revert` collects its counters."""
     confirmed_active: bool = False
     """Whether the injection has succeeded and no revert has begun."""
-    past_effect: dict[str, int] = field(default_factory=lambda: {"touched": 0})
+    past_effect: dict[str, int] = field(default_factory=lambda: {"affected": 0})
     """The effect counters up to the most recent revert."""
     permission_check: PermissionCheck | None = None
     """Checks that the fault may affect a target. None if no permission is required."""
     changes_begun: int = 0
     """The number of attempts to inject or revert the fault that have begun."""
     changes_ended: int = 0
-    """The number of those attempts that have succeeded, failed or been canceled."""
+    """The number of those attempts that have succeeded, failed or been cancelled."""
 
     @contextlib.contextmanager
     def _changing(self) -> Iterator[None]:
@@ -155,7 +155,9 @@ def undo_parameters(parameters: Parameters) -> dict[str, Any]:
 
 def total_effects(injections: Sequence[Injection]) -> Effects:
     """Return the counters of each fault of the step up to its last revert, summed over its targets."""
-    totals: list[dict[str, int]] = [{"touched": 0} for _ in range(max(injection.index for injection in injections) + 1)]
+    totals: list[dict[str, int]] = [
+        {"affected": 0} for _ in range(max(injection.index for injection in injections) + 1)
+    ]
     for injection in injections:
         counters.add(totals[injection.index], injection.past_effect)
     return tuple(totals)
@@ -191,7 +193,7 @@ async def inject_all(
 ) -> str | None:
     """Inject concurrently, and return a description of the failure, or None if all are active.
 
-    The injections are canceled after `timeout` seconds or as soon as `permit` raises `Refused`, so an emergency stop
+    The injections are cancelled after `timeout` seconds or as soon as `permit` raises `Refused`, so an emergency stop
     does not wait for a fault that hangs.
     """
     all_injected = asyncio.gather(*(injection.inject(lease_end) for injection in injections), return_exceptions=True)

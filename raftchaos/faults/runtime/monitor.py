@@ -144,7 +144,7 @@ class ReplacementMonitor:
         self.runs: dict[str, TrackedTargets] = {}
 
     async def watch(self, has_injections: asyncio.Event) -> None:
-        """Poll for replaced targets while `has_injections` is set, until canceled. A poll may be slow."""
+        """Poll for replaced targets while `has_injections` is set, until cancelled. A poll may be slow."""
         while await has_injections.wait():
             await asyncio.sleep(limits.FAULT_MONITOR_INTERVAL)
             for run, tracked in list(self.runs.items()):

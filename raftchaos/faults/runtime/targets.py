@@ -76,14 +76,13 @@ class TargetResolver:
         pods = step.pods_on(self._node)
         if step.pods and not pods:
             raise NotFound(f"none of the pods of the step {step.name!r} is on this node")
-        # `disarmed_safety_nets` lists the safety checks that the experiment has disabled.
         node_context = NodeContext(
             self._node,
             tuple(sorted(self._proxy_names())),
-            step.disarmed_safety_nets,
+            step.disabled_safeguards,
             passthrough_proxies,
             pods,
-            protected_namespaces=step.impersonation.spared if step.impersonation else (),
+            protected_namespaces=step.impersonation.protected_namespaces if step.impersonation else (),
         )
 
         def resolve_all() -> list[tuple[str, ...]]:

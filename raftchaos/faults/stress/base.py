@@ -6,7 +6,7 @@ stay active.
 
 An *injection* is one fault on one target. Its *undo step* is a dictionary that lets any process revert the injection.
 The undo step contains a *token*, which identifies the worker and its descendants because it is also in their
-environment. An injection's *effect* is a set of counters. The counter `touched` is zero if the stressor consumed
+environment. An injection's *effect* is a set of counters. The counter `affected` is zero if the stressor consumed
 nothing.
 """
 
@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import Any, Final, Generic, TypeVar
 
 from raftchaos.errors import InjectionFailed, NotFound, Refused
-from raftchaos.faults.base import CatalogueFault, EndedInjections, Host, NodeContext
+from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.process import pods, selector
 from raftchaos.faults.process.procfs import ProcessStatus, oldest_pid, read_process
@@ -65,9 +65,9 @@ class _StressorInjection:
         """Run the undo step and store its result in `effect`. Raises `RevertFailed`.
 
         This method runs in a thread. It stores the result itself, so the result survives if the task that awaits the
-        thread is canceled.
+        thread is cancelled.
         """
-        self.effect = {"touched": 0, **undo.stop_stressor(self.step)}
+        self.effect = {"affected": 0, **undo.stop_stressor(self.step)}
 
 
 def resource_target(resource_name: str, pod: Pod | None) -> str:
@@ -75,14 +75,14 @@ def resource_target(resource_name: str, pod: Pod | None) -> str:
     return resource_name if pod is None else selector.make_target_name(resource_name, f"pod={pod}")
 
 
-class StressorFault(CatalogueFault[P], Generic[P]):
+class StressorFault(CatalogFault[P], Generic[P]):
     """A fault that runs a stressor. Subclasses define the targets, and the stressor's parameters and files."""
 
     # The worker exits by itself when the lease expires, so it needs each renewal.
     holds_deadline = True
 
-    def __init__(self, catalogue: FaultType, parameters: type[P], host: Host) -> None:
-        super().__init__(catalogue, parameters, host)
+    def __init__(self, catalog: FaultType, parameters: type[P], host: Host) -> None:
+        super().__init__(catalog, parameters, host)
         self._injections: dict[tuple[str, str], _StressorInjection] = {}
         self._state_dir = host.data_dir / "faults"
         self._container_processes: TargetCache[ProcessStatus | None] = TargetCache()
@@ -198,7 +198,7 @@ class StressorFault(CatalogueFault[P], Generic[P]):
         """Let the worker exit so that its counters are complete, then kill and remove whatever remains."""
         injection = self._injections.get((key, target))
         if injection is None:
-            return {"touched": 0}
+            return {"affected": 0}
         if injection.effect is None:
             if injection.process is not None:
                 await _stop_gracefully(injection.process)
@@ -236,7 +236,7 @@ class StressorFault(CatalogueFault[P], Generic[P]):
         """Return the counters that the worker reported last."""
         injection = self._injections.get((key, target))
         if injection is None:
-            return {"touched": 0}
+            return {"affected": 0}
         return (
             dict(injection.effect)
             if injection.effect is not None

@@ -18,7 +18,7 @@ from raftchaos.faults.stress import filesystems
 from raftchaos.faults.stress.base import StressorFault
 from raftchaos.faults.stress.sizes import format_bytes
 from raftchaos.model.faults.host.disk_fill import FAULT, DiskFillParameters
-from raftchaos.model.spec.safety import DISARM_HINT, SELF_HARM
+from raftchaos.model.spec.safety import DISABLE_SAFEGUARD_HINT, SELF_HARM
 
 _DEFAULT_FILL_BYTES: Final = 1024 * 1024 * 1024
 
@@ -44,15 +44,15 @@ class DiskFill(StressorFault[DiskFillParameters]):
     def _check_target(self, parameters: DiskFillParameters, path: str, node: NodeContext) -> str:
         """Return the target name of a directory, or raise `Refused` if its file system cannot or must not be filled.
 
-        `node.disarmed` holds the safety checks that the experiment has turned off.
+        `node.disabled_safeguards` holds the safety checks that the experiment has turned off.
         """
         critical_contents = list(self._critical_contents(path))
-        if critical_contents and SELF_HARM not in node.disarmed:
+        if critical_contents and SELF_HARM not in node.disabled_safeguards:
             raise Refused(
                 f"the fault would take {format_bytes(max(self._fillable_bytes(parameters, path), 0))} of "
                 f"{filesystems.filesystem_of(path)}, "
                 f"which holds {', '.join(critical_contents)}",
-                hint=f"choose another file system, or {DISARM_HINT}",
+                hint=f"choose another file system, or {DISABLE_SAFEGUARD_HINT}",
             )
         free = filesystems.free_bytes(path)
         floor = self._floor_bytes(parameters, path)

@@ -2,7 +2,7 @@
 
 An *injection* is one use of the fault on one cgroup. It is identified by `key`, the ID of the fault within an
 experiment, and by `target`, which names the cgroup and the disk. An injection's *effect* is a dictionary of counters.
-The counter `touched` estimates the number of throttled operations. The *peer* is the raftchaos daemon.
+The counter `affected` estimates the number of throttled operations. The *peer* is the raftchaos daemon.
 
 The fault's parameters are defined in `raftchaos.model.faults.host.disk_throttle`.
 """
@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from raftchaos.errors import InjectionFailed, NotFound, Refused
-from raftchaos.faults.base import CatalogueFault, EndedInjections, Host, NodeContext
+from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.process import selector
 from raftchaos.faults.process.containers import read_cgroup_file
@@ -60,7 +60,7 @@ class _Throttle:
         self.latest_counters = current
 
 
-class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
+class DiskThrottle(CatalogFault[DiskThrottleParameters]):
     """A fault that throttles a disk for each cgroup that contains a selected process.
 
     Its targets are `io:<cgroup> <major>:<minor>`.
@@ -122,19 +122,19 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
         """Restore the original limits, and return the counters of the I/O during the fault."""
         throttle = self._throttles.get((key, target))
         if throttle is None:
-            return {"touched": 0}
+            return {"affected": 0}
         if throttle.effect is None:
             with contextlib.suppress(OSError):  # The cgroup or the disk is gone.
                 throttle.poll()
             effect = undo.restore_io_limits({**throttle.step, "passed": throttle.initial_counters})
-            throttle.effect = {**effect, "touched": throttle.throttled_operations}
+            throttle.effect = {**effect, "affected": throttle.throttled_operations}
         return throttle.effect
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
         """Return the counters of the I/O since the limits were set."""
         throttle = self._throttles.get((key, target))
         if throttle is None:
-            return {"touched": 0}
+            return {"affected": 0}
         if throttle.effect is not None:
             return dict(throttle.effect)
         try:
@@ -144,7 +144,7 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
             )
         except OSError:
             transferred = {}
-        return {**transferred, "touched": throttle.throttled_operations}
+        return {**transferred, "affected": throttle.throttled_operations}
 
     async def ended_early(self) -> EndedInjections:
         """Poll the I/O counters, and return an empty dictionary: this fault never reports that it ended early.

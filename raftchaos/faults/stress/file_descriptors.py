@@ -115,7 +115,7 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
     async def inject(
         self, key: str, target: str, parameters: FileDescriptorsParameters, seed: int, lease_end: float
     ) -> None:
-        """Start the stressor, or lower the limit so that only `parameters.leave` descriptors remain free.
+        """Start the stressor, or lower the limit so that only `parameters.leave_free` descriptors remain free.
 
         If the target process has already exited, nothing happens and its counters stay at zero.
         """
@@ -131,7 +131,7 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
                 return
             try:
                 soft, hard = resource.prlimit(pid, resource.RLIMIT_NOFILE)
-                new_limit = limit_leaving_free(parameters.leave, open_descriptors(pid))
+                new_limit = limit_leaving_free(parameters.leave_free, open_descriptors(pid))
                 if new_limit >= soft:
                     return
                 undo.record_lowered_limit(injection.step, new_limit)
@@ -186,9 +186,9 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
     def _effect(self, limit: _LimitInjection) -> dict[str, int]:
         """Return the counters of an injection that lowers a limit.
 
-        `limited` is 1 if the limit was lowered, and `touched` is 1 if the process ran out of descriptors.
+        `limited` is 1 if the limit was lowered, and `affected` is 1 if the process ran out of descriptors.
         """
-        return {"limited": int(limit.lowered_limit is not None), "touched": int(limit.was_exhausted)}
+        return {"limited": int(limit.lowered_limit is not None), "affected": int(limit.was_exhausted)}
 
 
 def open_descriptors(pid: int) -> frozenset[int]:

@@ -54,14 +54,14 @@ class MemoryPressure(StressorFault[MemoryPressureParameters]):
     def stressor_parameters(
         self, parameters: MemoryPressureParameters, target: str, files: list[str]
     ) -> dict[str, Any]:
-        """Return the amount to allocate (`bytes`), the goal (`asked`), and the amount to leave available (`floor`).
+        """Return the amount to allocate (`bytes`), the goal (`requested`), and the amount to leave available (`floor`).
 
         The goal appears only in reports, next to the amount that was actually allocated. It equals `bytes`, except that
         it is capped at the current headroom if the size was given as a percentage.
         """
         size = self._requested_bytes(parameters)
         goal_bytes = size if parameters.percent is None else min(size, headroom.memory_headroom())
-        return {"bytes": size, "asked": goal_bytes, "floor": headroom.memory_floor()}
+        return {"bytes": size, "requested": goal_bytes, "floor": headroom.memory_floor()}
 
     def _requested_bytes(self, parameters: MemoryPressureParameters) -> int:
         if parameters.bytes is not None:

@@ -1,7 +1,7 @@
 """The undo steps of the stress faults.
 
 An *undo step* is a dictionary that says how to revert a fault. Executing it returns counters that measure the fault's
-effect. The counter `touched` is zero if the fault had no effect. A *stressor* is the set of processes that consume a
+effect. The counter `affected` is zero if the fault had no effect. A *stressor* is the set of processes that consume a
 resource for a fault.
 
 This module may use only the standard library, because it is imported by the *reaper*, a small watchdog process that
@@ -99,7 +99,7 @@ def restore_file_limit(step: dict[str, Any]) -> dict[str, int]:
     limit that is already at least `soft` is left alone. It is not an error if the process has exited.
 
     Returns:
-        An empty dictionary if the process's limit was left alone. Otherwise, `limited` is 1, and `touched` is 1 if the
+        An empty dictionary if the process's limit was left alone. Otherwise, `limited` is 1, and `affected` is 1 if the
         process had no free descriptor.
     """
     pid = int(step["pid"])
@@ -116,7 +116,7 @@ def restore_file_limit(step: dict[str, Any]) -> dict[str, int]:
         if not any(_restore_descendants(step, original_limit, lowered_limits) for _ in range(_MAX_DESCENDANT_PASSES)):
             raise RevertFailed(f"child processes of {pid} keep inheriting its lowered open-file limit")
         path.unlink(missing_ok=True)
-    return {"limited": 1, "touched": int(was_exhausted)} if was_limited else {}
+    return {"limited": 1, "affected": int(was_exhausted)} if was_limited else {}
 
 
 def has_no_free_descriptor(pid: int, limit: int) -> bool:

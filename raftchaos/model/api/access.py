@@ -59,7 +59,7 @@ class TokenBody(ApiRequestBody, frozen=True):
 
     name: Name
     role: _Role
-    seconds: _LifetimeSeconds = None
+    ttl_seconds: _LifetimeSeconds = None
     """The lifetime of the token, or null for the default."""
 
 
@@ -68,18 +68,18 @@ class CertificateBody(ApiRequestBody, frozen=True):
 
     name: Name
     role: _Role
-    request: CertificateRequestPem
+    csr: CertificateRequestPem
     """A certificate signing request."""
-    seconds: _LifetimeSeconds = None
+    ttl_seconds: _LifetimeSeconds = None
     """The lifetime of the certificate, or null for the default."""
 
 
 class JoinTokenBody(ApiRequestBody, frozen=True):
     """A request to issue a token with which peers can join the cluster."""
 
-    seconds: _LifetimeSeconds = None
+    ttl_seconds: _LifetimeSeconds = None
     """The lifetime of the token, or null for the default."""
-    single: Flag = False
+    single_use: Flag = False
     """Whether only one peer can use the token."""
 
 
@@ -119,7 +119,7 @@ class TokenView(ApiObject, frozen=True):
     role: str
     created_ms: int
     expires_ms: int
-    ended: bool
+    expired: bool
     """Whether the token has expired."""
     created_by: str
 
@@ -128,11 +128,11 @@ class JoinTokenView(ApiObject, frozen=True):
     """A join token, without its secret."""
 
     id: str
-    single: bool
+    single_use: bool
     """Whether only one peer can use the token."""
     created_ms: int
     expires_ms: int
-    ended: bool
+    expired: bool
     """Whether the token has expired."""
     used_by: str
     """The peer that joined with this token, if the token is single-use."""
@@ -152,7 +152,7 @@ class AuthorityView(ApiObject, frozen=True):
     fingerprint: str
     certificate: str
     """The certificate of the CA, in PEM format."""
-    signs: bool
+    is_signer: bool
     """Whether this CA signs new certificates."""
 
 
@@ -160,7 +160,7 @@ class Authorities(ApiResponse, frozen=True):
     """The trusted certificate authorities (CAs)."""
 
     authorities: tuple[AuthorityView, ...]
-    behind: dict[str, str]
+    pending_nodes: dict[str, str]
     """The nodes that have not yet switched to the newest CA, each with a description of what the node still lacks."""
 
 

@@ -94,7 +94,7 @@ class MetricSeries(ApiObject, frozen=True):
     """The values, with null where none is known."""
 
 
-class SeriesAnswer(AnalyticsResponse, frozen=True, kw_only=True):
+class SeriesResponse(AnalyticsResponse, frozen=True, kw_only=True):
     """The recorded values of a metric."""
 
     series: MetricSeries
@@ -132,19 +132,19 @@ class Trend(ApiObject, frozen=True):
     """The upper bound of the rate's 95% confidence interval."""
     p_value: float
     """The two-sided p-value of `test` for the null hypothesis that there is no trend."""
-    test: Literal["generalisedLeastSquares", "mannKendall", "none"]
-    swing: float
+    test: Literal["generalizedLeastSquares", "mannKendall", "none"]
+    relative_deviation: float
     """The standard deviation around the trend, relative to the median."""
     readings: int
     """The number of values that were tested, after adjacent values of a long series were merged."""
-    independent: float
+    effective_sample_size: float
     """The effective sample size: the number of independent values that would carry the same information."""
-    sentence: str
+    summary: str
     """The trend in plain words."""
     change_points: tuple[ChangePoint, ...] = ()
 
 
-class TrendAnswer(AnalyticsResponse, frozen=True, kw_only=True):
+class TrendResponse(AnalyticsResponse, frozen=True, kw_only=True):
     """The trend of a metric."""
 
     trend: Trend
@@ -204,7 +204,7 @@ class SeriesAnomaly(ApiObject, frozen=True):
     """Whether it coincides with an injected fault."""
 
 
-class DecompositionAnswer(AnalyticsResponse, frozen=True, kw_only=True):
+class DecompositionResponse(AnalyticsResponse, frozen=True, kw_only=True):
     """The trend, seasons and remainder of a metric."""
 
     decomposition: Decomposition
@@ -232,9 +232,9 @@ class Forecast(ApiObject, frozen=True):
     step_seconds: float
     periods: tuple[int, ...]
     """The periods of the detected seasons, in steps."""
-    models: str
+    model: str
     """The name of the model, such as `STL(60) + ARIMA(1,0,1)`."""
-    expected: tuple[ForecastPoint, ...]
+    points: tuple[ForecastPoint, ...]
     """The forecast for each future step."""
     notes: tuple[str, ...] = ()
     """Remarks on the forecast, such as how gaps in the data were handled."""
@@ -244,7 +244,7 @@ class Forecast(ApiObject, frozen=True):
     """The unit of the values, as in `Decomposition`."""
 
 
-class ForecastAnswer(AnalyticsResponse, frozen=True, kw_only=True):
+class ForecastResponse(AnalyticsResponse, frozen=True, kw_only=True):
     """The forecast of a metric."""
 
     forecast: Forecast
@@ -386,11 +386,11 @@ class HealthScore(ApiObject, frozen=True, omit_defaults=True):
     """
     factors: tuple[HealthFactor, ...]
     """The factors, with the most harmful first."""
-    unknown: tuple[str, ...]
+    unmeasured_components: tuple[str, ...]
     """The components that could not be measured."""
 
 
-class HealthAnswer(AnalyticsResponse, frozen=True, kw_only=True):
+class HealthResponse(AnalyticsResponse, frozen=True, kw_only=True):
     """The health during the last minute."""
 
     health: HealthScore | None
@@ -419,13 +419,13 @@ class Impact(ApiObject, frozen=True):
     effect: Estimate
     """The difference between the metric during the faults and its estimated value without them."""
     method: Literal["controlGroup", "interruptedTimeSeries"]
-    sentence: str
+    summary: str
     """The effect in plain words."""
-    lasting: Estimate | None = None
+    lasting_effect: Estimate | None = None
     """The metric after the faults minus the metric before them. It is null if `method` is `controlGroup`."""
 
 
-class ImpactAnswer(AnalyticsResponse, frozen=True, kw_only=True):
+class ImpactResponse(AnalyticsResponse, frozen=True, kw_only=True):
     """The effect of a task on latency and errors."""
 
     impact: tuple[Impact, ...]

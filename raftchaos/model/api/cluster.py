@@ -65,10 +65,10 @@ class HaltView(ApiObject, frozen=True):
     wall_ms: int
 
 
-class NoticeCounts(ApiObject, frozen=True):
+class NotificationCounts(ApiObject, frozen=True):
     """The state of the queue of notifications to external receivers."""
 
-    waiting: int
+    pending: int
     dropped: int
     """The number of notifications that were discarded undelivered because the queue was full."""
 
@@ -109,14 +109,14 @@ class ClusterStatus(ApiResponse, frozen=True):
     """
     halted: bool
     halts: tuple[HaltView, ...]
-    unsafe: tuple[str, ...]
+    unsafe_reasons: tuple[str, ...]
     """The reasons why this peer considers it unsafe to start an experiment now; empty if it knows of none."""
-    faulty: tuple[str, ...]
+    nodes_with_faults: tuple[str, ...]
     """The names of the nodes on which faults are, or may still be, active."""
     nodes: NodeCounts
     tasks_unfinished: int
     tasks_finished: int
-    notices: NoticeCounts
+    notifications: NotificationCounts
     active_faults: tuple[ActiveFault, ...]
     """The faults that are active on this peer."""
     commit_index: int
@@ -139,7 +139,7 @@ class NodeView(ApiResponse, frozen=True):
     name: str
     incarnation: int
     """A number that increases with every start of the peer."""
-    directory: str
+    directory_id: str
     """The ID of the peer's data directory."""
     raft_address: str
     api_address: str
@@ -148,7 +148,7 @@ class NodeView(ApiResponse, frozen=True):
     labels: dict[str, str]
     capabilities: tuple[str, ...]
     proxies: tuple[str, ...]
-    called: tuple[str, ...]
+    recently_used_proxies: tuple[str, ...]
     """The names of the proxies that clients have called recently."""
     version: str
     failed_index: int
@@ -162,7 +162,7 @@ class NodeView(ApiResponse, frozen=True):
     leader: bool
     voter: bool
     reachable: bool
-    behind: int | None
+    lag_entries: int | None
     """The number of committed entries that the node has not acknowledged. Only the leader reports this number."""
     live_runs: tuple[str, ...]
     """The IDs of the node's runs whose faults may be active. A run is one step of a task on one node."""
@@ -174,7 +174,7 @@ class Nodes(ApiResponse, frozen=True):
     nodes: tuple[NodeView, ...]
 
 
-class RemovalAnswer(ApiResponse, frozen=True):
+class RemovalResponse(ApiResponse, frozen=True):
     """The confirmation that something was removed."""
 
     removed: str
@@ -185,7 +185,7 @@ class JoinBody(ApiRequestBody, frozen=True):
     """A new peer's request to join the cluster."""
 
     name: Name
-    directory: Annotated[
+    directory_id: Annotated[
         str,
         Meta(pattern=f"^[0-9a-f]{{32}}{END_OF_TEXT}", description="the id of a data directory: 32 hexadecimal digits"),
     ]
@@ -193,7 +193,7 @@ class JoinBody(ApiRequestBody, frozen=True):
     api_address: Address
     version: ShortText = ""
     observer: Flag = False
-    request: CertificateRequestPem = ""
+    csr: CertificateRequestPem = ""
     """A certificate signing request, or empty if the peer needs no certificate."""
     hosts: Annotated[
         tuple[Annotated[str, Meta(min_length=1)], ...],
@@ -215,7 +215,7 @@ class JoinBody(ApiRequestBody, frozen=True):
         return fields
 
 
-class JoinAnswer(ApiResponse, frozen=True):
+class JoinResponse(ApiResponse, frozen=True):
     """The information that a new peer needs to join the cluster."""
 
     cluster: str
@@ -241,16 +241,16 @@ class HaltBody(ApiRequestBody, frozen=True):
     """An ID that the caller may choose, so that the request can be retried safely."""
 
 
-class HaltAnswer(ApiResponse, frozen=True):
+class HaltResponse(ApiResponse, frozen=True):
     """The confirmation that a halt is in force."""
 
     id: str
-    logged: bool
+    committed: bool
     """Whether the halt is already in the Raft log.
 
     If not, every peer that has received the halt proposes it once there is a quorum.
     """
-    told: tuple[str, ...]
+    notified_peers: tuple[str, ...]
     """The sorted names of the peers to which the halt was sent directly, including the responding peer.
 
     A peer whose process is suspended applies the halt as soon as the process continues.
@@ -266,7 +266,7 @@ class ResumeBody(ApiRequestBody, frozen=True):
     ] = None
 
 
-class ResumeAnswer(ApiResponse, frozen=True):
+class ResumeResponse(ApiResponse, frozen=True):
     """The halts that were lifted."""
 
     lifted: tuple[str, ...]

@@ -20,7 +20,7 @@ class _BaseDiagnosis(ApiObject, frozen=True, tag_field="code"):
     """The dependencies that had the fault. Empty if the fault was not at a dependency, as with `cpu_load`."""
 
 
-class NoTimeout(_BaseDiagnosis, frozen=True, tag="noTimeout"):
+class NoTimeout(_BaseDiagnosis, frozen=True, tag="timeout"):
     """The request waited for too long, instead of failing fast or using a fallback."""
 
     waited_ms: float
@@ -28,7 +28,7 @@ class NoTimeout(_BaseDiagnosis, frozen=True, tag="noTimeout"):
     """Whether a response arrived after `waitedMs`. Otherwise, the client gave up or was still waiting."""
 
 
-class LatencyAmplified(_BaseDiagnosis, frozen=True, tag="latencyAmplified"):
+class LatencyAmplified(_BaseDiagnosis, frozen=True, tag="latency_amplification"):
     """The request slowed down by a multiple of the delay that the fault added to each call."""
 
     delay_per_call_ms: float
@@ -40,7 +40,7 @@ class LatencyAmplified(_BaseDiagnosis, frozen=True, tag="latencyAmplified"):
     """The measured number of calls per request if that many calls in sequence explain the wait, and otherwise null."""
 
 
-class UnhandledError(_BaseDiagnosis, frozen=True, tag="unhandledError"):
+class UnhandledError(_BaseDiagnosis, frozen=True, tag="unhandled_error"):
     """The request got a server error."""
 
     status: str | None
@@ -50,13 +50,13 @@ class UnhandledError(_BaseDiagnosis, frozen=True, tag="unhandledError"):
     """
 
 
-class NoFallback(_BaseDiagnosis, frozen=True, tag="noFallback"):
+class NoFallback(_BaseDiagnosis, frozen=True, tag="no_fallback"):
     """The service declared itself unavailable, with a status that tells clients to try again."""
 
     status: int
 
 
-class WrongStatus(_BaseDiagnosis, frozen=True, tag="wrongStatus"):
+class WrongStatus(_BaseDiagnosis, frozen=True, tag="wrong_status"):
     """The request got a status that hides the outage, such as 401, 404 or a redirect to the login page."""
 
     status: str
@@ -64,20 +64,20 @@ class WrongStatus(_BaseDiagnosis, frozen=True, tag="wrongStatus"):
     redirect: str | None
 
 
-class IncompleteAnswer(_BaseDiagnosis, frozen=True, tag="incompleteAnswer"):
+class IncompleteResponse(_BaseDiagnosis, frozen=True, tag="incomplete_response"):
     """The response had a good status, but its content was cut off, was wrong, or reported an error."""
 
     failure: ProbeFailure
 
 
-class ProcessExited(_BaseDiagnosis, frozen=True, tag="processExited"):
+class ProcessExited(_BaseDiagnosis, frozen=True, tag="process_exited"):
     """Nothing listened on the port of the service anymore."""
 
     came_back: bool
     """Whether the service accepted connections again before the task ended."""
 
 
-class NoReconnect(_BaseDiagnosis, frozen=True, tag="noReconnect"):
+class NoReconnect(_BaseDiagnosis, frozen=True, tag="no_reconnect"):
     """The request kept failing after the faults, and the dependency got almost no calls."""
 
     failed_requests: int
@@ -86,7 +86,7 @@ class NoReconnect(_BaseDiagnosis, frozen=True, tag="noReconnect"):
     unit: CallUnit
 
 
-class FaultInFront(_BaseDiagnosis, frozen=True, tag="faultInFront"):
+class FaultInFront(_BaseDiagnosis, frozen=True, tag="fault_in_front"):
     """The request itself went through the proxy that had the fault, so its failure says little about the service."""
 
     proxy: str
@@ -98,7 +98,7 @@ Diagnosis = (
     | UnhandledError
     | NoFallback
     | WrongStatus
-    | IncompleteAnswer
+    | IncompleteResponse
     | ProcessExited
     | NoReconnect
     | FaultInFront

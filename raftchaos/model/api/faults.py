@@ -54,9 +54,9 @@ class ObservedFault(ApiObject, frozen=True):
     """The ID of the fault's run, or another identifier if it belongs to no run."""
     fault: str
     target: str
-    journal: bool
+    in_journal: bool
     """Whether the undo journal lists the fault."""
-    mark: str
+    drift_state: str
     """The state of the fault: `dormant`, `changing`, `missing`, `leftOver` or `unreadable`.
 
     It is empty if the machine and the journal agree that the fault is active.
@@ -90,7 +90,7 @@ class FaultTypeView(ApiObject, frozen=True):
     revert_seconds: float
     parameters: dict[str, Any]
     """The JSON schema of the fault's parameters."""
-    why_not: str = ""
+    unsupported_reason: str = ""
     """The reason why the responding peer's machine does not support the fault, or empty if it does."""
 
 
@@ -180,7 +180,7 @@ class ProxyView(ApiResponse, frozen=True):
     certificate: str = ""
     """The path of the certificate with which the proxy terminates TLS, or `auto`; empty if it does not terminate TLS.
     """
-    own_certificate: str = ""
+    generated_certificate: str = ""
     """The certificate that the peer has issued because `certificate` is `auto`, in PEM format."""
     cluster: str = ""
     """The ports for the servers that the upstream announces, or empty if the proxy does not reroute those servers."""
@@ -191,7 +191,7 @@ class ProxyView(ApiResponse, frozen=True):
     """
     problems: tuple[str, ...] = ()
     """The reasons why clients may be bypassing the proxies of the `cluster` range."""
-    of_toxiproxy: bool = False
+    managed_by_toxiproxy: bool = False
     """Whether the addresses were set through the toxiproxy API, which may be open to all local users."""
     temporary: bool = False
     """Whether the proxy exists only while the program runs whose connections it captures.

@@ -63,14 +63,14 @@ class ReportedProbe(ApiObject, frozen=True):
 
     name: str
     type: str
-    asked: int
+    total: int
     """The number of checks. For a traffic probe, the number of requests."""
-    bad: int
+    failed: int
     """The number of failed checks.
 
     A traffic probe counts, for each of its objectives, the requests that violated it. This is the highest such count.
     """
-    unknown: int
+    not_run: int
     """The number of times that the probe could not be run."""
     detected_ms: int | None
     """The time from the start of the first fault to the first failed check.
@@ -79,7 +79,7 @@ class ReportedProbe(ApiObject, frozen=True):
     """
     states: tuple[ProbeState | None, ...]
     """The state in each interval of `stepMs` from `startMs`, with null where the probe did not run."""
-    told: tuple[ReportedFailure, ...]
+    failures: tuple[ReportedFailure, ...]
     """The first failures on each node, oldest first."""
 
 
@@ -106,7 +106,7 @@ class PeriodTotals(ApiObject, frozen=True):
     """
     p95: float | None
     p99: float | None
-    hung_seconds: float = 0.0
+    stalled_seconds: float = 0.0
     """The total time during which requests were waiting and none got a response. Only stalls of 5 s or more count."""
     failures: tuple[FailureCount, ...] = ()
     """The most frequent kinds of failure, in descending order. They are not known for traffic through proxies."""
@@ -133,7 +133,7 @@ class ReportedClient(ApiObject, frozen=True):
     """The request, such as `GET /cart`, or the observed traffic. It is empty for other checks, such as a command."""
     via_proxy: str
     """The proxy to which the requests were sent, or empty if they are not known to have passed through one."""
-    below_ms: float | None
+    max_latency_ms: float | None
     """The limit for the response time, or null if there is none."""
     periods: dict[TaskPeriod, PeriodTotals]
     """The totals of each phase that had requests."""
@@ -159,7 +159,7 @@ class TrafficPhase(ApiObject, frozen=True):
     """The median latency of the answered requests in milliseconds, or null if none was answered."""
     p95: float | None
     p99: float | None
-    hung_seconds: float = 0.0
+    stalled_seconds: float = 0.0
     """The total time during which clients were waiting and none got a response. Only stalls of 5 s or more count."""
 
 
@@ -187,7 +187,7 @@ class ReportedTraffic(ApiObject, frozen=True):
 
     A running task also has `now`, the most recent seconds that all nodes have reported.
     """
-    hung: tuple[int, ...] = ()
+    stalled_intervals: tuple[int, ...] = ()
     """The zero-based indexes of the intervals that belong to a stall.
 
     In a stall, clients wait for 5 s or more and none gets a response.
@@ -217,7 +217,7 @@ class TaskReport(ApiResponse, frozen=True, kw_only=True):
 
     task: TaskView
     """The task with every step, run and effect, including those that the cluster omits from the stored task."""
-    sentence: str
+    summary: str
     """The verdict as a sentence."""
     experiment: ResolvedOrchestration | None
     """The experiment with its seed and all defaults filled in, or null if it is no longer stored."""
@@ -225,7 +225,7 @@ class TaskReport(ApiResponse, frozen=True, kw_only=True):
     """The start of the time series in `traffic` and `probes`. It is one minute before the first fault."""
     step_ms: int
     """The length of each interval of the time series, in milliseconds."""
-    off_ms: int
+    faults_ended_ms: int
     """The time at which the last fault ended, or 0 if there was no fault."""
     traffic: ReportedTraffic
     probes: tuple[ReportedProbe, ...]
@@ -235,7 +235,7 @@ class TaskReport(ApiResponse, frozen=True, kw_only=True):
     Each minute is analyzed after it ends, so a report that is requested immediately may lack the latest anomalies.
     """
     nodes: tuple[ReportedNode, ...]
-    missing: tuple[MissingNode, ...]
+    missing_nodes: tuple[MissingNode, ...]
     operations: dict[TaskPeriod, tuple[OperationView, ...]] = field(default_factory=dict)
     """The commands and queries that passed through the proxies, with the most frequent first.
 

@@ -54,7 +54,7 @@ class ExchangeBody(ApiRequestBody, frozen=True):
     ] = ()
 
 
-class ExchangeAnswer(ApiResponse, frozen=True):
+class ExchangeResponse(ApiResponse, frozen=True):
     """The response to an exchange, which is sent once the faults are in effect."""
 
     trace: Trace
@@ -62,7 +62,7 @@ class ExchangeAnswer(ApiResponse, frozen=True):
     """Whether further calls did not fit into the response. The next exchange returns them."""
 
 
-class RenewalAnswer(ApiResponse, frozen=True):
+class RenewalResponse(ApiResponse, frozen=True):
     """The response to the renewal of a scan."""
 
     lease_seconds: float

@@ -40,7 +40,7 @@ class PreviewBody(ApiRequestBody, frozen=True):
         list[Annotated[Any, Meta(extra_json_schema=_REFERENCED_DOCUMENT_SCHEMA)]],
         Meta(description="a list of the ChaosScenario and ChaosOrchestration documents that the steps refer to"),
     ] = field(default_factory=list)
-    mandate: Annotated[
+    impersonation: Annotated[
         Impersonation | None, Meta(description="a Kubernetes user, and the namespaces that must not be affected")
     ] = None
     """The Kubernetes user on whose behalf the caller submits the experiment.
@@ -80,7 +80,7 @@ class ProblemView(ApiObject, frozen=True):
     """`found`, `expected` and `suggestion` combined into a sentence."""
 
 
-class CheckAnswer(ApiResponse, frozen=True):
+class CheckResponse(ApiResponse, frozen=True):
     """The result of validating a text: its problems, or the experiments that it contains."""
 
     problems: tuple[ProblemView, ...]
@@ -126,7 +126,7 @@ class FaultView(ApiObject, frozen=True, omit_defaults=True):
     """A fault of a step, with all parameters filled in.
 
     After the task has ended, long texts in the parameters may be truncated, or the parameters omitted. The task's field
-    `shed` lists what was removed.
+    `omittedFields` lists what was removed.
     """
 
     type: str
@@ -158,7 +158,7 @@ class RunView(ApiObject, frozen=True):
     reason: str
     effects: tuple[Effect, ...]
     """The effect of each fault of the step. The list is empty until the run has ended."""
-    why: str = ""
+    message: str = ""
     """`reason` in plain words."""
     coverage: tuple[Coverage, ...] = ()
     """For each of `effects`, what the fault affected, what it did not match, and what it could not affect."""
@@ -196,17 +196,17 @@ class NodeOutcome(ApiObject, frozen=True):
     outcome: str
     reason: str
     runs: int
-    touched: int
+    affected: int
     """The number of times that faults took effect on the node."""
     effects: Effect
 
 
-class ProbeCountsUnderFaults(ApiObject, frozen=True):
+class ProbeCountsDuringFaults(ApiObject, frozen=True):
     """The results of a probe while faults were active."""
 
-    asked: int = 0
+    total: int = 0
     """The number of checks. For a traffic probe, the number of requests."""
-    bad: int = 0
+    failed: int = 0
     """The number of checks or requests that did not meet the expectation."""
     outage_ms: int = 0
     """The longest continuous period during which no client was served."""
@@ -224,26 +224,26 @@ class ProbeOutcome(ApiObject, frozen=True):
     """The results of a steady-state probe over the whole task."""
 
     name: str
-    asked: int
+    total: int
     """The number of checks. For a traffic probe, the number of requests."""
-    bad: int
+    failed: int
     """The number of failed checks. For a traffic probe, the number of requests that failed or were too slow."""
-    unknown: int
+    not_run: int
     """The number of times that the probe could not be run."""
-    found: float | None = None
+    last_value: float | None = None
     """The number that the last check measured, if this type of probe measures one."""
-    under: ProbeCountsUnderFaults = ProbeCountsUnderFaults()
+    during_faults: ProbeCountsDuringFaults = ProbeCountsDuringFaults()
     """The results while faults were active."""
-    before: ResponseTimes | None = None
+    latency_before: ResponseTimes | None = None
     """The response times before the first fault, or null if none were measured.
 
     Error responses that arrived quickly are excluded, so that they do not count as fast responses.
     """
-    faults: ResponseTimes | None = None
+    latency_during: ResponseTimes | None = None
     """The response times while faults were active."""
-    after: ResponseTimes | None = None
+    latency_after: ResponseTimes | None = None
     """The response times after the last fault."""
-    below_ms: int = 0
+    max_latency_ms: int = 0
     """The limit for the response time, or 0 if there is none."""
 
 
@@ -282,36 +282,36 @@ class AssertionOutcome(ApiObject, frozen=True):
 
     name: str
     """The assertion as the experiment states it."""
-    held: bool | None
+    passed: bool | None
     """Whether the assertion held, or null if that is unknown."""
-    told: str
+    message: str
     """A sentence that states what was found and what was expected."""
-    claim: str = ""
-    """The document field that makes the assertion, such as `holdsForShare`.
+    kind: str = ""
+    """The document field that makes the assertion, such as `minSuccessRate`.
 
-    It is `ledger` for the check that confirmed writes can still be read after the faults.
+    It is `audit` for the check that confirmed writes can still be read after the faults.
     """
     reason: ReasonView | None = None
-    """The code and the facts behind `told`."""
+    """The code and the facts behind `message`."""
 
 
 class ServiceOutcome(ApiObject, frozen=True):
     """The outcome of a task for the service under test."""
 
-    clients: str
+    client_summary: str
     """A sentence about what clients experienced during the faults, or empty if there were no clients."""
     recovered_ms: int | None
     """The time from the last fault until the steady state held again.
 
     It is null if the service did not recover, or if recovery was not checked.
     """
-    broken: str
+    recovery_failure: str
     """The reason why the service did not recover; empty if it recovered, or was not checked."""
-    unknown: str
+    inconclusive_reason: str
     """The reason why the outcome is unknown, or empty if it is known."""
     probes: tuple[ProbeOutcome, ...]
     assertions: tuple[AssertionOutcome, ...] = ()
-    survived: str = ""
+    fault_summary: str = ""
     """A sentence that states how long faults were active and how many checks failed during that time."""
     dependency_calls: tuple[DependencyCalls, ...] = ()
     """The calls of each probe and load to each dependency. The dependencies that get faults come first."""
@@ -335,7 +335,7 @@ class TaskRow(ApiResponse, frozen=True):
     description: str
     mode: CoordinationMode
     status: TaskStatus
-    final: TaskStatus | None
+    final_status: TaskStatus | None
     """The status with which the task will end. It is already known while the task reverts its faults."""
     verdict: Verdict | None
     reason: str
@@ -343,7 +343,7 @@ class TaskRow(ApiResponse, frozen=True):
     targets: tuple[str, ...]
     """The names of the nodes that the task may affect."""
     max_nodes: int
-    disarmed: tuple[str, ...]
+    disabled_safeguards: tuple[str, ...]
     """The safety checks that the experiment has disabled."""
     submitted_ms: int
     started_ms: int
@@ -361,18 +361,18 @@ class TaskRow(ApiResponse, frozen=True):
     nodes: dict[str, NodeOutcome] | None = None
     """The outcome on each node.
 
-    This field, `outcomes`, `nodesOmitted`, `service` and `shed` are present only after the task has ended.
+    This field, `outcomes`, `nodesOmitted`, `service` and `omittedFields` are present only after the task has ended.
     """
     outcomes: dict[str, int] | None = None
     """The number of nodes with each outcome."""
     nodes_omitted: int | None = None
     """The number of nodes that are omitted from `nodes`."""
     service: ServiceOutcome | None = None
-    shed: tuple[str, ...] | None = None
+    omitted_fields: tuple[str, ...] | None = None
     """The details that were omitted to limit the size of the stored task."""
     approved_by: str = ""
     """The caller that approved the task, if it needed approval."""
-    broke_in: BreachPoint | None = None
+    breach: BreachPoint | None = None
     """The point at which the service broke; null if it survived every step, or if that is unknown.
 
     It is set as soon as the service breaks, and the task then ends as failed.
@@ -413,10 +413,10 @@ class PlannedRun(ApiObject, frozen=True):
     duration_seconds: float
 
 
-class SearchStage(ApiObject, frozen=True):
+class BisectionStage(ApiObject, frozen=True):
     """A stage of a bisection. A bisection tries a fault at several strengths to find where the service breaks."""
 
-    search_name: str
+    bisection_name: str
     """The name of the bisection. Each stage of a bisection is one step, and these steps are consecutive."""
     parameter: str
     value: float
@@ -426,13 +426,13 @@ class PlannedStep(StepDefinition, frozen=True):
     """A step in a preview."""
 
     runs: tuple[PlannedRun, ...]
-    deeds: dict[str, str] = field(default_factory=dict)
+    actions: dict[str, str] = field(default_factory=dict)
     """What the step would do on each node, such as which processes it would affect or which disk it would fill."""
     pods: tuple[str, ...] = ()
     """The Kubernetes pods that would be targeted, as NAMESPACE/NAME."""
     when: str = ""
     """The condition under which the step runs, or empty if it always runs."""
-    stage: SearchStage | None = None
+    stage: BisectionStage | None = None
 
 
 class PlannedLoad(ApiObject, frozen=True):
@@ -461,11 +461,11 @@ class BlastRadiusView(ApiObject, frozen=True):
     active_nodes: int
     max_nodes: int | None
     max_percent: int | None
-    at_once: int
+    effective_max_nodes: int
     """The number of nodes that these limits allow to have faults at the same time."""
 
 
-class PreviewAnswer(ApiResponse, frozen=True):
+class PreviewResponse(ApiResponse, frozen=True):
     """A preview of what an experiment would do if it were submitted now."""
 
     accepted: bool
@@ -473,11 +473,11 @@ class PreviewAnswer(ApiResponse, frozen=True):
     name: str
     mode: CoordinationMode
     deadline_seconds: float
-    disarmed: tuple[str, ...]
+    disabled_safeguards: tuple[str, ...]
     """The safety checks that the experiment disables."""
     targets: tuple[str, ...]
     """The nodes that the experiment may affect."""
-    takers: int
+    max_concurrent_nodes: int
     """The largest number of nodes that run one step at the same time."""
     limits: BlastRadiusView
     steps: tuple[PlannedStep, ...]
@@ -485,7 +485,7 @@ class PreviewAnswer(ApiResponse, frozen=True):
     """The loads that would be sent. They start when the task is accepted and stop when it ends."""
     stages: tuple[tuple[str, ...], ...] = ()
     """For a rollout, which extends the faults to more nodes in stages, the nodes of each stage."""
-    asked: bool = False
+    checked_by_nodes: bool = False
     """Whether the nodes were asked if they can run the experiment.
 
     They are asked only in a dry run by a caller with the operator role.

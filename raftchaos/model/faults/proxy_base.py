@@ -265,7 +265,7 @@ class RequestSelectionParameters(ProxyParameters):
 class RequestFaultParameters(RequestSelectionParameters):
     """The parameters of a fault that affects HTTP requests without waiting for the service's response."""
 
-    name_fault: Annotated[
+    add_fault_header: Annotated[
         bool, "Whether to add the response header Raftchaos-Fault, which names the fault; default false."
     ] = False
 
@@ -296,8 +296,8 @@ class ConnectionOrRequestParameters(ResponseFaultParameters):
         )
 
     def validate(self) -> Violation | None:
-        if self.name_fault and not self.needs_http():
-            return FieldConflict("nameFault only together with an HTTP matcher, such as match: {path: /*}")
+        if self.add_fault_header and not self.needs_http():
+            return FieldConflict("addFaultHeader only together with an HTTP matcher, such as match: {path: /*}")
         return None
 
 

@@ -238,10 +238,10 @@ DEFAULT_ERROR_SHARE: Final = 0.05
 class PolledExpected(SpecModel):
     """The expectations that all polled probes share."""
 
-    error_share_below: Annotated[
+    max_error_rate: Annotated[
         Share,
         "Maximum share of the time during which the probe may fail, above 0 and below 1; default 0.05. One burst of "
-        "failures of up to `hiccupSeconds` is not counted.",
+        "failures of up to `maxOutageSeconds` is not counted.",
     ] = DEFAULT_ERROR_SHARE
 
 
@@ -272,5 +272,5 @@ class ProbeType(NamedTuple):
     found_description: str = ""
     """A description of the numeric result that the probe exposes, or "" if it exposes none.
 
-    The condition of an experiment's step can read that result as `probes.NAME.found`.
+    The condition of an experiment's step can read that result as `probes.NAME.lastValue`.
     """

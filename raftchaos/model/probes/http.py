@@ -70,14 +70,15 @@ class HttpParameters(WebParameters):
 class HttpExpected(PolledExpected):
     """The expected response. All given fields must match.
 
-    For a sequence, they describe the last response, except that `belowMs` limits the time of all requests together.
+    For a sequence, they describe the last response, except that `maxLatencyMs` limits the time of all requests
+    together.
     """
 
     status: Annotated[
         StatusPatterns | None,
         "Expected status code, such as 200 or 2xx, or a list; if omitted, as before the first fault.",
     ] = None
-    below_ms: Annotated[Latency | None, "Time limit for receiving the whole response, in milliseconds."] = None
+    max_latency_ms: Annotated[Latency | None, "Time limit for receiving the whole response, in milliseconds."] = None
     headers: ExpectedHeaders = None
     body: ExpectedBody = None
 

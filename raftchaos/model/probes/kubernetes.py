@@ -29,12 +29,12 @@ class KubernetesParameters(SpecModel):
 class KubernetesExpected(PolledExpected):
     """The expected state of the selected pods as a group."""
 
-    ready_at_least: Annotated[_Count, "Minimum number of ready pods; default 1."] = 1
-    not_ready_at_most: Annotated[
+    min_ready: Annotated[_Count, "Minimum number of ready pods; default 1."] = 1
+    max_not_ready: Annotated[
         _Count | None,
         "Maximum number of pods that are not ready, not counting pods of finished jobs; if omitted, there is no limit.",
     ] = None
-    restarts_at_most: Annotated[
+    max_restarts: Annotated[
         _Count | None,
         "Maximum number of container restarts in the pods since the probe began; if omitted, there is no limit.",
     ] = None
@@ -45,6 +45,6 @@ PROBE = ProbeType(
     parameters=KubernetesParameters,
     expect=KubernetesExpected,
     summary="pods are ready, and do not restart",
-    example={"parameters": {"namespace": "shop", "selector": {"app": "web"}}, "expect": {"readyAtLeast": 2}},
+    example={"parameters": {"namespace": "shop", "selector": {"app": "web"}}, "expect": {"minReady": 2}},
     found_description="the number of ready pods",
 )

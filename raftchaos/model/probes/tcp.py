@@ -21,7 +21,7 @@ class TcpParameters(SpecModel):
 class TcpExpected(PolledExpected):
     """The time limit for connecting. The connection is always expected to succeed."""
 
-    below_ms: Annotated[Latency | None, "Time limit for establishing the connection, in milliseconds."] = None
+    max_latency_ms: Annotated[Latency | None, "Time limit for establishing the connection, in milliseconds."] = None
 
 
 PROBE = ProbeType(

@@ -21,6 +21,8 @@ _Endpoint = Annotated[str, Meta(min_length=1, max_length=limits.MAX_EVENT_NAME_L
 class TrafficParameters(SpecModel):
     """The requests to evaluate, combined across all nodes."""
 
+    removed_fields = {"hiccupSeconds": "maxOutageSeconds, next to the probe's name and type"}
+
     proxy: Annotated[
         Annotated[str, Meta(min_length=1, max_length=limits.MAX_PROXY_NAME_LENGTH)] | None,
         "Evaluates only traffic through the proxies with this name; if omitted, all proxies, including those with "
@@ -44,8 +46,8 @@ class TrafficParameters(SpecModel):
 class LatencyObjective(SpecModel):
     """A latency objective: the share of requests that must be answered within a time limit."""
 
-    below_ms: Annotated[Latency, "Time limit for receiving the whole response, in milliseconds."]
-    for_share: Annotated[
+    max_latency_ms: Annotated[Latency, "Time limit for receiving the whole response, in milliseconds."]
+    quantile: Annotated[
         Share, "Share of the requests that must meet the time limit, above 0 and below 1; default 0.95."
     ] = 0.95
 
@@ -53,25 +55,25 @@ class LatencyObjective(SpecModel):
 class TrafficExpected(SpecModel):
     """The objectives that the traffic must meet. At least one is required."""
 
-    error_share_below: Annotated[
+    max_error_rate: Annotated[
         Share | None,
         "Maximum share of the requests that may fail, above 0 and below 1, such as 0.01. Each request is counted "
         "once, when it ends. At a proxy, a status of 500 or above is a failure, and so are 3xx and 4xx statuses "
         "beyond their share before the first fault. For a load, a "
         "response fails if it misses the load's `expect` or differs from the baseline. Redis, PostgreSQL and MySQL "
         "errors that mean the server cannot serve requests, such as READONLY, are failures too. One burst of failures "
-        "of up to `hiccupSeconds` is not counted.",
+        "of up to `maxOutageSeconds` is not counted.",
     ] = None
-    latency: Annotated[LatencyObjective | None, "Latency objective: {belowMs, forShare}."] = None
-    requests_per_second_above: Annotated[
+    latency: Annotated[LatencyObjective | None, "Latency objective: {maxLatencyMs, quantile}."] = None
+    min_requests_per_second: Annotated[
         Annotated[float, Meta(gt=0, le=1e9)] | None,
         "The number of successful requests per second must exceed this value.",
     ] = None
 
     def validate(self) -> Violation | None:
-        objectives = (self.error_share_below, self.latency, self.requests_per_second_above)
+        objectives = (self.max_error_rate, self.latency, self.min_requests_per_second)
         if all(objective is None for objective in objectives):
-            return MissingField("at least one expectation, such as errorShareBelow: 0.01")
+            return MissingField("at least one expectation, such as maxErrorRate: 0.01")
         return None
 
 
@@ -80,5 +82,5 @@ PROBE = ProbeType(
     parameters=TrafficParameters,
     expect=TrafficExpected,
     summary="the traffic through the proxies meets objectives for errors, latency or throughput",
-    example={"expect": {"errorShareBelow": 0.01}},
+    example={"expect": {"maxErrorRate": 0.01}},
 )

@@ -15,10 +15,10 @@ from raftchaos.model.reasons.base import BaseReason
 from raftchaos.model.reasons.observations import TooFewBaselineRequests
 from raftchaos.model.state.probe_failures import JobLedgerFailure, JobRefused, ProbeFailure
 
-# ---- holdsForShare
+# ---- minSuccessRate
 
 
-class GoodAnswerShare(BaseReason, frozen=True):
+class SuccessRate(BaseReason, frozen=True):
     """The share of a probe's answers that were good while faults were active."""
 
     probe: str
@@ -27,13 +27,13 @@ class GoodAnswerShare(BaseReason, frozen=True):
     required_share: float
 
 
-class NoAnswersDuringFaults(BaseReason, frozen=True):
+class NoResultsDuringFaults(BaseReason, frozen=True):
     """The probe had no answers while faults were active."""
 
     probe: str
 
 
-# ---- recoversWithinSeconds
+# ---- maxRecoverySeconds
 
 
 class ProbeRecovered(BaseReason, frozen=True):
@@ -64,7 +64,7 @@ class RecoveryTimeUnknown(BaseReason, frozen=True):
     probe: str
 
 
-# ---- detectsWithinSeconds. A probe detects a fault by failing.
+# ---- maxDetectionSeconds. A probe detects a fault by failing.
 
 
 class FaultDetected(BaseReason, frozen=True):
@@ -102,8 +102,8 @@ class FaultsTooShortToDetect(BaseReason, frozen=True):
 
 
 ProbeAssertionReason = (
-    GoodAnswerShare
-    | NoAnswersDuringFaults
+    SuccessRate
+    | NoResultsDuringFaults
     | ProbeRecovered
     | ProbeHealthyAtOnce
     | ProbeStillFailing
@@ -117,7 +117,7 @@ ProbeAssertionReason = (
 """Any result of an assertion about a probe."""
 
 
-# ---- retryAmplificationBelow and breakerOpensWithinSeconds. Rates are requests per second.
+# ---- maxRetryAmplification and maxBreakerTripSeconds. Rates are requests per second.
 
 
 class NoBaselineRate(BaseReason, frozen=True):
@@ -193,7 +193,7 @@ ProxyAssertionReason = (
 """Any result of an assertion about the requests that reach a proxy."""
 
 
-# ---- unexpectedAnomaliesAtMost
+# ---- maxUnexpectedAnomalies
 
 
 class UnexplainedAnomalies(BaseReason, frozen=True):
@@ -237,19 +237,19 @@ class WritesVerified(BaseReason, frozen=True):
     complete: bool
     """False if some write logs were not compared, in which case the defect counts are lower bounds."""
     lost: DefectiveWrites | None = None
-    doubled: DefectiveWrites | None = None
+    duplicated: DefectiveWrites | None = None
     """The writes that were stored more than once."""
     out_of_order: DefectiveWrites | None = None
 
 
-class LedgerNotCompared(BaseReason, frozen=True):
+class AuditNotFinished(BaseReason, frozen=True):
     """A node never compared its write log with the store."""
 
     load: str
     node: str
 
 
-class LedgerComparisonFailed(BaseReason, frozen=True):
+class AuditReadFailed(BaseReason, frozen=True):
     """A node tried to compare its write log with the store, and failed."""
 
     load: str
@@ -257,17 +257,17 @@ class LedgerComparisonFailed(BaseReason, frozen=True):
     failure: ProbeFailure
 
 
-class LedgerLost(BaseReason, frozen=True):
+class AuditStateLost(BaseReason, frozen=True):
     """A node that sent writes became unavailable, and its write log was lost with it."""
 
     load: str
 
 
-WriteAuditGap = LedgerNotCompared | LedgerComparisonFailed | LedgerLost
+WriteAuditGap = AuditNotFinished | AuditReadFailed | AuditStateLost
 """Any reason why the writes of a load could not all be verified."""
 
 
-# ---- The job ledger of a load, and drainsWithinSeconds. Times count from the end of the last fault.
+# ---- The job ledger of a load, and maxDrainSeconds. Times count from the end of the last fault.
 
 
 class DefectiveJobs(BaseReason, frozen=True):

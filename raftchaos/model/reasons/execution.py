@@ -121,7 +121,7 @@ class FaultFellShort(BaseReason, frozen=True):
     """The node's description of what caused the misses, such as the name of a disruption budget."""
 
 
-class FaultTouchedNothing(BaseReason, frozen=True):
+class FaultAffectedNothing(BaseReason, frozen=True):
     """A fault was active, but affected no request, process or resource."""
 
     fault: str
@@ -166,7 +166,7 @@ MissingEvidence = (
     | StepIncomplete
     | StepCutShort
     | FaultFellShort
-    | FaultTouchedNothing
+    | FaultAffectedNothing
     | RequestsNotReached
 )
 """Any reason why an experiment did not test what it was meant to test."""
@@ -201,7 +201,7 @@ class RunUnfinished(BaseReason, frozen=True):
 
 
 class CancelRequested(BaseReason, frozen=True):
-    """A user or program canceled the task."""
+    """A user or program cancelled the task."""
 
     message: str = ""
 

@@ -14,7 +14,7 @@ from raftchaos.model.state.probe_failures import ProbeFailure
 # ---- Error counts
 
 
-class WrongAnswers(BaseReason, frozen=True):
+class FailedChecks(BaseReason, frozen=True):
     """The number of a probe's answers (`total`), and how many of them were bad (`wrong`)."""
 
     probe: str
@@ -53,7 +53,7 @@ class LowThroughput(BaseReason, frozen=True):
     """The rate that the probe requires."""
 
 
-ErrorCount = WrongAnswers | FailedRequests | SlowRequests | LowThroughput
+ErrorCount = FailedChecks | FailedRequests | SlowRequests | LowThroughput
 """Any measurement that supports a conclusion about a probe."""
 
 
@@ -85,13 +85,13 @@ class OutageMaybeTooLong(BaseReason, frozen=True):
     limit_ms: float
 
 
-class NoAnswerInTime(BaseReason, frozen=True):
+class NoResponseInTime(BaseReason, frozen=True):
     """The probe had no answer at all, neither a good nor a bad one."""
 
     probe: str
 
 
-class NoGoodAnswer(BaseReason, frozen=True):
+class NoSuccessfulCheck(BaseReason, frozen=True):
     """All answers were bad, but there were too few of them to prove that the probe's objective was violated."""
 
     errors: ErrorCount
@@ -116,7 +116,7 @@ class StatusesMayHaveChanged(BaseReason, frozen=True):
     status_class: str
 
 
-class AnswersMissing(BaseReason, frozen=True):
+class ResultsMissing(BaseReason, frozen=True):
     """The answers for part of the evaluated period never reached the cluster's leader, which evaluates them."""
 
     probe: str
@@ -125,7 +125,7 @@ class AnswersMissing(BaseReason, frozen=True):
     """The error counts of the answers that did arrive, or None if none of them was bad."""
 
 
-class TooFewGoodAnswers(BaseReason, frozen=True):
+class TooFewSuccessfulChecks(BaseReason, frozen=True):
     """The probe has not had enough consecutive good answers yet."""
 
     probe: str
@@ -227,12 +227,12 @@ Observation = (
     TooManyErrors
     | OutageTooLong
     | OutageMaybeTooLong
-    | NoAnswerInTime
-    | NoGoodAnswer
+    | NoResponseInTime
+    | NoSuccessfulCheck
     | SeenTooBriefly
     | StatusesMayHaveChanged
-    | AnswersMissing
-    | TooFewGoodAnswers
+    | ResultsMissing
+    | TooFewSuccessfulChecks
     | NotProbedYet
     | RequestsHanging
     | LatestRequestsFailed

@@ -186,7 +186,7 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case probe_failures.AmbiguousReadStatus():
             return (
                 f"a confirmed record got status {failure.status}, as a missing one does; to count it as lost, set "
-                f"ledger.missingStatus to {failure.status}"
+                f"audit.missingStatus to {failure.status}"
             )
         case probe_failures.SenderOverloaded():
             return "this machine was too busy to send the requests in time"
@@ -209,12 +209,12 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case probe_failures.RecordsStillAppearing():
             return "records were still appearing when time ran out"
         case probe_failures.NewestRecordsMissing():
-            return f"ledger.read shows no records after #{failure.last_record}: they are lost, or {_PAGINATION_ADVICE}"
+            return f"audit.read shows no records after #{failure.last_record}: they are lost, or {_PAGINATION_ADVICE}"
         case probe_failures.RecordsDisappearing():
-            return f"ledger.read shows fewer records each time: they are being lost, or {_PAGINATION_ADVICE}"
+            return f"audit.read shows fewer records each time: they are being lost, or {_PAGINATION_ADVICE}"
         case probe_failures.NoRecordsListed():
             return (
-                f"ledger.read shows none of {failure.confirmed} confirmed records; its response must contain the "
+                f"audit.read shows none of {failure.confirmed} confirmed records; its response must contain the "
                 "names of the records"
             )
         case probe_failures.TooManyWrites():
@@ -255,7 +255,7 @@ def _describe_job_ledger_failure(failure: probe_failures.JobLedgerFailure) -> st
         case probe_failures.JobsRepeatedWithoutFault():
             return "a job was listed twice before the faults: record the ID only once each time that a job is done"
         case probe_failures.BacklogNotReached():
-            return f"the backlog reached only {failure.reached} of {failure.wanted} jobs: let each job take longer"
+            return f"the backlog reached only {failure.reached} of {failure.requested} jobs: let each job take longer"
         case probe_failures.TooManyJobs():
             return f"the ledger is full after {failure.limit} jobs: submit fewer jobs per second"
         case _:

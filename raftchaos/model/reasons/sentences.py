@@ -102,9 +102,9 @@ def _observation(reason: observations.Observation) -> str:  # noqa: C901 - one f
         case observations.OutageMaybeTooLong(probe, at_least_ms, at_most_ms, limit_ms):
             duration = f"{_seconds(at_least_ms)} to {_seconds(at_most_ms)}"
             return f"{_quoted(probe)} was failing for {duration}, the limit is {limit_ms / 1000:g} s"
-        case observations.NoAnswerInTime(probe):
+        case observations.NoResponseInTime(probe):
             return f"{_quoted(probe)} got no response in time"
-        case observations.NoGoodAnswer(errors):
+        case observations.NoSuccessfulCheck(errors):
             return f"{_errors(errors)}; a longer step would show whether the failures last"
         case observations.SeenTooBriefly(probe, healthy_ms, total_ms):
             return f"{_quoted(probe)} was observed healthy for only {_seconds(healthy_ms)} of {_seconds(total_ms)}"
@@ -113,11 +113,11 @@ def _observation(reason: observations.Observation) -> str:  # noqa: C901 - one f
                 f"{_grouped(additional)} more of {_grouped(total)} requests of {_quoted(probe)} got a {status_class} "
                 "status than before the faults; more traffic would show whether the faults are the cause"
             )
-        case observations.AnswersMissing(probe, gap_ms):
+        case observations.ResultsMissing(probe, gap_ms):
             if reason.errors is None:
                 return f"the results of {_quoted(probe)} are missing for {_seconds(gap_ms)}"
             return f"{_errors(reason.errors)}, and results are missing for {_seconds(gap_ms)}"
-        case observations.TooFewGoodAnswers(probe, count):
+        case observations.TooFewSuccessfulChecks(probe, count):
             checks = f"only {_count(count, 'check')}" if count else "no checks"
             return f"{_quoted(probe)} has passed {checks} in a row so far"
         case observations.NotProbedYet(probe):
@@ -158,7 +158,7 @@ def _errors(errors: observations.ErrorCount, *, name_probe: bool = True) -> str:
     """Describe error counts, such as "3 of 20 checks of 'web' failed". `name_probe` adds the probe's name."""
     of_probe = f" of {_quoted(errors.probe)}" if name_probe else ""
     match errors:
-        case observations.WrongAnswers(_, total, wrong, last_failure):
+        case observations.FailedChecks(_, total, wrong, last_failure):
             example = f" ({describe_failure(last_failure)})" if last_failure else ""
             return f"{wrong:.0f} of {_grouped(total)} checks{of_probe} failed{example}"
         case observations.FailedRequests(_, total, failed, changed_status, last_failure):
@@ -375,10 +375,10 @@ def _assertion(reason: assertions.AssertionReason) -> str:
 def _probe_assertion(reason: assertions.ProbeAssertionReason) -> str:
     probe = _quoted(reason.probe)
     match reason:
-        case assertions.GoodAnswerShare(_, total, share, required_share):
+        case assertions.SuccessRate(_, total, share, required_share):
             expected = f"expected at least {100 * required_share:.4g} %"
             return f"{probe} passed {100 * share:.4g} % of {total} checks during the faults, {expected}"
-        case assertions.NoAnswersDuringFaults():
+        case assertions.NoResultsDuringFaults():
             return f"{probe} has no results from the time of the faults"
         case assertions.ProbeRecovered(_, after_seconds, limit_seconds):
             return f"{probe} recovered {after_seconds:.1f} s after the last fault, {_within(limit_seconds)}"
@@ -442,11 +442,11 @@ def _did_not_stop(proxy: str, rate: float) -> str:
 
 def _write_audit_gap(reason: assertions.WriteAuditGap) -> str:
     match reason:
-        case assertions.LedgerNotCompared(_, node):
+        case assertions.AuditNotFinished(_, node):
             return f"the task ended before {node} read them back, or its record of them was lost"
-        case assertions.LedgerComparisonFailed(_, node, failure):
+        case assertions.AuditReadFailed(_, node, failure):
             return f"{describe_failure(failure)} ({node})"
-        case assertions.LedgerLost():
+        case assertions.AuditStateLost():
             return "a node that sent them was lost, along with its record of them"
         case _:
             assert_never(reason)
@@ -454,7 +454,7 @@ def _write_audit_gap(reason: assertions.WriteAuditGap) -> str:
 
 def _verified_writes(reason: assertions.WritesVerified) -> str:
     confirmed = f"{reason.confirmed} confirmed writes of {_quoted(reason.load)}"
-    writes_by_defect = {"lost": reason.lost, "doubled": reason.doubled, "out of order": reason.out_of_order}
+    writes_by_defect = {"lost": reason.lost, "duplicated": reason.duplicated, "out of order": reason.out_of_order}
     defects = ", ".join(_defective_writes(defect, writes) for defect, writes in writes_by_defect.items() if writes)
     if defects:
         text = f"of {confirmed}, {'' if reason.complete else 'at least '}{defects}"
@@ -543,9 +543,9 @@ def _missing_evidence(reason: execution.MissingEvidence, plain: bool) -> str:
         case execution.FaultFellShort(fault, step, node, shortfall, sources):
             detail = f": {sources}" if sources else ""
             return f"{fault} of the step {_quoted(step)} {_shortfall(shortfall)} on {node}{detail}"
-        case execution.FaultTouchedNothing(fault, step, run_reason):
+        case execution.FaultAffectedNothing(fault, step, run_reason):
             cause = f": {_run_reason(run_reason, plain)}" if run_reason else ""
-            return f"{fault} of the step {_quoted(step)} touched nothing{cause}"
+            return f"{fault} of the step {_quoted(step)} affected nothing{cause}"
         case _:
             assert_never(reason)
 

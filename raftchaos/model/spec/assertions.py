@@ -1,7 +1,7 @@
 """The `assertions` of an experiment: conditions that are evaluated over all recorded data when the experiment ends.
 
 A *probe* is a repeated check of the service's health. The *subject* of an assertion is the probe, proxy or load that
-it applies to. The *kind* of an assertion is the field that states its condition, such as `holdsForShare`.
+it applies to. The *kind* of an assertion is the field that states its condition, such as `minSuccessRate`.
 """
 
 from __future__ import annotations
@@ -35,35 +35,35 @@ class Assertion(SpecModel):
         ProxyName | None, "Name of the proxy that the assertion applies to, combined across all nodes."
     ] = None
     load: Annotated[StepName | None, "Name of the load of jobs that the assertion applies to."] = None
-    holds_for_share: Annotated[
+    min_success_rate: Annotated[
         Annotated[float, Meta(gt=0, le=1)] | None,
         "For a probe: minimum share of its results that must be good, above 0, at most 1, such as 0.99. For a traffic "
         "probe, this is a share of the requests. A missing result counts as bad.",
     ] = None
-    detects_within_seconds: Annotated[
+    max_detection_seconds: Annotated[
         Duration | None,
         "For a probe: maximum time from the first fault to the probe's first bad result, in seconds. With an `alert` "
         "probe, this checks that your monitoring notices the fault.",
     ] = None
-    recovers_within_seconds: Annotated[
+    max_recovery_seconds: Annotated[
         Duration | None,
         "For a probe: maximum time from reverting the last fault until the probe passes again, in seconds.",
     ] = None
-    retry_amplification_below: Annotated[
+    max_retry_amplification: Annotated[
         Annotated[float, Meta(ge=1, le=1000)] | None,
         "For a proxy: while faults are active, the request rate must grow by less than this factor, 1 to 1000.",
     ] = None
-    breaker_opens_within_seconds: Annotated[
+    max_breaker_trip_seconds: Annotated[
         Duration | None,
         "For a proxy: maximum time from the first fault until clients stop sending requests, in seconds. The clients "
         "must stop before the fault ends.",
     ] = None
-    drains_within_seconds: Annotated[
+    max_drain_seconds: Annotated[
         Duration | None,
         "For a load of [jobs](#load-jobs): maximum time from the end of the last fault until all jobs that were "
         "submitted before then are done, in seconds.",
     ] = None
-    unexpected_anomalies_at_most: Annotated[
+    max_unexpected_anomalies: Annotated[
         Annotated[int, Meta(ge=0, le=1000)] | None,
         "Maximum number of anomalies that are not explained by faults on the same node, 0 to 1000. The task waits up "
         "to 80 s after the last fault for the peers' analysis.",

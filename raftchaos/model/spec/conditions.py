@@ -20,18 +20,14 @@ class EarlierStep(NamedTuple):
     name: str
     status: str
     """`succeeded`, `failed` or `skipped`."""
-    touched: int
+    affected: int
     """The number of times that the step's faults took effect, summed over all nodes."""
 
 
 def _probe_variables(probe: StoredProbeSummary) -> dict[str, float]:
-    """Return a probe's results under the names that conditions use, as in `probes.NAME.bad`.
-
-    `asked` is the total number of checks, `bad` the number that failed, and `unknown` the number that could not be run.
-    `found` is the latest numeric value that the probe measured, if there is one.
-    """
-    counts: dict[str, float] = {"asked": probe.total, "bad": probe.failed, "unknown": probe.not_run}
-    return counts if probe.latest_value is None else {**counts, "found": probe.latest_value}
+    """Return a probe's results under the names that conditions use, as in `probes.NAME.failed`."""
+    counts: dict[str, float] = {"total": probe.total, "failed": probe.failed, "notRun": probe.not_run}
+    return counts if probe.latest_value is None else {**counts, "lastValue": probe.latest_value}
 
 
 def evaluate_condition(
@@ -46,7 +42,7 @@ def evaluate_condition(
 
     scope = {
         **variables,
-        "steps": {step.name: {"status": step.status, "touched": step.touched} for step in steps},
+        "steps": {step.name: {"status": step.status, "affected": step.affected} for step in steps},
         "probes": {probe.name: _probe_variables(probe) for probe in probes},
     }
     value = evaluate(expression, scope)

@@ -28,7 +28,7 @@ from raftchaos.model.spec.steady_state import Probe
 from raftchaos.model.spec.steps import ScenarioFault, Step
 from raftchaos.model.spec.targets import TargetNodes, TargetPods, TargetService, validate_pod_targets
 from raftchaos.model.spec.variables import VARIABLE_RULE, is_variable_name, validate_has_value
-from raftchaos.model.state.resolved import DEFAULT_RECOVER_WITHIN_SECONDS, MAX_SEED
+from raftchaos.model.state.resolved import DEFAULT_RECOVERY_TIMEOUT_SECONDS, MAX_SEED
 
 API_VERSION: Final = "raftchaos.io/v1"
 
@@ -87,11 +87,11 @@ class OrchestrationSpec(SpecModel):
         "Conditions that the service must meet before the first fault (otherwise no fault is injected), while the "
         "steps run (otherwise the task is aborted), and after the steps.",
     ] = []
-    recover_within_seconds: Annotated[
+    recovery_timeout_seconds: Annotated[
         Duration,
         "Time that the service has to return to its steady state after the last fault, in seconds, above 0, at most a "
         "day; default 60.",
-    ] = DEFAULT_RECOVER_WITHIN_SECONDS
+    ] = DEFAULT_RECOVERY_TIMEOUT_SECONDS
     load: Annotated[
         list[Load],
         Meta(max_length=limits.MAX_LOADS),
@@ -118,7 +118,7 @@ class OrchestrationSpec(SpecModel):
     concurrency_policy: Annotated[
         Literal["Forbid", "Allow", "Replace"],
         "What happens if a scheduled experiment is due while its previous task is unfinished. Forbid (the default): "
-        "no new task starts; Allow: another task starts; Replace: the previous task is canceled first.",
+        "no new task starts; Allow: another task starts; Replace: the previous task is cancelled first.",
     ] = "Forbid"
     max_iterations: Annotated[
         int,

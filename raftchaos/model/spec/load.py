@@ -40,10 +40,10 @@ class Load(LoadParameters):
     def implied_assertions(self) -> tuple[ResolvedAssertion, ...]:
         """Return an assertion that requires the load's write audit to pass, or an empty tuple if there is no audit.
 
-        A write audit (the field `ledger`) checks that confirmed writes can still be read after the faults.
+        A write audit checks that confirmed writes can still be read after the faults.
         """
         # This kind of assertion has no threshold, so 0.0 is a placeholder.
-        return () if self.ledger is None else (ResolvedAssertion(AssertionKind.LEDGER, 0.0, self.name),)
+        return () if self.audit is None else (ResolvedAssertion(AssertionKind.AUDIT, 0.0, self.name),)
 
     def resolve(self) -> ResolvedLoad:
         """Return the load in the form that the replicated log stores."""

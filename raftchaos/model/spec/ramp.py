@@ -1,4 +1,4 @@
-"""The fields `ramp` and `search`, which expand one step into a series of steps with increasing fault strength.
+"""The fields `ramp` and `bisect`, which expand one step into a series of steps with increasing fault strength.
 
 The *strength* is the value of one fault parameter, such as `latencyMs`. The strengths form a geometric sequence, and a
 *stage* is the step at one of these strengths. A ramp runs all stages in order. A search uses bisection to find the
@@ -25,7 +25,7 @@ _MAX_STAGES: Final = 24  # A search over this many stages runs at most ten of th
 _Strength = Annotated[float, Meta(gt=0)]
 
 
-class StrengthSearch(SpecModel):
+class StrengthRange(SpecModel):
     """A search for the strength at which a fault breaks the service.
 
     The search raises the strength in stages and then bisects the remaining range. A stage ends when the steady state is
@@ -64,7 +64,7 @@ class StrengthSearch(SpecModel):
         return list(dict.fromkeys(int(value) if use_integers else value for value in strengths))
 
 
-class Ramp(StrengthSearch):
+class Ramp(StrengthRange):
     """A step that is repeated with increasing strength. A breach of the steady state ends the task as usual."""
 
     steps: Annotated[
@@ -96,7 +96,7 @@ def expand_step(
 
     `step` is the unvalidated mapping from the document.
     """
-    progression = _parse_search_or_ramp(step)
+    progression = _parse_bisect_or_ramp(step)
     parameters = step.get("parameters", {})
     # If `parameters` is not a mapping, `resolve_step_faults` reports that problem.
     if progression is None or not isinstance(parameters, Mapping):
@@ -122,9 +122,9 @@ def expand_step(
     return variants
 
 
-def _parse_search_or_ramp(step: Mapping[str, Any]) -> StrengthSearch | None:
-    """Return the `search` or `ramp` of an unvalidated step, or None if that field is absent or invalid."""
-    for name, model_class in (("search", StrengthSearch), ("ramp", Ramp)):
+def _parse_bisect_or_ramp(step: Mapping[str, Any]) -> StrengthRange | None:
+    """Return the `bisect` or `ramp` of an unvalidated step, or None if that field is absent or invalid."""
+    for name, model_class in (("bisect", StrengthRange), ("ramp", Ramp)):
         if step.get(name) is not None:
             return parse_model(model_class, step[name], ignore_problem)
     return None

@@ -1,7 +1,7 @@
-"""The `safety` section of an experiment: limits on its blast radius and duration, and safety nets.
+"""The `safety` section of an experiment: limits on its blast radius and duration, and safeguards.
 
-The *blast radius* is the set of targets that may be affected at the same time. A *safety net* is a built-in protection
-that an experiment can *disarm*, that is, switch off. A *peer* is a running raftchaos instance, and a *task* is an
+The *blast radius* is the set of targets that may be affected at the same time. A *safeguard* is a built-in protection
+that an experiment can disable. A *peer* is a running raftchaos instance, and a *task* is an
 experiment that a cluster of peers has accepted.
 """
 
@@ -20,7 +20,7 @@ from raftchaos.model.state.resolved import ProbePhase, ResolvedProbe, SafetyLimi
 # Three samples must fail, because even a very brief anomaly can lower the health score in two consecutive samples.
 _HEALTH_FAILURE_THRESHOLD: Final = 3
 SELF_HARM: Final = "selfHarm"
-"""The name of the safety net that keeps faults from harming the peer itself.
+"""The name of the safeguard that keeps faults from harming the peer itself.
 
 It rejects:
 
@@ -29,7 +29,10 @@ It rejects:
 - faults that would fill the root file system, or a file system that holds the peer's data or logs.
 """
 
-DISARM_HINT: Final = f"set `safety: {{disarm: [{SELF_HARM}]}}` (or pass `--disarm {SELF_HARM}`) if this is intended"
+DISABLE_SAFEGUARD_HINT: Final = (
+    f"set `safety: {{disableSafeguards: [{SELF_HARM}]}}` (or pass `--disable-safeguard {SELF_HARM}`) if "
+    "this is intended"
+)
 
 
 class Safety(SpecModel):
@@ -62,10 +65,10 @@ class Safety(SpecModel):
         "Whether the task waits until someone other than its submitter approves it (`raftchaos task approve`); "
         "default false.",
     ] = False
-    disarm: Annotated[
+    disable_safeguards: Annotated[
         list[Literal["selfHarm", "kubeletProbes"]],
         UNIQUE_ITEMS,
-        "Safety nets to switch off. selfHarm: rejects faults that would cut a peer off from its own cluster or from "
+        "Safeguards to switch off. selfHarm: rejects faults that would cut a peer off from its own cluster or from "
         "loopback, network faults that name neither a host nor a port, and faults that fill the file system that "
         "holds /, the peer's data or its logs; kubeletProbes: exempts the kubelet's probes from proxy faults, so that "
         "pods stay in their service.",

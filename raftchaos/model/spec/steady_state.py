@@ -5,8 +5,7 @@ A *probe* is a repeated check of the service. A *load* is a stream of requests t
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, Literal
 
 from msgspec import Meta, field
 
@@ -16,9 +15,8 @@ from raftchaos.model.schema.base import UNIQUE_ITEMS, ErrorMessage, SpecModel
 from raftchaos.model.schema.values import Label, Name, StepName
 from raftchaos.model.schema.violations import FieldConflict, Violation
 from raftchaos.model.spec.application import RequestReference
-from raftchaos.model.state.resolved import DEFAULT_HICCUP_SECONDS, SourcePolicy, TargetRule
+from raftchaos.model.state.resolved import DEFAULT_MAX_OUTAGE_SECONDS, SourcePolicy, TargetRule
 
-_HICCUP_KEY: Final = "hiccupSeconds"
 _Threshold = Annotated[int, Meta(ge=1, le=100)]
 
 
@@ -51,18 +49,6 @@ def resolve_source_nodes(nodes: Literal["one", "targets"] | SourceNodeSelection)
     if isinstance(nodes, SourceNodeSelection):
         return TargetRule(tuple(nodes.names or ()), dict(nodes.selector or {}))
     return SourcePolicy(nodes)
-
-
-def hoist_hiccup_seconds(probe: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Move `hiccupSeconds` from the `parameters` of an unvalidated probe to the probe's top level.
-
-    `hiccupSeconds` is the longest burst of failures that the probe tolerates. Documents may set it in either place.
-    """
-    parameters = probe.get("parameters")
-    if not isinstance(parameters, Mapping) or _HICCUP_KEY not in parameters or _HICCUP_KEY in probe:
-        return probe
-    other_parameters = {name: value for name, value in parameters.items() if name != _HICCUP_KEY}
-    return {**probe, "parameters": other_parameters, _HICCUP_KEY: parameters[_HICCUP_KEY]}
 
 
 class Probe(SpecModel):
@@ -101,12 +87,12 @@ class Probe(SpecModel):
         "How long to wait for a response, in seconds, above 0, at most 60; default 1. With `baseline`, the limit is "
         "twice the response time before the first fault, plus one second.",
     ] = 1.0
-    hiccup_seconds: Annotated[
+    max_outage_seconds: Annotated[
         int,
         Meta(ge=0, le=600),
         "Longest burst of failures that is tolerated, in seconds, 0 to 600; default 5. A lower value detects an "
         "unhealthy service sooner, but aborts more tasks whose service is healthy.",
-    ] = DEFAULT_HICCUP_SECONDS
+    ] = DEFAULT_MAX_OUTAGE_SECONDS
     failure_threshold: Annotated[
         _Threshold,
         "Number of consecutive bad or missing results after which a step ends early because the service is broken, 1 "
@@ -117,8 +103,3 @@ class Probe(SpecModel):
         "Number of consecutive good results that are required for the service to count as healthy, 1 to 100; default "
         "1.",
     ] = 1
-
-    @classmethod
-    def normalize(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Accept `hiccupSeconds` inside `parameters` as well as at the top level."""
-        return hoist_hiccup_seconds(data)

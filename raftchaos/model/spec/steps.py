@@ -16,7 +16,7 @@ from raftchaos.model.schema.base import SchemaOverride, Shorthand, SpecModel
 from raftchaos.model.schema.errors import Path
 from raftchaos.model.schema.values import Delay, Duration, Name, StepName
 from raftchaos.model.schema.violations import ExclusiveFields, FieldConflict, Violation
-from raftchaos.model.spec.ramp import Ramp, StrengthSearch
+from raftchaos.model.spec.ramp import Ramp, StrengthRange
 from raftchaos.model.spec.targets import TargetPods, TargetService, validate_pod_targets
 
 _MAX_PARAMETERS: Final = 64
@@ -82,8 +82,8 @@ class UnconditionalStep(SpecModel):
         Meta(max_length=limits.MAX_STEP_SERVICES),
         "Kubernetes services whose pods are targeted; if omitted, the experiment's targets.",
     ] = []
-    search: Annotated[
-        StrengthSearch | None,
+    bisect: Annotated[
+        StrengthRange | None,
         "Finds the strongest fault that the service survives: {parameter, from, to}. Requires steadyState and "
         "coordinationMode: parallel.",
     ] = None
@@ -92,8 +92,8 @@ class UnconditionalStep(SpecModel):
     def validate(self) -> Violation | None:
         if sum(source is not None for source in (self.scenario, self.faults, self.orchestration)) != 1:
             return FieldConflict("exactly one of scenario, faults and orchestration")
-        if self.search is not None and self.ramp is not None:
-            return ExclusiveFields(("search", "ramp"))
+        if self.bisect is not None and self.ramp is not None:
+            return ExclusiveFields(("bisect", "ramp"))
         if self.backoff_seconds is not None and not self.retries:
             return FieldConflict("backoffSeconds only together with retries")
         return validate_pod_targets(self.target_pods, self.target_services)

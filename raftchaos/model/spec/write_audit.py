@@ -1,4 +1,4 @@
-"""The `ledger` of a load: a write audit, which checks that confirmed writes survive the faults.
+"""The `audit` of a load: a write audit, which checks that confirmed writes survive the faults.
 
 A *load* is a stream of requests that raftchaos itself sends. With a write audit, each request writes a numbered
 *record* to a data store. After the faults, the records are read back. If the load has a `command`, each request
@@ -25,7 +25,7 @@ from raftchaos.model.schema.violations import FieldConflict, MissingField, Viola
 RECORD_PLACEHOLDER: Final = "{record}"
 """The placeholder in a load's requests that is replaced by the name of a record."""
 
-Defect = Literal["lost", "doubled", "outOfOrder"]
+Defect = Literal["lost", "duplicated", "outOfOrder"]
 """A way in which the store can mishandle a confirmed write: by losing, duplicating or reordering it."""
 
 _DEFAULT_SETTLE_SECONDS: Final = 15.0
@@ -99,7 +99,7 @@ LoadUrl = Annotated[
     Meta(max_length=limits.MAX_PROBE_TEXT_LENGTH),
     Constraint(
         protocol_of,
-        "a URL, such as http://shop.example:8080/checkout; with a ledger also redis://HOST:PORT/0, rediss://, "
+        "a URL, such as http://shop.example:8080/checkout; with an audit also redis://HOST:PORT/0, rediss://, "
         "redis+sentinel://HOST:PORT/NAME, kafka://HOST:PORT/TOPIC or "
         "postgresql://USER:PASSWORD@HOST:PORT/DATABASE?sslmode=require",
     ),
@@ -171,7 +171,7 @@ class WriteAuditSpec(SpecModel):
     ] = False
     allow: Annotated[
         Annotated[list[Defect], UNIQUE_ITEMS, ONE_OR_MORE] | None,
-        "Defects that are counted but do not fail the experiment: lost, doubled, outOfOrder; if omitted, none.",
+        "Defects that are counted but do not fail the experiment: lost, duplicated, outOfOrder; if omitted, none.",
     ] = None
     retries: Annotated[
         int,
@@ -185,7 +185,7 @@ class WriteAuditSpec(SpecModel):
         "if omitted, 15. A demoted Redis master "
         "keeps confirming writes for 11 s before it discards them, so a shorter delay could miss that loss. If `read` "
         "is set and records are missing, raftchaos waits this long once more for them to appear. While no write from "
-        "after the faults is visible, it waits for up to `recoverWithinSeconds`. For jobs: how long after the faults "
+        "after the faults is visible, it waits for up to `recoveryTimeoutSeconds`. For jobs: how long after the faults "
         "to keep looking for jobs that are done twice, even if none is missing; if omitted, 0.",
     ] = None
     backlog: Annotated[
@@ -208,13 +208,15 @@ class WriteAuditSpec(SpecModel):
     def validate_for_jobs(self) -> Violation | None:
         """Check that the ledger can be used with a load that submits jobs through a command."""
         if self.read is None:
-            return MissingField("ledger.read: {file: NAME}, {command: [NAME]} or a URL that lists the completed jobs")
+            return MissingField("audit.read: {file: NAME}, {command: [NAME]} or a URL that lists the completed jobs")
         if self.read_url is not None and (protocol_of(self.read_url) != "http" or RECORD_PLACEHOLDER in self.read_url):
-            return FieldConflict("ledger.read with an HTTP URL that lists all completed jobs in one response")
+            return FieldConflict("audit.read with an HTTP URL that lists all completed jobs in one response")
         if self.before_read or self.missing_status or self.ordered or self.retries:
-            return FieldConflict("no beforeRead, missingStatus, ordered or retries in the ledger of a command")
-        if set(self.allow or ()) - {"doubled"}:
-            return FieldConflict("only doubled in ledger.allow, because jobs are neither ordered nor known to be lost")
+            return FieldConflict("no beforeRead, missingStatus, ordered or retries in the audit of a command")
+        if set(self.allow or ()) - {"duplicated"}:
+            return FieldConflict(
+                "only duplicated in audit.allow, because jobs are neither ordered nor known to be lost"
+            )
         return None
 
     def validate_for(self, url: str, request: str) -> Violation | None:
@@ -224,24 +226,24 @@ class WriteAuditSpec(SpecModel):
         `RECORD_PLACEHOLDER`.
         """
         if isinstance(self.read, CompletionSource) or self.backlog:
-            return FieldConflict("ledger.backlog, and a file or command in ledger.read, only if the load has a command")
+            return FieldConflict("audit.backlog, and a file or command in audit.read, only if the load has a command")
         protocol = protocol_of(url)
         if self.read is not None and protocol_of(self.read) != protocol:
-            return FieldConflict(f"ledger.read with the same protocol as url ({protocol})")
+            return FieldConflict(f"audit.read with the same protocol as url ({protocol})")
         if protocol == "http" and RECORD_PLACEHOLDER not in request:
             return FieldConflict(
                 f"{RECORD_PLACEHOLDER} in url, headers or body: it stands for the name of the record that is written"
             )
         if protocol == "http" and self.read is None:
-            return MissingField("ledger.read: the URL from which the records can be read back")
+            return MissingField("audit.read: the URL from which the records can be read back")
         if self.before_read is not None and protocol != "http":
-            return FieldConflict("ledger.beforeRead only with an HTTP url")
+            return FieldConflict("audit.beforeRead only with an HTTP url")
         if any(RECORD_PLACEHOLDER in text for step in self.before_read or () for text in step.templates()):
-            return FieldConflict(f"{RECORD_PLACEHOLDER} in ledger.read, not in ledger.beforeRead")
+            return FieldConflict(f"{RECORD_PLACEHOLDER} in audit.read, not in audit.beforeRead")
         if self.missing_status is not None and RECORD_PLACEHOLDER not in (self.read or ""):
-            return FieldConflict(f"ledger.missingStatus only if ledger.read contains {RECORD_PLACEHOLDER}")
+            return FieldConflict(f"audit.missingStatus only if audit.read contains {RECORD_PLACEHOLDER}")
         if self.ordered and RECORD_PLACEHOLDER in (self.read or ""):
             return FieldConflict(
-                f"ledger.ordered only if ledger.read has no {RECORD_PLACEHOLDER}: separate responses have no order"
+                f"audit.ordered only if audit.read has no {RECORD_PLACEHOLDER}: separate responses have no order"
             )
         return None

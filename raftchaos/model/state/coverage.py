@@ -3,7 +3,7 @@
 A fault reports named counters, its *effect*, because counters can be added up across targets, processes and nodes. This
 module is the only place that gives those counters a meaning. Each counter belongs to one of four groups:
 
-- `touched` counts what the fault *affected*.
+- `affected` counts what the fault *affected*.
 - `NOT_MATCHED_COUNTERS` count what the fault left alone on purpose, because the experiment did not select it.
 - *Measurements* describe the effect in more detail, such as the number of delayed bytes.
 - Every other counter is a *miss*: a part of the target that the fault could not affect.
@@ -19,38 +19,38 @@ from collections.abc import Mapping
 from enum import StrEnum
 from typing import Final, Self
 
-from raftchaos.model.state.runs import RESTARTS_COUNTER, TOUCHED_COUNTER
+from raftchaos.model.state.runs import AFFECTED_COUNTER, RESTARTS_COUNTER
 from raftchaos.records.record import Integer, Record
 
 
 class MissCause(StrEnum):
     """The reason why a fault could not affect a part of its target. Each value is also the name of a counter."""
 
-    TLS = "unread_tls"
-    COMPRESSION = "unread_compress"
-    PINNED_CERTIFICATE = "unread_pinned"
-    TUNNEL = "unread_tunnel"
-    UNKNOWN_BYTES = "unread_other"
-    CERTIFICATE_REJECTED = "distrusted"
+    TLS = "unreadable_tls"
+    COMPRESSION = "unreadable_compression"
+    PINNED_CERTIFICATE = "pinned_certificate"
+    TUNNEL = "unreadable_tunnel"
+    UNKNOWN_BYTES = "unreadable_other"
+    CERTIFICATE_REJECTED = "certificate_rejected"
     HTTP2 = "skipped_http2"
     COMPRESSED_MESSAGE = "skipped_deflate"
-    CONTENT_CODING = "unread_encoding"
-    AMBIGUOUS_HEAD = "unchanged"
-    AMBIGUOUS_LENGTH = "unfollowed_size"
-    AMBIGUOUS_LINE_BREAKS = "unfollowed_lines"
-    HEAD_TOO_LONG = "unfollowed_long"
-    NOT_HTTP_ANYMORE = "unfollowed_other"
+    CONTENT_CODING = "unreadable_encoding"
+    AMBIGUOUS_HEAD = "ambiguous_head"
+    AMBIGUOUS_LENGTH = "ambiguous_length"
+    AMBIGUOUS_LINE_BREAKS = "ambiguous_line_breaks"
+    HEAD_TOO_LONG = "head_too_long"
+    NOT_HTTP_ANYMORE = "unparsed_http"
     AMQP_FEATURE = "unsupported_amqp"
-    KAFKA_MESSAGE = "unfollowed_kafka"
-    MONGODB_MESSAGE = "unfollowed_mongo"
+    KAFKA_MESSAGE = "unparsed_kafka"
+    MONGODB_MESSAGE = "unparsed_mongodb"
     UNPROXIED_MEMBERS = "unproxied_member"
     REDIS_COMMAND = "unknown_command"
-    REDIS_SCRIPT = "unread_script"
+    REDIS_SCRIPT = "unreadable_script"
     POSSIBLE_WRITE = "possible_write"
     ALREADY_CONNECTED = "already_open"
-    OUTBOUND_NOT_REDIRECTED = "escaped"
+    OUTBOUND_NOT_REDIRECTED = "not_redirected"
     PROXY_BYPASSED = "bypassed"
-    SIGNAL_IGNORED = "ignored"
+    SIGNAL_IGNORED = "signal_ignored"
     DISRUPTION_BUDGET = "budget_blocked"
     EVICTION_FAILED = "not_evicted"
     OTHER = "missed"
@@ -71,8 +71,8 @@ OTHER_PROTOCOL_COUNTERS: Final = {
     "kafka": "skipped_kafka",
     "mongodb": "skipped_mongodb",
     "mysql": "skipped_mysql",
-    "postgresql": "skipped_postgres",
-    "websocket": "skipped_websock",
+    "postgresql": "skipped_postgresql",
+    "websocket": "skipped_websocket",
 }
 """For each protocol, the counter in which a fault for a different protocol counts the connections that use it."""
 
@@ -109,8 +109,8 @@ _TRAFFIC_MEASUREMENTS: Final = CALL_COUNTERS | {
 _CONNECTION_MEASUREMENTS: Final = frozenset(
     {"closed", "closed_before", "connections", "cut_at_end", "refused", "tls_ended", "tls_refused"}
 )
-_PACKET_MEASUREMENTS: Final = frozenset({"dropped", "held_up", "packets_in", "packets_out"})
-_PROCESS_MEASUREMENTS: Final = frozenset({"asked", "limited", "processes", "reached", "restarted", "signalled"})
+_PACKET_MEASUREMENTS: Final = frozenset({"dropped", "delayed_packets", "packets_in", "packets_out"})
+_PROCESS_MEASUREMENTS: Final = frozenset({"requested", "limited", "processes", "reached", "restarted", "signalled"})
 _KUBERNETES_MEASUREMENTS: Final = frozenset({"changed", "deleted", "evicted", RESTARTS_COUNTER})
 _MEASUREMENTS: Final = (
     _TRAFFIC_MEASUREMENTS
@@ -126,7 +126,7 @@ _CAUSE_BY_COUNTER: Final = {cause.value: cause for cause in MissCause}
 def miss_cause(counter: str) -> MissCause | None:
     """Return the cause of the miss that a counter stands for, or None if the counter is declared not to be a miss."""
     is_measurement = counter in _MEASUREMENTS or counter.endswith(_MEASUREMENT_SUFFIXES)
-    if counter == TOUCHED_COUNTER or counter in NOT_MATCHED_COUNTERS or is_measurement:
+    if counter == AFFECTED_COUNTER or counter in NOT_MATCHED_COUNTERS or is_measurement:
         return None
     return _CAUSE_BY_COUNTER.get(counter, MissCause.OTHER)
 
@@ -134,7 +134,7 @@ def miss_cause(counter: str) -> MissCause | None:
 def has_selected_calls(effect: Mapping[str, int]) -> bool:
     """Return whether a fault affected nothing but individual calls, and left others alone that did not match."""
     affected_calls = sum(effect.get(counter, 0) for counter in CALL_COUNTERS)
-    return effect.get(UNMATCHED_COUNTER, 0) > 0 and affected_calls >= effect.get(TOUCHED_COUNTER, 0)
+    return effect.get(UNMATCHED_COUNTER, 0) > 0 and affected_calls >= effect.get(AFFECTED_COUNTER, 0)
 
 
 class Miss(Record, frozen=True):
@@ -161,7 +161,7 @@ class Coverage(Record, frozen=True):
             if count > 0 and (cause := miss_cause(counter)):
                 miss_counts[cause] += count
         return cls(
-            affected=effect.get(TOUCHED_COUNTER, 0),
+            affected=effect.get(AFFECTED_COUNTER, 0),
             not_matched=sum(count for counter, count in effect.items() if counter in NOT_MATCHED_COUNTERS),
             could_not_be_affected=tuple(Miss(cause, miss_counts[cause]) for cause in MissCause if cause in miss_counts),
         )

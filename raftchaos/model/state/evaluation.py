@@ -17,7 +17,7 @@ from raftchaos.model.reasons.base import Abridged
 from raftchaos.model.reasons.execution import Reach
 from raftchaos.model.reasons.steady_state import Confounder, SteadyStateReason
 from raftchaos.model.state.dependency_calls import StoredDependencyCalls
-from raftchaos.model.state.probe_counts import CountsUnderFaults
+from raftchaos.model.state.probe_counts import CountsDuringFaults
 from raftchaos.records.record import Count, Finite, Record
 
 
@@ -41,7 +41,7 @@ class StoredProbeSummary(Record, frozen=True, omit_defaults=True):
     """The number of times that the probe could not be run."""
     latest_value: Finite | None = None
     """The numeric value of the latest response, if the probe extracts one."""
-    counts_during_faults: CountsUnderFaults = CountsUnderFaults()
+    counts_during_faults: CountsDuringFaults = CountsDuringFaults()
     """The numbers of all results and of failed results, and the longest outage, while faults were active."""
     latency_before: ResponseTimePercentiles | None = None
     """The response times before the first fault, or None if none were measured."""
@@ -51,7 +51,7 @@ class StoredProbeSummary(Record, frozen=True, omit_defaults=True):
     """The response times after the last fault."""
     latency_limit_ms: Count = 0
     """The limit on the response time, or 0 if there is none."""
-    counts_since_first_fault: CountsUnderFaults = CountsUnderFaults()
+    counts_since_first_fault: CountsDuringFaults = CountsDuringFaults()
     """The same counts from the first fault to the end of the task, including the time between faults."""
 
 
@@ -64,7 +64,7 @@ class StoredAssertionResult(Record, frozen=True, omit_defaults=True):
     """The kind of assertion, as a value of `AssertionKind`."""
     reason: AssertionReason | Confounder | Abridged
     """The evidence, or the confounder that keeps a violation from being attributed to the faults."""
-    held: bool | None = None
+    passed: bool | None = None
     """Whether the assertion held, or None if that is unknown."""
 
 

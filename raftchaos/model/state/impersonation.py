@@ -28,7 +28,7 @@ class Impersonation(Record, frozen=True, omit_defaults=True):
     groups: Annotated[tuple[_Text, ...], Meta(max_length=MAX_GROUPS)] = ()
     extra: Mapping[str, tuple[_Text, ...]] = field(default_factory=dict)
     """The API server's additional attributes for the user. Kubernetes authorizers may consult them."""
-    within: _Text = ""
+    allowed_namespace: _Text = ""
     """The only namespace that the experiment may affect, or "" for no such limit. Set only if the user is unknown."""
-    spared: tuple[_Text, ...] = ()
+    protected_namespaces: tuple[_Text, ...] = ()
     """The protected namespaces, whose pods the experiment must not affect."""

@@ -12,16 +12,18 @@ from __future__ import annotations
 from raftchaos.records.record import Count, Record
 
 
-class CountsUnderFaults(Record, frozen=True, array_like=True):
+class CountsDuringFaults(Record, frozen=True, array_like=True):
     """The results of a probe while faults were active."""
 
-    asked: Count = 0
+    total: Count = 0
     """The total number of results. For a traffic probe, the total number of requests."""
-    bad: Count = 0
+    failed: Count = 0
     """The number of failed results or requests."""
     outage_ms: Count = 0
     """The longest period in which no request was served."""
 
-    def plus(self, other: CountsUnderFaults) -> CountsUnderFaults:
+    def plus(self, other: CountsDuringFaults) -> CountsDuringFaults:
         """Combine these counts with `other`, by adding the counts and keeping the longer outage."""
-        return CountsUnderFaults(self.asked + other.asked, self.bad + other.bad, max(self.outage_ms, other.outage_ms))
+        return CountsDuringFaults(
+            self.total + other.total, self.failed + other.failed, max(self.outage_ms, other.outage_ms)
+        )

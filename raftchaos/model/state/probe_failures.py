@@ -1,7 +1,7 @@
 """The ways in which a probe, a hook, a load request, or a write audit can fail.
 
 A *probe* is a repeated check of a service's health, and a *hook* is an action before or after the faults. A *load* is a
-stream of requests that raftchaos itself sends. A *write audit* (`ledger` in documents) is a check in which a load
+stream of requests that raftchaos itself sends. A *write audit* is a check in which a load
 writes numbered records to a data *store*, and reads them back after the faults. A *peer* is a running raftchaos
 instance.
 
@@ -693,7 +693,7 @@ class RecordsDisappearing(MeasurementFailure, frozen=True, tag="recordsDisappear
 
 
 class NoRecordsListed(MeasurementFailure, frozen=True, tag="noRecordsListed"):
-    """The response from the `ledger.read` URL contains none of the confirmed records, so the URL is probably wrong."""
+    """The response from the `audit.read` URL contains none of the confirmed records, so the URL is probably wrong."""
 
     confirmed: Count
     """The number of writes that the store confirmed."""
@@ -768,7 +768,7 @@ class BacklogNotReached(MeasurementFailure, frozen=True, tag="backlogNotReached"
     """The workers do the jobs so quickly that not even half of the wanted backlog builds up."""
 
     reached: Count
-    wanted: Count
+    requested: Count
 
 
 class TooManyJobs(MeasurementFailure, frozen=True, tag="tooManyJobs"):

@@ -7,7 +7,7 @@ other document to run the experiment. Values that are out of range are rejected 
 
 A *task* is an experiment that the cluster has accepted, and a *run* is one of its steps on one node. A *probe* is a
 repeated check of the *steady state*, the conditions that a healthy service meets. A *load* is a stream of requests that
-raftchaos itself sends. A *safety net* is a built-in protection that an experiment can switch off. A *one-shot* fault,
+raftchaos itself sends. A *safeguard* is a built-in protection that an experiment can switch off. A *one-shot* fault,
 such as killing a process, cannot be reverted.
 
 A *bisection* searches for the strength at which a fault breaks the service.
@@ -35,8 +35,8 @@ from raftchaos.model.state.statuses import CoordinationMode
 from raftchaos.records.record import Count, Finite, Integer, Record, is_plain, pack
 
 MAX_SEED: Final = 2**53 - 1  # The largest integer that every JSON parser represents exactly.
-DEFAULT_RECOVER_WITHIN_SECONDS: Final = 60.0
-DEFAULT_HICCUP_SECONDS: Final = 5
+DEFAULT_RECOVERY_TIMEOUT_SECONDS: Final = 60.0
+DEFAULT_MAX_OUTAGE_SECONDS: Final = 5
 """The default length of the longest burst of failures that a probe tolerates."""
 
 _Duration = Annotated[float, Meta(gt=0, le=limits.MAX_STEP_DURATION)]
@@ -163,7 +163,7 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
 class StepStage(Record, frozen=True, omit_defaults=True):
     """The position of a step in a bisection. It is unrelated to rollout stages."""
 
-    search_name: str
+    bisection_name: str
     """The name of the bisection that this stage belongs to."""
     parameter: str
     """The name of the fault parameter that the bisection varies."""
@@ -206,8 +206,8 @@ class ResolvedStep(Record, frozen=True):
 
     The delay doubles with each further retry.
     """
-    disarmed_safety_nets: tuple[str, ...] = ()
-    """The names of the safety nets that the experiment has switched off.
+    disabled_safeguards: tuple[str, ...] = ()
+    """The names of the safeguards that the experiment has switched off.
 
     A node consults this list when it looks up the targets of the step's faults.
     """
@@ -296,7 +296,7 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     timeout_seconds: Annotated[float, Meta(gt=0, le=60.0)] = 1.0
     derives_timeout: bool = False
     """Whether `timeout_seconds` applies only before the first fault, and is then derived from the response times."""
-    hiccup_seconds: Annotated[int, Meta(ge=0, le=600)] = DEFAULT_HICCUP_SECONDS
+    max_outage_seconds: Annotated[int, Meta(ge=0, le=600)] = DEFAULT_MAX_OUTAGE_SECONDS
     """The length of the longest burst of failures that is tolerated."""
     failure_threshold: Annotated[int, Meta(ge=1, le=100)] = 3
     """The number of consecutive failures after which a step can be ended early."""
@@ -365,17 +365,17 @@ class ResolvedLoad(Record, frozen=True, omit_defaults=True):
 class AssertionKind(StrEnum):
     """The kind of an assertion. The values are the field names in documents."""
 
-    HOLDS = "holdsForShare"
-    DETECTS = "detectsWithinSeconds"
-    RECOVERS = "recoversWithinSeconds"
-    AMPLIFICATION = "retryAmplificationBelow"
-    BREAKER = "breakerOpensWithinSeconds"
-    ANOMALIES = "unexpectedAnomaliesAtMost"
-    DRAINS = "drainsWithinSeconds"
-    LEDGER = "ledger"
+    HOLDS = "minSuccessRate"
+    DETECTS = "maxDetectionSeconds"
+    RECOVERS = "maxRecoverySeconds"
+    AMPLIFICATION = "maxRetryAmplification"
+    BREAKER = "maxBreakerTripSeconds"
+    ANOMALIES = "maxUnexpectedAnomalies"
+    DRAINS = "maxDrainSeconds"
+    AUDIT = "audit"
     """The assertion that a load's confirmed writes can still be read after the faults (the *write audit*).
 
-    A document cannot list this assertion. It is added for each load that has the field `ledger`.
+    A document cannot list this assertion. It is added for each load that has the field `audit`.
     """
 
 
@@ -391,7 +391,7 @@ class ResolvedAssertion(Record, frozen=True):
     @property
     def name(self) -> str:
         """A description of the assertion in the document's own terms."""
-        if self.kind is AssertionKind.LEDGER:
+        if self.kind is AssertionKind.AUDIT:
             return f"{self.subject}: {self.kind}"
         return f"{self.subject}: {self.kind} {self.threshold:g}" if self.subject else f"{self.kind} {self.threshold:g}"
 
@@ -413,7 +413,9 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     on_no_targets: OnNoTargets = OnNoTargets.FAIL
     steady_state: Annotated[tuple[ResolvedProbe, ...], Meta(max_length=limits.MAX_PROBES + 1 + limits.MAX_LOADS)] = ()
     """The document's probes, followed by the health probe of `safety.abortOnHealthBelow` and the recovery checks."""
-    recover_within_seconds: Annotated[float, Meta(gt=0, le=limits.MAX_STEP_DURATION)] = DEFAULT_RECOVER_WITHIN_SECONDS
+    recovery_timeout_seconds: Annotated[float, Meta(gt=0, le=limits.MAX_STEP_DURATION)] = (
+        DEFAULT_RECOVERY_TIMEOUT_SECONDS
+    )
     """The time after the last fault within which the steady state must hold again."""
     assertions: Annotated[tuple[ResolvedAssertion, ...], Meta(max_length=limits.MAX_PROBES + limits.MAX_LOADS)] = ()
 
@@ -460,9 +462,9 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
         return any(step.pod_rules for step in self.steps)
 
     @property
-    def disarmed_safety_nets(self) -> list[str]:
-        """The sorted names of the safety nets that are switched off."""
-        return sorted({name for step in self.steps for name in step.disarmed_safety_nets})
+    def disabled_safeguards(self) -> list[str]:
+        """The sorted names of the safeguards that are switched off."""
+        return sorted({name for step in self.steps for name in step.disabled_safeguards})
 
     @cached_property
     def packed(self) -> bytes:

@@ -93,7 +93,7 @@ Effect = dict[str, Integer]
 `raftchaos.model.state.coverage` classifies the counters for the verdict. The constants below name the counters that are
 also read individually outside the fault's own code.
 """
-TOUCHED_COUNTER: Final = "touched"
+AFFECTED_COUNTER: Final = "affected"
 """The counter of the requests, processes or resources that a fault affected. Zero means the fault had no effect."""
 TRIAL_FAULTS_COUNTER: Final = "faults_total"
 """The number of faults that a scan has injected. It is absent if there were none."""

@@ -106,7 +106,7 @@ class InterruptReason(StrEnum):
     DEADLINE = "deadline"
     STEP_FAILED = "stepFailed"
     STEADY_STATE = "steadyState"
-    UNHEALTHY_BASELINE = "notWell"  # The service was unhealthy before the first fault.
+    UNHEALTHY_BASELINE = "unhealthyBaseline"  # The service was unhealthy before the first fault.
     UNKNOWN = "unknown"  # The health of the service could not be determined.
     BROKE = "broke"  # The service broke during a search for the strongest fault that it survives.
 
@@ -127,7 +127,7 @@ class ReasonCategory(StrEnum):
 
     STEADY_STATE = "steadyState"
     """The service did not keep its steady state."""
-    UNHEALTHY_BASELINE = "notWell"
+    UNHEALTHY_BASELINE = "unhealthyBaseline"
     """The service was unhealthy before the first fault."""
     UNKNOWN = "unknown"
     """The health of the service could not be determined."""
@@ -135,7 +135,7 @@ class ReasonCategory(StrEnum):
     """An assertion does not hold."""
     UNDECIDED = "undecided"
     """An assertion could not be decided."""
-    NO_EVIDENCE = "no evidence"
+    NO_EVIDENCE = "noEvidence"
     """A step did not take place, or a fault had too little effect."""
     STEP_FAILED = "stepFailed"
     """A failed step ended the task early."""

@@ -162,11 +162,11 @@ class _Expansion:
         if isinstance(probe["expect"], Mapping):
             # A null keeps the probe from inheriting an expectation of the application.
             probe["expect"] = {key: value for key, value in probe["expect"].items() if value is not None}
-        below_ms = _as_mapping(probe["expect"]).get("belowMs")
+        max_latency_ms = _as_mapping(probe["expect"]).get("maxLatencyMs")
         timeout = entry.get("timeoutSeconds", 0)
         # A timeout that the experiment sets is raised only if it would end before the latency limit.
-        if _is_number(below_ms) and _is_number(timeout) and 1000 * timeout < below_ms:
-            probe["timeoutSeconds"] = math.ceil(below_ms / 1000) + _TIMEOUT_MARGIN_SECONDS
+        if _is_number(max_latency_ms) and _is_number(timeout) and 1000 * timeout < max_latency_ms:
+            probe["timeoutSeconds"] = math.ceil(max_latency_ms / 1000) + _TIMEOUT_MARGIN_SECONDS
         return probe
 
     def _build_load(self, entry: Mapping[str, Any], request_index: int, path: Path) -> dict[str, Any]:

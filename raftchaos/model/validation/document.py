@@ -7,8 +7,8 @@ each experiment.
 A document with structural errors has no model. The second pass therefore reads the *raw* (plain) data where it can, so
 that the other problems of such a document are reported too.
 
-A step with `search` or `ramp` tries a fault at several strengths, and has one *variant* per strength. Any other step
-has a single variant. A step with `search` is a *bisection*, and each of its variants becomes a resolved step called a
+A step with `bisect` or `ramp` tries a fault at several strengths, and has one *variant* per strength. Any other step
+has a single variant. A step with `bisect` is a *bisection*, and each of its variants becomes a resolved step called a
 *stage*.
 
 A *probe* is a repeated check of the service's health, and a *load* is a stream of requests that raftchaos itself sends.
@@ -305,7 +305,7 @@ def _resolve_experiment(
     check_conditions(spec_context, _mapping_at(document.data, "spec"), resolved)
     for index, probe in enumerate(resolved.steady_state[: len(probe_arguments)]):
         context = ValidationContext(document.origin, (*document.prefix, "spec", "steadyState", index), problems)
-        check_thresholds(context, probe, resolved.steps, resolved.recover_within_seconds)
+        check_thresholds(context, probe, resolved.steps, resolved.recovery_timeout_seconds)
         check_load_reference(context, probe, [load.name for load in resolved.load])
     probe_names = [probe.name for probe in document.model.spec.steady_state]
     for index, assertion in enumerate(resolved.assertions[: len(document.model.spec.assertions)]):
@@ -330,7 +330,7 @@ def _uniquely_named_entries(
 
 def _check_deadline(document: Document, resolved: ResolvedOrchestration, problems: Problems) -> None:
     """Check that the steps fit into the deadline, since the task would otherwise always be cut off."""
-    stage_counts = Counter(step.stage.search_name for step in resolved.steps if step.stage is not None)
+    stage_counts = Counter(step.stage.bisection_name for step in resolved.steps if step.stage is not None)
     # A step and its `else` step are two branches, of which only one runs. The key is the step's index and the value of
     # the condition that selects the branch.
     seconds_by_branch: dict[tuple[int, bool], float] = defaultdict(float)
@@ -338,7 +338,7 @@ def _check_deadline(document: Document, resolved: ResolvedOrchestration, problem
         max_run_fraction = 1.0
         if step.stage is not None:
             # A bisection over n stages runs at most 2 * n.bit_length() of them.
-            stage_count = stage_counts[step.stage.search_name]
+            stage_count = stage_counts[step.stage.bisection_name]
             max_run_fraction = min(1.0, 2 * stage_count.bit_length() / stage_count)
         branch = (step.when.step_index, step.when.expected_value) if step.when else (index, True)
         wait_seconds = step.delay_before_seconds + (step.when.wait_seconds if step.when else 0)
@@ -389,10 +389,10 @@ def _check_pulses(
 
 
 def _check_bisections(document: Document, resolved: ResolvedOrchestration, problems: Problems) -> None:
-    """Check that the experiment's settings are compatible with its steps that have `search` or `ramp`."""
+    """Check that the experiment's settings are compatible with its steps that have `bisect` or `ramp`."""
     path = (*document.prefix, "spec")
     if resolved.steps_in_parallel and any(
-        step.get("search") or step.get("ramp")
+        step.get("bisect") or step.get("ramp")
         for _, step in iter_spec_entries(_mapping_at(document.data, "spec"), "steps")
     ):
         actual = "true together with a step that has search or ramp"
@@ -401,11 +401,11 @@ def _check_bisections(document: Document, resolved: ResolvedOrchestration, probl
     if not any(step.stage is not None for step in resolved.steps):
         return
     if resolved.mode is not CoordinationMode.PARALLEL:
-        actual = f"{resolved.mode} together with a step that has `search`"
+        actual = f"{resolved.mode} together with a step that has `bisect`"
         expected = "parallel, so that all targets get the same strength"
         problems.add(document.origin, (*path, "coordinationMode"), actual, FieldConflict(expected))
     if not any(ProbePhase.CHAOS in probe.during for probe in resolved.steady_state):
-        actual = "a step with `search`, but no probe that detects when the service breaks"
+        actual = "a step with `bisect`, but no probe that detects when the service breaks"
         problems.add(
             document.origin,
             (*path, "steadyState"),
@@ -413,7 +413,7 @@ def _check_bisections(document: Document, resolved: ResolvedOrchestration, probl
             FieldConflict("at least one probe with `chaos` in its `during`"),
         )
     elif not any(ProbePhase.AFTER in probe.during and not probe.is_recovery_check for probe in resolved.steady_state):
-        actual = "a step with `search`, but no probe that tells when the service is ready for the next strength"
+        actual = "a step with `bisect`, but no probe that tells when the service is ready for the next strength"
         problems.add(
             document.origin,
             (*path, "steadyState"),
@@ -421,9 +421,9 @@ def _check_bisections(document: Document, resolved: ResolvedOrchestration, probl
             FieldConflict("at least one probe with `after` in its `during`"),
         )
     if resolved.iterations > 1:
-        actual = f"{resolved.iterations} together with a step that has `search`"
+        actual = f"{resolved.iterations} together with a step that has `bisect`"
         problems.add(
-            document.origin, (*path, "maxIterations"), actual, FieldConflict("1, because a search runs only once")
+            document.origin, (*path, "maxIterations"), actual, FieldConflict("1, because a bisection runs only once")
         )
 
 
@@ -441,7 +441,7 @@ def _check_rollout(document: Document, resolved: ResolvedOrchestration, problems
             f"maxIterations {resolved.iterations}",
             "maxIterations 1, because each stage is an iteration",
         ),
-        (not has_bisection, "a step that has `search`", "either a rollout or a search, not both"),
+        (not has_bisection, "a step that has `bisect`", "either a rollout or a bisection, not both"),
         (
             has_chaos_probe,
             "no probe that detects when the service breaks",
@@ -472,7 +472,7 @@ def _build_experiment(
                 resolved_step = _build_step(model, step, variant, when)
             else:
                 nested_step = nested[step.orchestration].steps[index]
-                resolved_step = embed_nested_step(step.name, nested_step, tuple(spec.safety.disarm), when)
+                resolved_step = embed_nested_step(step.name, nested_step, tuple(spec.safety.disable_safeguards), when)
             steps.append(replace(resolved_step, retarget=spec.retarget == "replacements"))
     # The assertions about a proxy count its requests, and `rate_limit` rejects those above a rate.
     request_rate_matters = any(assertion.proxy for assertion in spec.assertions) or any(
@@ -505,7 +505,7 @@ def _build_experiment(
         variables=variables_in_conditions(steps, spec.variables),
         on_no_targets=OnNoTargets(spec.target_nodes.on_no_targets),
         steady_state=tuple(steady_state),
-        recover_within_seconds=spec.recover_within_seconds,
+        recovery_timeout_seconds=spec.recovery_timeout_seconds,
         load=tuple(load.resolve() for load in spec.load),
         assertions=(
             *(assertion.resolve() for assertion in spec.assertions),
@@ -523,8 +523,8 @@ def _build_step(
     model: ChaosOrchestration, step: UnconditionalStep, variant: StepVariant, when: Condition | None
 ) -> ResolvedStep:
     stage = None
-    if step.search is not None and variant.strength is not None:
-        stage = StepStage(step.name, step.search.parameter, float(variant.strength))
+    if step.bisect is not None and variant.strength is not None:
+        stage = StepStage(step.name, step.bisect.parameter, float(variant.strength))
     return ResolvedStep(
         name=step.name if variant.strength is None else f"{step.name} {variant.strength:g}",
         scenario=step.scenario or ", ".join(fault.type for fault in variant.faults),
@@ -534,7 +534,7 @@ def _build_step(
         continue_on_failure=step.continue_on_failure,
         retries=1 if step.retries is None else step.retries,
         backoff_seconds=step.effective_backoff_seconds,
-        disarmed_safety_nets=tuple(model.spec.safety.disarm),
+        disabled_safeguards=tuple(model.spec.safety.disable_safeguards),
         stage=stage,
         pod_rules=resolve_pod_rules(step, model.spec, model.metadata.namespace or "default"),
         when=when,

@@ -292,7 +292,7 @@ def reject_nulls_and_references(
 def _is_inside_body(relative_path: Path, body_key: str | None) -> bool:
     """Return whether a path, which starts with the name of a parameter, leads to a value within a message body."""
     match relative_path:
-        case ("login" | "sequence", int(), "body", _, *_) | ("ledger", "beforeRead", int(), "body", _, *_):
+        case ("login" | "sequence", int(), "body", _, *_) | ("audit", "beforeRead", int(), "body", _, *_):
             return True
         case (key, _, *_):
             return key == body_key

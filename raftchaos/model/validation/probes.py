@@ -1,7 +1,7 @@
 """Validation and resolution of probes, hooks and assertions.
 
 A *probe* is a repeated check of a service's health. A *hook* is an action before or after the faults, and an
-*assertion* is a condition on the whole experiment. A step with `search` tries a fault at several strengths, and expands
+*assertion* is a condition on the whole experiment. A step with `bisect` tries a fault at several strengths, and expands
 into one *stage* per strength.
 
 Each probe type has model classes that validate `parameters` and `expect` and supply their defaults. Further checks
@@ -24,7 +24,7 @@ from raftchaos.model.schema.validator import parse_model
 from raftchaos.model.schema.violations import FieldConflict, UnknownReference
 from raftchaos.model.spec.assertions import SUBJECT_FIELDS
 from raftchaos.model.spec.hooks import Hook
-from raftchaos.model.spec.steady_state import Probe, hoist_hiccup_seconds, resolve_source_nodes
+from raftchaos.model.spec.steady_state import Probe, resolve_source_nodes
 from raftchaos.model.state.resolved import (
     AssertionKind,
     HookAt,
@@ -61,7 +61,6 @@ def parse_probe_arguments(context: ValidationContext, probe: Mapping[str, Any]) 
     type_ = probe.get("type")
     if not isinstance(type_, str) or type_ not in PROBES:
         return None
-    probe = hoist_hiccup_seconds(probe)
     arguments: dict[str, Mapping[str, Any]] = {}
     initial_problem_count = len(context.problems.recorded)
     for section, model_class in (("parameters", probe_type(type_).parameters), ("expect", probe_type(type_).expect)):
@@ -112,7 +111,7 @@ def resolve_probe(
         interval_seconds=model.interval_seconds or _DEFAULT_INTERVAL_SECONDS,
         allows_extra_checks=allows_extra_checks,
         expects_scattered_errors=allows_extra_checks and expects_scattered_errors,
-        hiccup_seconds=model.hiccup_seconds,
+        max_outage_seconds=model.max_outage_seconds,
         failure_threshold=model.failure_threshold,
         success_threshold=model.success_threshold,
     )
@@ -136,7 +135,7 @@ def recovery_checks(load_names: Sequence[str], probes: Sequence[ResolvedProbe]) 
             name=load_name if load_name not in probe_names else f"load/{number}",
             type="traffic",
             parameters={"load": load_name},
-            expect={"errorShareBelow": DEFAULT_ERROR_SHARE},
+            expect={"maxErrorRate": DEFAULT_ERROR_SHARE},
             during=(ProbePhase.BEFORE, ProbePhase.AFTER),
             is_recovery_check=True,
         )
@@ -169,28 +168,30 @@ def check_load_reference(context: ValidationContext, probe: ResolvedProbe, loads
 
 def _min_stage_seconds(probe: ResolvedProbe) -> float:
     """Return how long a stage must last for this probe to determine whether the service survives it."""
-    # `hiccup_seconds` is the longest burst of failures that the probe tolerates. A burst is measured from its first
+    # `max_outage_seconds` is the longest burst of failures that the probe tolerates. A burst is measured from its first
     # failed sample to its last, so the probe needs extra time to detect a longer burst.
-    return probe.hiccup_seconds + (_TRAFFIC_MARGIN_SECONDS if probe.type == "traffic" else 2 * probe.interval_seconds)
+    return probe.max_outage_seconds + (
+        _TRAFFIC_MARGIN_SECONDS if probe.type == "traffic" else 2 * probe.interval_seconds
+    )
 
 
 def check_thresholds(
-    context: ValidationContext, probe: ResolvedProbe, steps: Sequence[ResolvedStep], recover_within_seconds: float
+    context: ValidationContext, probe: ResolvedProbe, steps: Sequence[ResolvedStep], recovery_timeout_seconds: float
 ) -> None:
     """Report timing settings with which a probe could never reach a result.
 
     There are three cases: the latency threshold exceeds the timeout, a step is too short to be evaluated, or
     `successThreshold` consecutive checks take longer than the time allowed for recovery.
     """
-    max_latency_ms = probe.expect.get("belowMs")
+    max_latency_ms = probe.expect.get("maxLatencyMs")
     timeout = probe.timeout_seconds
     if max_latency_ms is not None and max_latency_ms > 1000 * timeout:
         actual = f"{max_latency_ms:g}, but the timeout is {1000 * timeout:g} ms"
         context.problems.add(
             context.origin,
-            (*context.path, "expect", "belowMs"),
+            (*context.path, "expect", "maxLatencyMs"),
             actual,
-            FieldConflict("a timeoutSeconds that is at least as long as belowMs"),
+            FieldConflict("a timeoutSeconds that is at least as long as maxLatencyMs"),
         )
     is_traffic_probe = probe.type == "traffic"
     needed_seconds = _min_stage_seconds(probe)
@@ -199,11 +200,11 @@ def check_thresholds(
     )
     if ProbePhase.CHAOS in probe.during and shortest_stage_seconds < needed_seconds:
         actual = (
-            f"{probe.hiccup_seconds}, but a stage lasts only {shortest_stage_seconds:g} s: "
+            f"{probe.max_outage_seconds}, but a stage lasts only {shortest_stage_seconds:g} s: "
             "too short to show what the service survives"
         )
-        expected = f"a smaller hiccupSeconds, or stages of at least {needed_seconds:g} s"
-        context.problems.add(context.origin, (*context.path, "hiccupSeconds"), actual, FieldConflict(expected))
+        expected = f"a smaller maxOutageSeconds, or stages of at least {needed_seconds:g} s"
+        context.problems.add(context.origin, (*context.path, "maxOutageSeconds"), actual, FieldConflict(expected))
     interval = probe.interval_seconds
     shortest_step_seconds = min((step.duration_seconds for step in steps if step.runs_full_duration), default=interval)
     if ProbePhase.CHAOS in probe.during and not is_traffic_probe and shortest_step_seconds < interval:
@@ -214,10 +215,10 @@ def check_thresholds(
         expected = f"a shorter interval, or steps of at least {2 * interval:g} s"
         context.problems.add(context.origin, (*context.path, "intervalSeconds"), actual, FieldConflict(expected))
     recovery_seconds = probe.success_threshold * interval
-    if ProbePhase.AFTER in probe.during and not is_traffic_probe and recovery_seconds > recover_within_seconds:
+    if ProbePhase.AFTER in probe.during and not is_traffic_probe and recovery_seconds > recovery_timeout_seconds:
         actual = (
             f"{probe.success_threshold}, which takes {recovery_seconds:g} s at this interval, "
-            f"but recoverWithinSeconds is {recover_within_seconds:g} s"
+            f"but recoveryTimeoutSeconds is {recovery_timeout_seconds:g} s"
         )
         context.problems.add(
             context.origin,
@@ -236,8 +237,8 @@ def _check_drain_assertion(
         context.problems.add(
             context.origin, (*context.path, "load"), format_value(assertion.subject), violation, word=assertion.subject
         )
-    if assertion.threshold > experiment.recover_within_seconds:
-        conflict = FieldConflict(f"at most recoverWithinSeconds, which is {experiment.recover_within_seconds:g}")
+    if assertion.threshold > experiment.recovery_timeout_seconds:
+        conflict = FieldConflict(f"at most recoveryTimeoutSeconds, which is {experiment.recovery_timeout_seconds:g}")
         context.problems.add(context.origin, (*context.path, str(assertion.kind)), f"{assertion.threshold:g}", conflict)
 
 
@@ -292,9 +293,9 @@ def check_assertion(
     elif assertion.kind is AssertionKind.RECOVERS and ProbePhase.AFTER not in probe.during:
         actual = "a probe that need not hold after the faults"
         expected = "`after` in the `during` of this probe"
-    elif assertion.kind is AssertionKind.RECOVERS and assertion.threshold > experiment.recover_within_seconds:
+    elif assertion.kind is AssertionKind.RECOVERS and assertion.threshold > experiment.recovery_timeout_seconds:
         field = str(assertion.kind)
-        expected = f"at most recoverWithinSeconds, which is {experiment.recover_within_seconds:g}"
+        expected = f"at most recoveryTimeoutSeconds, which is {experiment.recovery_timeout_seconds:g}"
         actual = f"{assertion.threshold:g}"
     if actual:
         context.problems.add(context.origin, (*context.path, field), actual, FieldConflict(expected))

@@ -8,7 +8,7 @@ experiment.
 
 A step can select Kubernetes pods itself. If it does not, it inherits the selection of its experiment's spec.
 
-A *raw* step or spec is the document's plain data. A step with `ramp` or `search` tries its faults at several strengths,
+A *raw* step or spec is the document's plain data. A step with `ramp` or `bisect` tries its faults at several strengths,
 and has one *variant* per strength. An ordinary step has a single variant.
 """
 
@@ -156,13 +156,15 @@ def expand_nested_step(
     return [StepVariant(step.faults, None) for step in experiment.steps] or None
 
 
-def embed_nested_step(name: str, step: ResolvedStep, disarm: tuple[str, ...], when: Condition | None) -> ResolvedStep:
+def embed_nested_step(
+    name: str, step: ResolvedStep, disabled_safeguards: tuple[str, ...], when: Condition | None
+) -> ResolvedStep:
     """Return a step of a nested experiment, adapted to replace the outer step called `name`.
 
-    `disarm` names the safety nets (built-in protections) that the outer experiment switches off. `when` is the outer
-    step's condition.
+    `disabled_safeguards` names the safeguards (built-in protections) that the outer experiment switches off. `when` is
+    the outer step's condition.
     """
-    return replace(step, name=f"{name}: {step.name}", disarmed_safety_nets=disarm, when=when)
+    return replace(step, name=f"{name}: {step.name}", disabled_safeguards=disabled_safeguards, when=when)
 
 
 def check_step_count(context: ValidationContext, count: int) -> None:

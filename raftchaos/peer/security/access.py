@@ -62,10 +62,10 @@ class AccessManager:
         await self.peer.write(CreateToken(token.id, name, role, token.digest, seconds))
         return chain, identity.contexts.authorities.decode()
 
-    async def create_join_token(self, seconds: float, single: bool) -> IssuedToken:
-        """Create a join token that is valid for `seconds`, and for only one join if `single` is true."""
+    async def create_join_token(self, seconds: float, single_use: bool) -> IssuedToken:
+        """Create a join token that is valid for `seconds`, and for only one join if `single_use` is true."""
         token = new_join_token(self._require_identity().fingerprint)
-        outcome = await self.peer.write(CreateJoinToken(token.id, token.public_key, seconds, single))
+        outcome = await self.peer.write(CreateJoinToken(token.id, token.public_key, seconds, single_use))
         return IssuedToken(token.id, token.text, outcome.result["expires"])
 
     async def revoke_token(self, token: str) -> str:
@@ -91,7 +91,7 @@ class AccessManager:
 
     async def spend_join_token(self, body: JoinBody) -> None:
         """Record the use of a joining peer's token. Raises `Unauthenticated` if the token is not valid."""
-        await self.peer.write(SpendJoinToken(body.token, body.name, body.directory))
+        await self.peer.write(SpendJoinToken(body.token, body.name, body.directory_id))
 
     def validate_join(self, body: JoinBody) -> str | None:
         """Validate a join request before the cluster records anything about the joining peer.
@@ -104,12 +104,12 @@ class AccessManager:
                 local peer cannot sign certificates.
             UsageError: If a host name is not valid in a certificate.
         """
-        if body.directory in self.peer.state.access.revoked_directories:
+        if body.directory_id in self.peer.state.access.revoked_directories:
             raise Refused(
                 f"the data directory of {body.name} belonged to a node that was removed",
                 hint="start the peer with an empty data directory (--data-dir)",
             )
-        wants_certificate = bool(body.request)
+        wants_certificate = bool(body.csr)
         cluster_has_own_ca = self.identity is not None and not self.identity.uses_external_ca
         if wants_certificate != cluster_has_own_ca:
             request_phrase = (
@@ -124,7 +124,7 @@ class AccessManager:
             return None
         self.signing_authority()  # Raises if this peer cannot sign.
         subject_alt_names(body.hosts)  # Raises if a host name is invalid.
-        return public_key_digest(public_key_from_csr(body.request.encode()))
+        return public_key_digest(public_key_from_csr(body.csr.encode()))
 
     def signing_authority(self) -> CertificateAuthority:
         """Return the CA that signs certificates, with its key.
@@ -155,9 +155,9 @@ class AccessManager:
 
     def sign_join(self, body: JoinBody) -> tuple[str, str] | None:
         """Return a joining peer's certificate and the CAs to trust as PEM, or None if it requested no certificate."""
-        if self.identity is None or not body.request:
+        if self.identity is None or not body.csr:
             return None
-        chain = self.identity.sign(self.signing_authority(), body.request, body.name, body.directory, body.hosts)
+        chain = self.identity.sign(self.signing_authority(), body.csr, body.name, body.directory_id, body.hosts)
         return chain, self.identity.contexts.authorities.decode()
 
     def _describe_tls_mode(self) -> str:

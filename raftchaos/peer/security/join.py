@@ -24,7 +24,7 @@ from raftchaos.identity.joining import HANDSHAKE_TIMEOUT_SECONDS, fetch_pinned_c
 from raftchaos.identity.private_files import check_private_file
 from raftchaos.identity.tls import explain_tls_error, peer_context
 from raftchaos.identity.tokens import JoinToken, parse_join_token
-from raftchaos.model.api.cluster import JoinAnswer, JoinBody
+from raftchaos.model.api.cluster import JoinBody, JoinResponse
 from raftchaos.network.address import format_address, is_loopback, parse_address
 from raftchaos.network.blocking_http import HttpEndpoint
 
@@ -71,7 +71,7 @@ def check_reachable(raft_address: str, members: Iterable[str]) -> None:
 
 async def join_with_token(
     address: str, token: JoinToken, body: JoinBody, *, now: float, trusted: bytes = b""
-) -> JoinAnswer:
+) -> JoinResponse:
     """Send a join request and return the response. The request goes only to peers of the token's cluster.
 
     If the contacted peer lacks the CA's key, it refuses and lists the addresses of other peers to ask (in the error
@@ -117,7 +117,7 @@ def _find_token_authority(trusted_pem: bytes, token: JoinToken) -> bytes:
 
 async def _request_join(
     address: str, context: ssl.SSLContext, token: JoinToken, body: JoinBody, now: float
-) -> JoinAnswer:
+) -> JoinResponse:
     try:
         connection = await PeerConnection.open(HttpEndpoint(address, context), HANDSHAKE_TIMEOUT_SECONDS)
     except ConnectError as error:
@@ -143,7 +143,7 @@ async def _request_join(
         connection.close()
     try:
         if status < 400:
-            return msgspec.json.decode(response, type=JoinAnswer)
+            return msgspec.json.decode(response, type=JoinResponse)
         remote_error = error_from_problem(response)
     except ValueError:
         raise Unreachable(f"{address} sent an invalid response to the join request") from None

@@ -43,7 +43,7 @@ class HttpProber(Prober):
         json_path = self._expect.body and self._expect.body.json_path
         if json_path and sequence.response is not None and sequence.is_at_last_request:
             self.measured_value = call_with_cpu_limit(number_at, json_path, sequence.response)
-        return failure or check_latency(self._expect.below_ms, sequence.elapsed_ms)
+        return failure or check_latency(self._expect.max_latency_ms, sequence.elapsed_ms)
 
     def pending_operation(self) -> PendingOperation | None:
         """Return the preparatory operation that is still in progress, such as a DNS lookup, or None."""

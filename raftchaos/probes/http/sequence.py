@@ -138,7 +138,7 @@ class SequenceRun:
             self.elapsed_ms += elapsed_ms
             if failure := self._process(request, rendered.url, response, renderer.used_secrets, check):
                 return failure
-            if failure := check_latency((request.expect or _NO_EXPECTATION).below_ms, elapsed_ms):
+            if failure := check_latency((request.expect or _NO_EXPECTATION).max_latency_ms, elapsed_ms):
                 return failure
         return None
 

@@ -1,7 +1,7 @@
 """The write audit's client for a service that stores and returns records over HTTP.
 
 A *write audit* writes numbered records and reads them back after the faults, to detect lost or duplicated writes. Its
-*load* is the stream of HTTP requests that write the records. The load's `ledger` field holds the audit's settings.
+*load* is the stream of HTTP requests that write the records. The load's `audit` field holds the audit's settings.
 """
 
 from __future__ import annotations
@@ -93,13 +93,13 @@ class HttpStore(Store):
     ) -> None:
         """Create a client. `write_checker` decides which responses confirm a write, and is None for a reader."""
         super().__init__(url, load, audit_id, access)
-        self.preserves_order = load.ledger is not None and load.ledger.ordered
+        self.preserves_order = load.audit is not None and load.audit.ordered
         self.reads_all_records = RECORD_PLACEHOLDER in url
         self._name_pattern = re.compile(rb"%s-(\d{1,9})-r" % audit_id.encode())
         self._session = session
         self._preceding_requests = session.plan.read_requests[:-1]
         self._write_checker = write_checker
-        self._missing_statuses = (load.ledger and load.ledger.missing_status) or _NOT_FOUND_STATUSES
+        self._missing_statuses = (load.audit and load.audit.missing_status) or _NOT_FOUND_STATUSES
 
     def _insert_record_name(self, text: str, number: int) -> str:
         """Replace the placeholder in `text` with the name of a record.

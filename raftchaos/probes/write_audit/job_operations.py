@@ -75,7 +75,7 @@ class JobOperations:
         return plugin_command(self._plugin_dir, argv)
 
     def _open_reader(self, ledger_id: str) -> CompletionReader:
-        source = self._load.ledger and self._load.ledger.read
+        source = self._load.audit and self._load.audit.read
         assert isinstance(source, CompletionSource), "the load process requests a URL itself"
         if source.file is None:
             return CommandReader(self._command(source.command), ledger_id)

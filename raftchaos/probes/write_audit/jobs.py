@@ -114,8 +114,8 @@ class JobRecorder:
         self, assignment: WriteAuditRequest, access: ProbeAccess, has_lease: Callable[[], bool], key: str = ""
     ) -> None:
         load = assignment.load_parameters
-        assert load.ledger is not None
-        self._spec = load.ledger
+        assert load.audit is not None
+        self._spec = load.audit
         self._timeout_seconds = load.timeout_seconds
         self._has_lease = has_lease
         self._assignment = assignment
@@ -129,7 +129,7 @@ class JobRecorder:
             self._tracker,
             timeout_seconds=load.timeout_seconds,
             backlog=-(-self._spec.backlog // assignment.sender_count),  # This node's share, rounded up.
-            allows_doubled="doubled" in (self._spec.allow or ()),
+            allows_duplicates="duplicated" in (self._spec.allow or ()),
         )
         self._opened_at = self._tracker.now()
         self._before_faults_at = self._opened_at
@@ -181,7 +181,7 @@ class JobRecorder:
         return 0, failure
 
     async def run(self) -> None:
-        """Keep up the backlog until the faults begin, verify the jobs after them, and then wait until canceled."""
+        """Keep up the backlog until the faults begin, verify the jobs after them, and then wait until cancelled."""
         async with self._tracker:
             while not self._assignment.is_due:
                 await self._wake.wait()

@@ -2,7 +2,7 @@
 
 A *load* is a stream of requests at a constant rate. Here, each request writes a numbered record to a data store. A
 write is *confirmed* if the store acknowledges it. The *write audit* compares the stored records with its own log of
-writes, which reveals confirmed writes that were lost, duplicated or reordered. The load's `ledger` field holds the
+writes, which reveals confirmed writes that were lost, duplicated or reordered. The load's `audit` field holds the
 audit's settings.
 """
 
@@ -80,8 +80,8 @@ class WriteAuditRecorder:
             key: The load's unique ID, which is needed to obtain its secrets.
         """
         load = self._load = assignment.load_parameters
-        assert load.ledger is not None
-        self._audit_spec = load.ledger
+        assert load.audit is not None
+        self._audit_spec = load.audit
         self._has_lease = has_lease
         self._assignment = assignment
         self._audit_id = f"raftchaos-{secrets.token_hex(6)}"
@@ -155,7 +155,7 @@ class WriteAuditRecorder:
         """
         number = self._write_log.begin_write(self._elapsed_seconds())
         is_after_faults = self._verification_due.is_set()
-        is_confirmed = False  # A canceled write is recorded as unconfirmed.
+        is_confirmed = False  # A cancelled write is recorded as unconfirmed.
         try:
             status, failure = await self._write_with_retries(number)
             is_confirmed = failure is None
@@ -189,7 +189,7 @@ class WriteAuditRecorder:
     # ---- Verification after the faults
 
     async def run(self) -> None:
-        """Verify the writes once the store has recovered. Then wait until canceled, and close the connections."""
+        """Verify the writes once the store has recovered. Then wait until cancelled, and close the connections."""
         try:
             await self._verification_due.wait()
             # A store that does not recover is reported by the load's recovery check, but its records are still read.
@@ -286,9 +286,9 @@ def _open_stores(
     load: LoadParameters, audit_id: str, access: ProbeAccess, key: str, write_checker: ResponseChecker
 ) -> tuple[Store, Store]:
     """Return the clients for writing and for reading. Reads use their own connections, and may have their own URL."""
-    assert load.ledger is not None
+    assert load.audit is not None
     assert load.url is not None
-    read_url = load.ledger.read_url or load.url
+    read_url = load.audit.read_url or load.url
     protocol = protocol_of(load.url)
     if protocol == "http":
         return open_http_stores(load, read_url, audit_id, access, key, write_checker=write_checker)

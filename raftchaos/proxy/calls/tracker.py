@@ -122,7 +122,7 @@ class CallTracker:
             toxic.on_reply_complete(call, now)
 
     def abandon(self, call: ActiveCall | None, outcome: CallOutcome) -> None:
-        """End a call that will get no reply although its connection stays open, such as a canceled HTTP/2 stream."""
+        """End a call that will get no reply although its connection stays open, such as a cancelled HTTP/2 stream."""
         if call is not None and call in self._open_calls:
             self._close_call(call, outcome)
 

@@ -159,7 +159,7 @@ class ProxyClient:
         self._lock = asyncio.Lock()
         self._last_request_id = 0
         self._role = ""
-        self._needs_reconnect = False  # This is set when a call was canceled midway.
+        self._needs_reconnect = False  # This is set when a call was cancelled midway.
 
     @classmethod
     async def connect(cls, path: Path, *, timeout: float = limits.CONTROL_CALL_TIMEOUT) -> Self:

@@ -36,7 +36,7 @@ def is_reaper_running(lock: Path) -> bool:
 
 
 async def keep_reaper_running(table: FaultTable, command: Sequence[str], lock: Path, has_faults: asyncio.Event) -> None:
-    """Check for a reaper periodically while `has_faults` is set, and start one if needed. Runs until canceled.
+    """Check for a reaper periodically while `has_faults` is set, and start one if needed. Runs until cancelled.
 
     Starting a reaper is always safe, because a new reaper exits immediately if another is already running.
     """

@@ -125,7 +125,7 @@ class ProxyProcessHandle:
     async def wait_or_kill(self, timeout: float) -> None:
         """Wait for the process to exit, and release the handle.
 
-        Kill the process if it is still running after `timeout` seconds, or if this call is canceled.
+        Kill the process if it is still running after `timeout` seconds, or if this call is cancelled.
         """
         try:
             async with asyncio.timeout(timeout):

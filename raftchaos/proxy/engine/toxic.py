@@ -102,30 +102,30 @@ class FaultResponse(Struct, frozen=True):
 class EffectCounters:
     """The named counters of what a fault has done, together called its *effect*.
 
-    Every fault has the counter `touched`: the number of connections, requests or bytes that it actually affected. Any
+    Every fault has the counter `affected`: the number of connections, requests or bytes that it actually affected. Any
     other counter is a miss, unless `raftchaos.model.state.coverage` declares it to be something else.
     """
 
     __slots__ = ("_counts", "connections_seen", "counts_calls", "delays", "on_call_affected")
 
     def __init__(self) -> None:
-        self._counts: defaultdict[str, float] = defaultdict(int, touched=0)
+        self._counts: defaultdict[str, float] = defaultdict(int, affected=0)
         self.connections_seen = 0
         """The number of connections seen. If all counters are 0, `report` adds it to show that there was traffic."""
         self.counts_calls = False
-        """Whether `touched` is the counter `calls`, because a fault that acts on bytes is limited to single calls."""
+        """Whether `affected` is the counter `calls`, because a fault that acts on bytes is limited to single calls."""
         self.delays = LogHistogram()
         """The injected delays in milliseconds. When the fault is injected, a shared histogram replaces this one."""
         self.on_call_affected: Callable[[], None] = lambda: None
         """Called whenever the fault affects an individual call. It is set when the fault is injected."""
 
     def add_delay(self, seconds: float, counter: str = "") -> None:
-        """Record a delay. If `counter` is given, also increment that counter and `touched`."""
+        """Record a delay. If `counter` is given, also increment that counter and `affected`."""
         counts = self._counts
         counts["delayedMs"] += seconds * 1000
         self.delays.add(seconds * 1000)
         if counter:
-            counts["touched"] += 1
+            counts["affected"] += 1
             counts[counter] += 1
             if counter in CALL_COUNTERS:
                 self.on_call_affected()
@@ -135,8 +135,8 @@ class EffectCounters:
         self._counts[name] += amount
 
     def add_affected(self, name: str, amount: float = 1) -> None:
-        """Add `amount` to a counter and to `touched`. Use this for traffic that the fault has affected."""
-        self._counts["touched"] += amount
+        """Add `amount` to a counter and to `affected`. Use this for traffic that the fault has affected."""
+        self._counts["affected"] += amount
         self._counts[name] += amount
         if name in CALL_COUNTERS:
             self.on_call_affected()
@@ -145,7 +145,7 @@ class EffectCounters:
         """Return all counters, rounded to integers."""
         counts = {str(name): round(amount) for name, amount in self._counts.items()}
         if self.counts_calls:
-            counts["touched"] = counts.get("calls", 0)
+            counts["affected"] = counts.get("calls", 0)
         if self.connections_seen and not any(counts.values()):
             return {**counts, "connections": self.connections_seen}
         return counts
@@ -320,7 +320,7 @@ class TrafficFault(ABC):
     """The name of the fault in experiment documents. A subclass that defines it is registered in `FAULTS`."""
     event_type: ClassVar[str] = "fault"
     """The event type under which the traffic statistics count the fault's actions."""
-    event_counter: ClassVar[str] = "touched"
+    event_counter: ClassVar[str] = "affected"
     """The effect counter that holds the number of events of `event_type`."""
     exempt_probes: Sequence[KubeletProbe] = ()
     """The Kubernetes health probes that the fault must not affect."""

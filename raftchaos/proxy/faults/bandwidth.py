@@ -64,7 +64,7 @@ class Bandwidth(ConnectionFault):
 
     type: ClassVar[str] = "bandwidth"
     event_type: ClassVar[str] = SHAPED
-    # Events are counted as connections, because the default counter (`touched`) counts bytes for this fault.
+    # Events are counted as connections, because the default counter (`affected`) counts bytes for this fault.
     event_counter: ClassVar[str] = "connections"
 
     def __init__(self, parameters: BandwidthParameters, seed: int) -> None:

@@ -145,13 +145,13 @@ class HttpFault(TrafficFault):
 
     def __init__(self, parameters: ProxyParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self.sends_name_header = getattr(parameters, "name_fault", False)
+        self.sends_name_header = getattr(parameters, "add_fault_header", False)
 
     def can_affect(self, call: CallDescription) -> bool:
         return call.protocol is CallProtocol.HTTP
 
     def add_name_header(self, head: MutableHead) -> None:
-        """If the parameter `nameFault` is set, add a response header that identifies this fault."""
+        """If the parameter `addFaultHeader` is set, add a response header that identifies this fault."""
         if self.sends_name_header:
             head.add(FAULT_NAME_HEADER, self.type.encode())
 

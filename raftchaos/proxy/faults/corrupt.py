@@ -56,7 +56,7 @@ class Corrupt(ConnectionFault):
     """
 
     type: ClassVar[str] = "corrupt"
-    # Events are counted as connections, because the default counter (`touched`) counts bytes for this fault.
+    # Events are counted as connections, because the default counter (`affected`) counts bytes for this fault.
     event_counter: ClassVar[str] = "connections"
 
     def __init__(self, parameters: CorruptParameters, seed: int) -> None:

@@ -108,7 +108,7 @@ class Grpc(HttpFault):
         self.fault_name_headers: HeaderList = (
             [(FAULT_NAME_HEADER.lower(), self.type.encode())] if self.sends_name_header else []
         )
-        """The response headers that identify this fault. The list is empty unless the parameter `nameFault` is set."""
+        """The response headers that identify this fault. It is empty unless `addFaultHeader` is set."""
         default_status = None if self.action == "abort" else "UNAVAILABLE"
         status = parameters.status or default_status
         self.trailers = None if status is None else self._status_trailers(status, parameters.message)

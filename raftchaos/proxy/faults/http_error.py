@@ -42,8 +42,8 @@ class HttpError(HttpFault):
     """Selects requests by a pattern and builds their error responses.
 
     The pattern `random` selects each request independently. With `burst`, each randomly selected request starts a
-    series of `errorsInRow` errors. With `sequential`, the first `errorsInRow` requests of each client fail. If
-    `passesInRow` is set, the next `passesInRow` requests succeed, and the cycle repeats.
+    series of `consecutiveErrors` errors. With `sequential`, the first `consecutiveErrors` requests of each client fail.
+    If `consecutivePasses` is set, the next `consecutivePasses` requests succeed, and the cycle repeats.
     """
 
     type: ClassVar[str] = "http_error"
@@ -59,8 +59,8 @@ class HttpError(HttpFault):
         self.delay_seconds = parameters.delay_ms / 1000
         """The delay before the error is sent. Reverting the fault ends the delay."""
         self._pattern = parameters.pattern
-        self._errors_in_row = parameters.errors_in_row
-        self._passes_in_row = parameters.passes_in_row or 0
+        self._errors_in_row = parameters.consecutive_errors
+        self._passes_in_row = parameters.consecutive_passes or 0
         # The parameter `per` defines what identifies a client, such as its address or a header.
         self._client_key = ClientKey(parameters.per)
         self._errors_left_in_burst = 0

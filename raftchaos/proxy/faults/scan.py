@@ -22,7 +22,7 @@ from raftchaos.errors import FaultRefused
 from raftchaos.model.faults.proxy.scan import ScanParameters
 from raftchaos.model.reasons.scan import ScanClientLost, ScanDisturbed, ScanObstacle, ScanTraceLost
 from raftchaos.model.scan.trials import Trace, TrialFault, merge_traces
-from raftchaos.model.state.runs import TOUCHED_COUNTER, TRIAL_FAULTS_COUNTER
+from raftchaos.model.state.runs import AFFECTED_COUNTER, TRIAL_FAULTS_COUNTER
 from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.toxic import FAULTS, ClientInfo, Toxic, TrafficFault
@@ -146,10 +146,10 @@ class Scan(TrafficFault):
         effective_faults = []
         for hosted in (*self._reverted, *self._hosted.values()):
             count = hosted.fault.affected_call_count
-            self.effect.add(TOUCHED_COUNTER, count - hosted.reported_calls)
+            self.effect.add(AFFECTED_COUNTER, count - hosted.reported_calls)
             hosted.reported_calls = count
             counts[hosted.definition.id] = count
-            if count or hosted.fault.effect.report()[TOUCHED_COUNTER]:
+            if count or hosted.fault.effect.report()[AFFECTED_COUNTER]:
                 effective_faults.append(hosted.definition.id)
         self._reverted.clear()
         return Trace(affected=counts, effective_faults=tuple(effective_faults))

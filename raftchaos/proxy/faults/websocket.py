@@ -49,7 +49,7 @@ class WebsocketToxic(HttpToxic["Websocket"]):
         self._corruptors: list[ByteCorruptor | None] = [None, None]
 
     def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
-        if kind != "skipped_websock":  # "skipped_websock" reports a WebSocket, which this fault does support.
+        if kind != "skipped_websocket":  # "skipped_websocket" reports a WebSocket, which this fault does support.
             super().on_unsupported_traffic(kind, count)
 
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:

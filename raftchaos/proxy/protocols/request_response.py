@@ -38,8 +38,8 @@ class ProtocolError(Exception):
 
         Args:
             counter: The name of the counter that each active fault increments for the unparsable connection. The name
-                states why the proxy could not read it: for example, "unread_tls" for TLS, or "unread_other" for any
-                cause without its own counter.
+                states why the proxy could not read it: for example, "unreadable_tls" for TLS, or "unreadable_other" for
+                any cause without its own counter.
         """
         self.counter = counter
 

@@ -447,7 +447,7 @@ class ProxyConnection:
         """Return whether the service is unreachable and the client's data should be processed anyway.
 
         A fault may still answer such data. If the result is True, the timer that limits the wait for the client's data
-        is canceled.
+        is cancelled.
         """
         if self._unreachable_timer is None or direction != UPSTREAM:
             return False
@@ -460,7 +460,7 @@ class ProxyConnection:
         self._unreachable_timer = None
         if timer is None or self.engine.is_ended:
             return
-        # The timer is already canceled if the engine has received the client's data.
+        # The timer is already cancelled if the engine has received the client's data.
         if not timer.cancelled():
             timer.cancel()
             self._count_unreachable()

@@ -399,7 +399,7 @@ class ProxyServer:
             self._count_passthrough(self.faults, 1)
 
     def _count_passthrough(self, faults: list[TrafficFault], connections: int) -> None:
-        """Add passed-through connections, which no fault can affect, to each fault's counter `unread_pinned`."""
+        """Add passed-through connections, which no fault can affect, to each fault's counter `pinned_certificate`."""
         if connections:
             for fault in faults:
                 fault.effect.add(MissCause.PINNED_CERTIFICATE, connections)

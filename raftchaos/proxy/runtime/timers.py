@@ -19,7 +19,7 @@ from typing import Final
 from raftchaos.system import portability
 
 _COMPACTION_THRESHOLD: Final = 1_000
-"""Canceled timers are purged when there are more than this many and they make up more than half of the heap."""
+"""Cancelled timers are purged when there are more than this many and they make up more than half of the heap."""
 _MIN_FIRE_INTERVAL_SECONDS: Final = 0.00025  # This lets a busy process handle many timers in one wake-up.
 
 log = logging.getLogger("raftchaos.proxy")
@@ -42,7 +42,7 @@ class _Itimerspec(ctypes.Structure):
 
 
 class ScheduledTimer:
-    """A scheduled callback. `callback` becomes None when the timer fires or is canceled."""
+    """A scheduled callback. `callback` becomes None when the timer fires or is cancelled."""
 
     __slots__ = ("at", "callback")
 
@@ -58,7 +58,7 @@ class TimerHeap:
         """Create the timerfd. `now` returns CLOCK_BOOTTIME seconds. Raises OSError if no descriptor is free."""
         self._now = now
         self._heap: list[tuple[float, int, ScheduledTimer]] = []  # The sequence number breaks ties.
-        self._canceled_count = 0
+        self._cancelled_count = 0
         self._sequence = itertools.count()
         self._armed_at = _NEVER
         self._earliest_fire_at = _MIN_FIRE_INTERVAL_SECONDS  # This must not be 0, which would disarm the timerfd.
@@ -90,15 +90,15 @@ class TimerHeap:
         if timer.callback is None:
             return
         timer.callback = None
-        self._canceled_count += 1
-        if self._canceled_count > _COMPACTION_THRESHOLD and self._canceled_count > len(self._heap) // 2:
+        self._cancelled_count += 1
+        if self._cancelled_count > _COMPACTION_THRESHOLD and self._cancelled_count > len(self._heap) // 2:
             self._heap = [
                 (at, sequence_number, queued_timer)
                 for at, sequence_number, queued_timer in self._heap
                 if queued_timer.callback is not None
             ]
             heapq.heapify(self._heap)
-            self._canceled_count = 0
+            self._cancelled_count = 0
 
     def close(self) -> None:
         """Close the timerfd and discard all timers."""
@@ -127,7 +127,7 @@ class TimerHeap:
             callback = timer.callback
             timer.callback = None
             if callback is None:
-                self._canceled_count -= 1
+                self._cancelled_count -= 1
                 continue
             try:
                 callback(self._now())

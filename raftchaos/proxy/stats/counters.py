@@ -299,6 +299,6 @@ class ProxyCounters:
             sent_down=self.bytes_down - unsent_down,
             upstream_errors=self.upstream_errors,
             tls=self.end_to_end_tls,
-            distrusted=self.certificate_rejections,
-            unread=self.passed_through,
+            certificate_rejections=self.certificate_rejections,
+            passthrough_connections=self.passed_through,
         )

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 Effects = dict[str, int]
-"""The counters of one fault by name, such as `delayedMs` or `touched` (the amount of traffic affected)."""
+"""The counters of one fault by name, such as `delayedMs` or `affected` (the amount of traffic affected)."""
 
 
 def merge_effects(effects: Iterable[Mapping[str, int]]) -> Effects:

@@ -86,7 +86,7 @@ class History:
     failed_sends: int = 0
     """The number of sends that failed, if the trial keeps sending."""
     has_pending_call: bool = False
-    """Whether the client had neither closed the connection of a held call, nor canceled the call, by the end."""
+    """Whether the client had neither closed the connection of a held call, nor cancelled the call, by the end."""
     late_response_seconds: float | None = None
     """When a request that was still waiting for a held call gave up, if it did so soon afterward."""
     was_repeated: bool = False

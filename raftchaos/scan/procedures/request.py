@@ -34,7 +34,7 @@ class ScanRequest(Protocol):
         """Send the request once, without retries, and wait at most `timeout` seconds for it to end.
 
         The first good response is the baseline for later ones; no fault is active at that time. A failure is an
-        outcome, never an exception. If the call is canceled, it closes its connection or ends its processes.
+        outcome, never an exception. If the call is cancelled, it closes its connection or ends its processes.
         """
 
 

@@ -162,7 +162,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         if site.dependency:
             return Gap.NO_CALLS
         if site.request not in self._knowledge.profiles:
-            return Gap.CANCELED
+            return Gap.CANCELLED
         if not self._knowledge.profiles[site.request].outcome.is_good:
             return Gap.REQUEST_FAILS
         if not self._health.can_restart:

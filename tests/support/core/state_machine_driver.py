@@ -88,7 +88,7 @@ class SimulatedNode:
     """The steps whose faults cannot be injected on this node."""
     stuck: bool = False
     """Whether the node fails to revert faults."""
-    touched: int = 5
+    affected: int = 5
     untouched: set[int] = field(default_factory=set)
     """The steps whose faults affect nothing on this node."""
     asked: dict[RunId, int] = field(default_factory=dict)
@@ -322,7 +322,7 @@ class StateMachineDriver:
 
     def _go_on(self, run: Run, name: str) -> bool:
         node = self.nodes[name]
-        effect = [{"touched": node.touched * (run.id.step not in node.untouched)}] * len(
+        effect = [{"affected": node.affected * (run.id.step not in node.untouched)}] * len(
             self.state.tasks[run.id.task].orchestration.steps[run.id.step].faults
         )
 

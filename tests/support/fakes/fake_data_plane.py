@@ -42,7 +42,7 @@ class FakeDataPlane:
     def touch(self, key: str, count: int = 1) -> None:
         """Simulate `count` requests that reach a fault."""
         if key in self.faults:
-            self._effects[key]["touched"] += count
+            self._effects[key]["affected"] += count
 
     def set_lease(self, end: float, lease: str = NODE_LEASE) -> None:
         """Extend a lease. If it has already expired, its faults are removed first."""
@@ -60,7 +60,7 @@ class FakeDataPlane:
             self.injections.append(fault.key)
         self._wanted[fault.key] = (fault.fault, fault.proxy)
         self._under[fault.key] = fault.lease
-        self._effects.setdefault(fault.key, {"touched": 0})
+        self._effects.setdefault(fault.key, {"affected": 0})
 
     async def revert(self, run: str) -> dict[str, int]:
         """Revert a fault, and return its counters."""

@@ -34,10 +34,10 @@ from raftchaos.errors import AnalystUnavailable, Conflict, NoQuorum, NotFound, R
 from raftchaos.identity.tokens import new_api_token, new_join_token
 from raftchaos.model.api.access import AuditLine, IssuedToken
 from raftchaos.model.api.analytics import HealthScore
-from raftchaos.model.api.cluster import HaltAnswer, JoinAnswer, JoinBody, Quorum
+from raftchaos.model.api.cluster import HaltResponse, JoinBody, JoinResponse, Quorum
 from raftchaos.model.api.faults import ActiveFault, ObservedFault
 from raftchaos.model.api.scan_report import ScanReport
-from raftchaos.model.api.scans import ExchangeAnswer
+from raftchaos.model.api.scans import ExchangeResponse
 from raftchaos.model.api.temporary_proxies import TemporaryProxyBody
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.model.scan.trials import Trace, TrialFault
@@ -96,8 +96,8 @@ class FakeScans:
     async def open(self, task_id: str) -> None:
         pass
 
-    async def exchange(self, task_id: str, sequence: int, faults: Sequence[TrialFault]) -> ExchangeAnswer:
-        return ExchangeAnswer(Trace(affected={fault.id: 0 for fault in faults}))
+    async def exchange(self, task_id: str, sequence: int, faults: Sequence[TrialFault]) -> ExchangeResponse:
+        return ExchangeResponse(Trace(affected={fault.id: 0 for fault in faults}))
 
     async def renew(self, task_id: str) -> None:
         pass
@@ -310,19 +310,19 @@ class FakePeer:
     async def remove_node(self, name: str) -> None:
         self.write(commands.RemoveNode(name))
 
-    async def join(self, request: JoinBody) -> JoinAnswer:
+    async def join(self, request: JoinBody) -> JoinResponse:
         existing_node = self.machine.state.nodes.get(request.name)
-        if existing_node is not None and existing_node.data_directory_id != request.directory:
+        if existing_node is not None and existing_node.data_directory_id != request.directory_id:
             raise Conflict(f"the name {request.name} belongs to another data directory")
         members = {name: node.raft_address for name, node in self.machine.state.nodes.items()}
-        return JoinAnswer(self.cluster, {**members, request.name: request.raft_address})
+        return JoinResponse(self.cluster, {**members, request.name: request.raft_address})
 
-    async def halt(self, reason: str, halt_id: str = "") -> HaltAnswer:
+    async def halt(self, reason: str, halt_id: str = "") -> HaltResponse:
         halt = halt_id or f"halt-{len(self._log.commands)}"
         self.halts_held[halt] = HaltRecord(halt, reason, self._name, self._log.now_ms)
         if self.quorum:
             self.write(commands.Halt(halt, reason, self._name))
-        return HaltAnswer(halt, self.quorum, (self._name,))
+        return HaltResponse(halt, self.quorum, (self._name,))
 
     async def resume(self, halts: Sequence[str] | None) -> Sequence[str]:
         halt_ids = sorted(self.machine.state.halts) if halts is None else list(halts)
@@ -384,9 +384,9 @@ class FakeAccess:
         await self.create_token(name, role, seconds)
         return "certificate", "authorities"
 
-    async def create_join_token(self, seconds: float, single: bool) -> IssuedToken:
+    async def create_join_token(self, seconds: float, single_use: bool) -> IssuedToken:
         token = new_join_token("a" * 64)
-        outcome = self._peer.write(commands.CreateJoinToken(token.id, token.public_key, seconds, single))
+        outcome = self._peer.write(commands.CreateJoinToken(token.id, token.public_key, seconds, single_use))
         return IssuedToken(token.id, token.text, outcome.result["expires"])
 
     async def revoke_token(self, token: str) -> str:
@@ -415,9 +415,9 @@ class TaskDriver:
         self._log.append(commands.StartRun(run, node, 1, DIRECTORY, [f"proxy:payments@{node}"]))
         self._log.append(commands.RunActive(run, node, 1))
 
-    def end(self, node: str, step: int = 0, touched: int = 7, status: str = "succeeded") -> None:
+    def end(self, node: str, step: int = 0, affected: int = 7, status: str = "succeeded") -> None:
         run = self.run_id(node, step)
-        self._log.append(commands.RunFinished(run, node, 1, status, "", [{"touched": touched, "requests": touched}]))
+        self._log.append(commands.RunFinished(run, node, 1, status, "", [{"affected": affected, "requests": affected}]))
 
     def finish(self) -> None:
         self._log.append(commands.FinishTask(TERM, self._task))

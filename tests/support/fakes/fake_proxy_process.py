@@ -68,5 +68,5 @@ class FakeProxyProcess:
         return {
             "id": request["id"],
             "error": None,
-            "result": {key: {"touched": 5, "bytes": 100} for key in request["argument"]},
+            "result": {key: {"affected": 5, "bytes": 100} for key in request["argument"]},
         }

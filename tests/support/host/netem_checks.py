@@ -46,7 +46,7 @@ class NetemChecks:
         assert 80 <= selected_ms < 100, selected_ms
         assert unselected_ms < 20, unselected_ms
         effect = await fault.revert()
-        assert effect["touched"] >= 20, effect
+        assert effect["affected"] >= 20, effect
         assert statistics.median(await self.trips(SERVER_IPV4)) < 20
         assert self.hosts.look() == before
 
@@ -112,9 +112,9 @@ class NetemChecks:
         fault = self.fault("network_delay", hosts=SERVER_IPV4, delayMs=50)
         await fault.inject()
         await self._assert_link(delayed=True, limited=False)
-        assert fault.reap()["touched"] > 0, "the reaper reports the delayed packets"
+        assert fault.reap()["affected"] > 0, "the reaper reports the delayed packets"
         assert self.hosts.look() == before, "the reaper restores traffic control"
-        assert fault.reap()["touched"] == 0, "a second revert finds nothing to count"
+        assert fault.reap()["affected"] == 0, "a second revert finds nothing to count"
         await fault.revert()
 
     async def _assert_link(self, *, delayed: bool, limited: bool) -> None:

@@ -192,7 +192,7 @@ class PeerProcess:
 
     def injected_faults(self) -> list[dict[str, Any]]:
         """Return the faults that are in effect. The API also lists those that are only recorded, but with a mark."""
-        return [fault for fault in self.get("/api/v1/faults/active")["faults"] if fault["mark"] == ""]
+        return [fault for fault in self.get("/api/v1/faults/active")["faults"] if fault["driftState"] == ""]
 
     def ready(self) -> bool:
         try:

@@ -77,7 +77,7 @@ def start_fault_task(cluster: Cluster, name: str, parameters: dict[str, Any], se
     """
     step = {"name": name, "scenario": name, "durationSeconds": seconds, "parameters": parameters}
     # The folder that disk_fill fills is on the peer's own disk.
-    safety = {"safety": {"disarm": [SELF_HARM]}} if name == "disk_fill" else {}
+    safety = {"safety": {"disableSafeguards": [SELF_HARM]}} if name == "disk_fill" else {}
     document = orchestration("parallel", [step], **safety)
     document["metadata"] = {"name": name.replace("_", "-")}
 

@@ -18,7 +18,7 @@ _minimal_objects: dict[str, Json] = {
     "load[]": {"name": "a", "address": "a:1", "requestsPerSecond": 1},
     "steps[]": {"name": "a", "scenario": "latency"},
     "steps[].faults[]": {"type": "latency"},
-    "steps[].search": {"parameter": "latencyMs", "from": 5, "to": 7},
+    "steps[].bisect": {"parameter": "latencyMs", "from": 5, "to": 7},
     "steps[].ramp": {"parameter": "latencyMs", "from": 5, "to": 7},
 }
 """The smallest valid object at each path. For other paths, an object with the required fields is added on use."""

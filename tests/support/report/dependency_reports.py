@@ -16,7 +16,7 @@ from raftchaos.core.ports.api_backend import FanoutResult
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.model.api.report import TASK_PERIODS, TaskReport
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.reasons.observations import OutageTooLong, WrongAnswers
+from raftchaos.model.reasons.observations import FailedChecks, OutageTooLong
 from raftchaos.model.reasons.steady_state import NotRecovered
 from raftchaos.model.state.call_units import CallUnit
 from raftchaos.model.state.dependency_calls import DependencyUse, StoredDependencyCalls
@@ -29,7 +29,7 @@ from tests.support.report.experiment_reports import START_MS, task
 
 CHECKS_PER_PHASE = 10
 _PHASE_MS = 1000 * CHECKS_PER_PHASE
-_PROBE = ResolvedProbe("issues", "http", {"url": "http://127.0.0.1:3000/issues?token=secret"}, {"belowMs": 1000.0})
+_PROBE = ResolvedProbe("issues", "http", {"url": "http://127.0.0.1:3000/issues?token=secret"}, {"maxLatencyMs": 1000.0})
 
 
 class Check(NamedTuple):
@@ -68,7 +68,7 @@ def database_report(
 ) -> TaskReport:
     """Return the report of a failed task. The service has not recovered if `afterward` is a failure."""
     step = ResolvedStep("slow", "latency", (ResolvedFault("latency", {"proxy": ["db"], "latencyMs": 200.0}),), 30.0)
-    outage = OutageTooLong(WrongAnswers(_PROBE.name, 6, 6, under_faults.failure), 6000)
+    outage = OutageTooLong(FailedChecks(_PROBE.name, 6, 6, under_faults.failure), 6000)
     calls = StoredDependencyCalls(_PROBE.name, False, "db", use, calls_per_request, 2.0, True)
     evaluation = Evaluation(
         breach=BreachLocation(0, START_MS, 0),

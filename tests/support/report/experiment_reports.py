@@ -20,9 +20,9 @@ from raftchaos.core.ports.api_backend import FanoutResult
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.model.api.analytics import Anomaly, AnomalyType
 from raftchaos.model.api.report import TaskReport
-from raftchaos.model.reasons.assertions import GoodAnswerShare
+from raftchaos.model.reasons.assertions import SuccessRate
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.reasons.observations import FailedRequests, ProbeCouldNotRun, TooManyErrors, WrongAnswers
+from raftchaos.model.reasons.observations import FailedChecks, FailedRequests, ProbeCouldNotRun, TooManyErrors
 from raftchaos.model.reasons.steady_state import ClientRequestCount
 from raftchaos.model.state.evaluation import BreachLocation, Evaluation, StoredAssertionResult
 from raftchaos.model.state.probe_failures import UnexpectedStatus
@@ -48,8 +48,10 @@ FAULTS = (
     ResolvedFault("http_error", {"proxy": ["payments"], "statusCode": 503, "probability": 0.3}),
 )
 STEADY_STATE = (
-    ResolvedProbe("few requests fail", "traffic", {}, {"errorShareBelow": 0.01}),
-    ResolvedProbe("checkout answers", "http", {"url": "http://127.0.0.1:8080/"}, {"status": [200], "belowMs": 800.0}),
+    ResolvedProbe("few requests fail", "traffic", {}, {"maxErrorRate": 0.01}),
+    ResolvedProbe(
+        "checkout answers", "http", {"url": "http://127.0.0.1:8080/"}, {"status": [200], "maxLatencyMs": 800.0}
+    ),
 )
 
 
@@ -73,7 +75,7 @@ def failed_report(name: str = "checkout-bears-failing-payments") -> TaskReport:
 def report_with_assertions(**held: bool | None) -> TaskReport:
     """Return a report with a healthy steady state, the given assertion results, and an anomaly on node-2."""
     outcomes = tuple(
-        StoredAssertionResult(name, AssertionKind.HOLDS, GoodAnswerShare(name, 60, 0.5, 0.9), result)
+        StoredAssertionResult(name, AssertionKind.HOLDS, SuccessRate(name, 60, 0.5, 0.9), result)
         for name, result in held.items()
     )
     metric = 'error_ratio{endpoint="GET /cart"}'
@@ -97,7 +99,7 @@ def report_without_records() -> TaskReport:
 
 def unhealthy_baseline_report() -> TaskReport:
     """Return a report in which the service was unhealthy before the first fault."""
-    errors = TooManyErrors(WrongAnswers("checkout answers", 3, 3, STATUS_503), 0.05)
+    errors = TooManyErrors(FailedChecks("checkout answers", 3, 3, STATUS_503), 0.05)
     explanation = Explanation.of(ReasonCategory.UNHEALTHY_BASELINE, errors)
     aborted_task = replace(task("not-well"), started_ms=0, final_status=TaskStatus.ABORTED, explanation=explanation)
     ended_ms, summary = _finish_task(aborted_task, 30, Evaluation())
@@ -186,7 +188,7 @@ def _run(task: str, step: int, node: str, last_step_seconds: int) -> Run:
     """Return one run. If the second step lasts less than 30 seconds, it was interrupted by a breach."""
     is_interrupted = step == 1 and last_step_seconds < 30
     start_ms = START_MS + step * 30_000
-    touched = 1500 if step == 0 else 180
+    affected = 1500 if step == 0 else 180
     return Run(
         RunId(task, 1, step, node, 1),
         RunStatus.INTERRUPTED if is_interrupted else RunStatus.SUCCEEDED,
@@ -200,7 +202,7 @@ def _run(task: str, step: int, node: str, last_step_seconds: int) -> Run:
         start_ms + (last_step_seconds if step else 30) * 1000,
         30.0,
         run_reasons.STEADY_STATE_BREACHED if is_interrupted else "",
-        ({"touched": touched, "requests": 1500},),
+        ({"affected": affected, "requests": 1500},),
     )
 
 

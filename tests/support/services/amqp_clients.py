@@ -23,7 +23,7 @@ def on_open(connection):
 
 def on_channel(channel):
     channel.add_on_close_callback(on_closed("channel closed"))
-    channel.add_on_cancel_callback(lambda _: report("canceled"))
+    channel.add_on_cancel_callback(lambda _: report("cancelled"))
     channel.confirm_delivery(lambda frame: report(frame.method.NAME.removeprefix("Basic.").lower()))
     channel.basic_consume(jobs, lambda *_: report("delivery"))
     threading.Thread(target=read_input, args=(channel,), daemon=True).start()
@@ -48,6 +48,6 @@ require("amqplib").connect(url).then(async (connection) => {
   channel.on("error", (error) => console.log("channel closed", error.message));
   require("readline").createInterface({ input: process.stdin }).on("line", () =>
     channel.sendToQueue(results, Buffer.alloc(200000), {}, (error) => console.log(error ? "nack" : "ack")));
-  await channel.consume(jobs, (message) => console.log(message ? "delivery" : "canceled"));
+  await channel.consume(jobs, (message) => console.log(message ? "delivery" : "cancelled"));
 });
 """

@@ -73,7 +73,11 @@ def test_a_peer_records_explains_and_persists_its_traffic(cluster: Cluster, shop
     # A killed analyst is replaced. Meanwhile the peer keeps running, and only lacks the anomalies.
     term = peer.status()["term"]
     analyst.kill()
-    wait_until(lambda: "anomalies" in health_with(peer, "errors", "availability")["unknown"], 5, "main tells the rest")
+    wait_until(
+        lambda: "anomalies" in health_with(peer, "errors", "availability")["unmeasuredComponents"],
+        5,
+        "main tells the rest",
+    )
     wait_until(lambda: analysts(peer) and analysts(peer)[0].pid != analyst.pid, 20, "another analyst stands")
     wait_until(lambda: health_with(peer, "errors", "anomalies"), 20, "it reports again")
     assert peer.status()["term"] == term
@@ -171,7 +175,7 @@ def test_a_recording_yields_trends_forecasts_and_decompositions(cluster: Cluster
     arguments = ("forecast", "latency_p95", "--horizon", "10", "-o", "json")
     wait_until(lambda: peer.cli("analytics", *arguments).returncode == 0, 90, "the fit is made")
     forecast = peer.cli("analytics", *arguments)
-    expected = json.loads(forecast.stdout)["forecast"]["expected"]
+    expected = json.loads(forecast.stdout)["forecast"]["points"]
     assert len(expected) == 10
     assert expected[-1]["low95"] < 230 < expected[-1]["high95"] < 300
     decomposed = peer.cli("analytics", "decompose", "latency_p95", "-o", "json")

@@ -47,11 +47,11 @@ def test_the_trail_is_the_same_on_all_peers(tmp_path: Path) -> None:
         cluster.wait_ready()
         newcomer = cluster.add("node-2", first)
         cluster.wait_ready()
-        first.post("/api/v1/nodes/node-1/undrain")
-        undrain_line = trail(first)[-1]
-        assert undrain_line["fields"] == {"name": "node-1", "drained": False}
+        first.post("/api/v1/nodes/node-1/uncordon")
+        uncordon_line = trail(first)[-1]
+        assert uncordon_line["fields"] == {"name": "node-1", "drained": False}
         # Each peer answers from its own trail, and a follower applies an entry later than the leader.
-        wait_until(lambda: trail(newcomer)[-1] == undrain_line, 20, "the newcomer's trail has the same last line")
+        wait_until(lambda: trail(newcomer)[-1] == uncordon_line, 20, "the newcomer's trail has the same last line")
         assert trail(newcomer)[0]["gap"]["to"] >= original_trail[-1]["index"]
     finally:
         cluster.end()

@@ -211,7 +211,7 @@ def test_exit_codes_of_run(cluster: Cluster, tmp_path: Path) -> None:
     port = free_port()
     added = cli("proxy", "add", "web", f"127.0.0.1:{port}", f"127.0.0.1:{free_port()}", peer=cluster["node-1"])
     assert added.returncode == 0, added.stdout + added.stderr
-    # A fault that touched nothing proves nothing.
+    # A fault that affected nothing proves nothing.
     file.write_text(VALID_DOCUMENT.replace("scenario: latency", "scenario: latency, durationSeconds: 1"))
     process = cli("run", str(file), "--wait", "-o", "json", peer=cluster["node-1"])
     assert process.returncode == 4, process.stdout + process.stderr

@@ -49,7 +49,7 @@ def test_a_damaged_file_is_refused_by_its_name_and_left_alone(cluster: Cluster, 
         assert str(raft / name) in output, output
         assert "join again with an empty data directory" in output, output
         assert "Traceback" not in output
-        assert all(path.read_bytes() == data for path, data in damaged.items()), "it was not touched"
+        assert all(path.read_bytes() == data for path, data in damaged.items()), "it was not affected"
         peer.log.unlink()
         (raft / name).unlink(missing_ok=True)
         for path, data in originals.items():

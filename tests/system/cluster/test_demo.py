@@ -64,7 +64,7 @@ def test_the_demonstration(tmp_path: Path) -> None:
     assert failover["faultOffSeconds"] is not None
     failing, slow = summary["task"]["steps"]
     for step in (failing, slow):
-        assert sum(effect["touched"] for run in step["runs"] for effect in run["effects"]) > 0
+        assert sum(effect["affected"] for run in step["runs"] for effect in run["effects"]) > 0
     by_node = {run["node"]: run["status"] for run in slow["runs"]}
     assert by_node.pop(failover["killed"]) == "interrupted"
     assert set(by_node.values()) == {"succeeded"}

@@ -21,7 +21,7 @@ from tests.support.services.webhook_receiver import WebhookReceiver
 
 PLUGIN = {
     "inject": '#!/bin/sh\necho "$RAFTCHAOS_KEY" >> started\ntest ! -e broken\n',
-    "revert": "#!/bin/sh\necho '{\"touched\": 1}'\n",
+    "revert": "#!/bin/sh\necho '{\"affected\": 1}'\n",
 }
 
 
@@ -204,10 +204,10 @@ def test_a_stage_of_a_rollout(failover: Failover, upstream: Upstream) -> None:
         "type": "http",
         "parameters": {"url": f"http://127.0.0.1:{upstream.port}/"},
         "during": ["before", "chaos"],  # Otherwise the probe would run for ten seconds after the last fault.
-        "hiccupSeconds": 10,  # The probe does not run until another node has taken over.
+        "maxOutageSeconds": 10,  # The probe does not run until another node has taken over.
     }
     fields = {"steadyState": [probe], "rollout": {"stages": [1, 2], "holdSeconds": 1}}
-    # The takeover takes up to `hiccupSeconds`, and a step passes only if the probe has observed half of it.
+    # The takeover takes up to `maxOutageSeconds`, and a step passes only if the probe has observed half of it.
     task = failover.cluster.submit(orchestration("parallel", [step("one", 26)], failover.both_followers, **fields))
     failover.kill_while(lambda: failover.runs(task) == ["active"], "the first stage is under way")
     failover.assert_completes(task, "passed")

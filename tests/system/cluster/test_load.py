@@ -29,14 +29,14 @@ def test_the_load_of_a_task_decides_its_verdict(cluster: Cluster, shop: Shop) ->
         "name": "shoppers are served",
         "type": "traffic",
         "parameters": {"load": "shoppers"},
-        "expect": {"errorShareBelow": 0.01},
+        "expect": {"maxErrorRate": 0.01},
     }
     document = orchestration(
         "parallel",
         [outage("errors", 300)],
         load=load(shop.ports["node-1"]),
         steadyState=[served],
-        recoverWithinSeconds=5,
+        recoveryTimeoutSeconds=5,
     )
     view = cluster.wait_task(cluster.submit(document), 120)
     assert view["verdict"] == "failed", view

@@ -120,7 +120,7 @@ def test_a_first_peer_whose_data_directory_is_gone_warns_of_its_old_cluster(
     founder.wait_childless()
     shutil.rmtree(founder.data)
     founder.start(extra=options)
-    wait_until(lambda: "another cluster" in " ".join(founder.status()["unsafe"]), 60, "the warning")
+    wait_until(lambda: "another cluster" in " ".join(founder.status()["unsafeReasons"]), 60, "the warning")
     assert "raftchaos node remove node-1" in " ".join(founder.status()["reasons"])
     assert "raftchaos node remove node-1" in founder.output()
 

@@ -9,7 +9,7 @@ from typing import Final
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from raftchaos.telemetry.catalogue import METRICS
+from raftchaos.telemetry.catalog import METRICS
 from tests.support.processes.cluster_driver import (
     Cluster,
     PeerProcess,
@@ -26,10 +26,10 @@ UNCHANGED: Final = {
     "raftchaos_node_drained": "nobody drains a node here",
     "raftchaos_halted": "nobody halts",
     "raftchaos_insecure": "the peers have certificates",
-    "raftchaos_oldest_request_seconds": "0 unless one is open when a second ends",
+    "raftchaos_oldest_request_age_seconds": "0 unless one is open when a second ends",
     "raftchaos_raft_observers": "all three vote",
     "raftchaos_raft_apply_lag_entries": "0 unless a peer is slow",
-    "raftchaos_raft_member_behind_entries": "0 unless a peer is slow",
+    "raftchaos_raft_member_lag_entries": "0 unless a peer is slow",
     "raftchaos_raft_snapshot_seconds": "there are too few entries for a snapshot",
     "raftchaos_operations_total": "the service is no database",
     "raftchaos_operation_failures_total": "as above",
@@ -53,10 +53,10 @@ UNCHANGED: Final = {
     "raftchaos_decomposition": "it needs six minutes of recording",
     "raftchaos_insight": "it needs six minutes of recording",
     "raftchaos_recording_dropped_total": "nothing is lost",
-    "raftchaos_notice_attempts_total": "nobody has a notifier",
-    "raftchaos_notices_waiting": "as above",
-    "raftchaos_notices_dropped_total": "as above",
-    "raftchaos_audit_lost_total": "the disk takes every line",
+    "raftchaos_notification_attempts_total": "nobody has a notifier",
+    "raftchaos_notifications_pending": "as above",
+    "raftchaos_notifications_dropped_total": "as above",
+    "raftchaos_audit_lines_lost_total": "the disk takes every line",
 }
 """The exported families that a short, successful experiment does not change, each with the reason."""
 
@@ -111,11 +111,11 @@ def test_every_metric_is_exported_and_moves_with_an_experiment(cluster: Cluster,
         "each peer has read its fault back",
     )
     assert total(during, "raftchaos_active_faults", fault="latency") == 3
-    assert total(during, "raftchaos_wanted_faults", fault="latency") == 3
+    assert total(during, "raftchaos_desired_faults", fault="latency") == 3
     assert total(during, "raftchaos_task_status", task=task, status="running") == 3
     assert total(during, "raftchaos_step_status", task=task, status="running") == 3
     assert total(during, "raftchaos_blast_radius_nodes") == 3 * 3
-    assert total(during, "raftchaos_raft_link") == 3 * 2
+    assert total(during, "raftchaos_raft_peer_connected") == 3 * 2
     assert total(during, "raftchaos_raft_quorum_margin") == 3
     assert 0 < max(peer_samples["raftchaos_lease_age_seconds"][()] for peer_samples in during) < 3
     view = cluster.wait_task(task, 40)
@@ -157,7 +157,7 @@ def test_every_metric_is_exported_and_moves_with_an_experiment(cluster: Cluster,
 
 
 def assert_moved(scrapes: list[Samples]) -> None:
-    """Assert that each scrape has exactly the catalogue's families, and that all but `UNCHANGED` have a value."""
+    """Assert that each scrape has exactly the catalog's families, and that all but `UNCHANGED` have a value."""
     for samples in scrapes:
         assert set(samples) == {metric.name for metric in METRICS}
     for metric in METRICS:

@@ -52,7 +52,7 @@ def test_a_leader_that_is_killed_between_delivery_and_record(
         assert headers["Raftchaos-Id"] == notice["id"]
         assert f"Task {task} has ended" in chat.next()[1]["text"]
         wait_until(
-            lambda: _metric(cluster, "raftchaos_notices_waiting") == 0, 10, "both receivers are known to have it"
+            lambda: _metric(cluster, "raftchaos_notifications_pending") == 0, 10, "both receivers are known to have it"
         )
 
         leader = cluster.leader()
@@ -70,7 +70,7 @@ def test_a_leader_that_is_killed_between_delivery_and_record(
         assert first[1] == redelivery[1]
         assert (first[1]["kind"], first[1]["reason"]) == ("halted", "smoke")
         assert first[0]["Raftchaos-Id"] == redelivery[0]["Raftchaos-Id"]
-        wait_until(lambda: _metric(cluster, "raftchaos_notices_waiting") == 0, 20, "the next leader has told it")
+        wait_until(lambda: _metric(cluster, "raftchaos_notifications_pending") == 0, 20, "the next leader has told it")
         for peer in cluster.peers.values():
             text = peer.output()
             assert SIGNING_KEY not in text

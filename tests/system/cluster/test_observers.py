@@ -36,7 +36,7 @@ def roles(peer: PeerProcess) -> dict[str, str]:
 def entries_behind(leader: PeerProcess, name: str) -> int | None:
     """Return the number of log entries that this member lacks, according to the leader."""
     nodes: list[dict[str, Any]] = leader.get("/api/v1/nodes")["nodes"]
-    entries: int | None = next(node["behind"] for node in nodes if node["name"] == name)
+    entries: int | None = next(node["lagEntries"] for node in nodes if node["name"] == name)
     return entries
 
 

@@ -98,7 +98,7 @@ def test_a_scenario_answers_its_question(terminal: UserTerminal, scenario: str, 
     start_and_wait(terminal, "python3 -m raftchaos.demo.llm_stub model --port 9001")
     start_and_wait(terminal, "raftchaos peer --name node-1")
     terminal.type("raftchaos proxy add provider 127.0.0.1:9101 127.0.0.1:9001")
-    terminal.type(f"raftchaos scenario show {scenario} > scenario.yaml")
+    terminal.type(f"raftchaos template {scenario} > scenario.yaml")
     with serve(terminal, chat):
         terminal.type(
             "raftchaos run scenario.yaml --set url=http://127.0.0.1:9000/ --set seconds=10 --wait", code=exit_code

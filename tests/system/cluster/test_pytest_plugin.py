@@ -23,7 +23,7 @@ from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
 from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.network.address import parse_address
 from raftchaos.subprocesses.local_peer import responds_ok
-from raftchaos.testing.chaos import Chaos, Proxy, UntouchedFault
+from raftchaos.testing.chaos import Chaos, NoEffectWarning, Proxy
 from raftchaos.testing.shared_peer import join_shared_peer
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.processes.http_traffic import Upstream, probe
@@ -44,7 +44,7 @@ import pytest
 def test_sharing(raftchaos, here, there):
     with raftchaos.proxy("web", Path("upstream").read_text()) as web, web.latency(latency_ms=10) as fault:
         urllib.request.urlopen(f"http://{web.address}").read()
-        assert fault.touched == 1
+        assert fault.affected == 1
         Path(f"{here}.new").write_text(raftchaos.peer)
         Path(f"{here}.new").rename(here)
         while not Path(there).exists():  # the other test runs at the same time
@@ -101,8 +101,8 @@ def test_a_fault_lasts_as_long_as_its_block(web: Proxy) -> None:
     with web.http_error(status_code=503, match={"path": "/pay*"}) as fault:
         assert probe(web.port, "/pay")[2] == 503
         assert probe(web.port, "/")[2] == 200
-        assert fault.touched == 1
-    assert fault.touched == 1
+        assert fault.affected == 1
+    assert fault.affected == 1
     assert probe(web.port, "/pay")[2] == 200
 
 
@@ -203,7 +203,7 @@ def test_usage_mistakes_raise_clear_errors(raftchaos: Chaos, web: Proxy) -> None
 
 
 def test_a_fault_that_touches_nothing_causes_a_warning(web: Proxy) -> None:
-    with pytest.warns(UntouchedFault, match="latency"), web.latency(latency_ms=300):
+    with pytest.warns(NoEffectWarning, match="latency"), web.latency(latency_ms=300):
         pass
 
 

@@ -68,7 +68,7 @@ def test_three_peers_on_one_machine(terminal: UserTerminal) -> None:
         "raftchaos validate experiment.yaml": "1 document is valid",
         "raftchaos run experiment.yaml --dry-run": "would be accepted",
         "raftchaos run experiment.yaml --wait": "verdict passed",
-        "raftchaos report TASK --output report.html": "",
+        "raftchaos report TASK --output-file report.html": "",
         "raftchaos status": "3 of 3 voters reachable",
         "raftchaos task list": "passed",
         'raftchaos halt --reason "customers complain"': "node-1, node-2, node-3",

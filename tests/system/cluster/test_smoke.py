@@ -29,5 +29,5 @@ def test_an_experiment_survives_its_leader(cluster: Cluster, shop: Shop) -> None
     cluster.wait_task(task, 10, others[0])  # This peer refuses the report until it too has applied the task's end.
     report = others[0].get(f"/api/v1/tasks/{task}/report", 15.0)
     assert {node["name"] for node in report["nodes"]} == {peer.name for peer in others}
-    assert [node["name"] for node in report["missing"]] == [leader.name]
+    assert [node["name"] for node in report["missingNodes"]] == [leader.name]
     assert report["traffic"]["phases"]["faults"]["failed"] > 0

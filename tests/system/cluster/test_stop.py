@@ -27,7 +27,7 @@ def test_sigterm_in_the_middle_of_a_step(cluster: Cluster, shop: Shop, who: str)
     view = wait_until(lambda: other_peer.get(f"/api/v1/tasks/{task}?consistency=strong"), 15, "a leader is known")
     runs = {run["node"]: run for run in view["steps"][0]["runs"]}
     assert runs[victim.name]["status"] == "interrupted", "its last words were taken"
-    assert runs[victim.name]["effects"][0]["touched"] > 0
+    assert runs[victim.name]["effects"][0]["affected"] > 0
     view = cluster.wait_task(task, 30, other_peer)
     assert {run["status"] for run in view["steps"][0]["runs"]} == {"interrupted", "succeeded"}, view
     victim.start()

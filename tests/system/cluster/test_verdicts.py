@@ -11,7 +11,7 @@ from tests.support.processes.cluster_driver import Cluster, Shop, orchestration,
 
 pytestmark = [pytest.mark.timing, pytest.mark.gate]
 
-STEADY_STATE = [{"name": "requests work", "type": "traffic", "expect": {"errorShareBelow": 0.1}}]
+STEADY_STATE = [{"name": "requests work", "type": "traffic", "expect": {"maxErrorRate": 0.1}}]
 
 
 def run_step(cluster: Cluster, step: dict[str, Any], **spec: Any) -> dict[str, Any]:
@@ -39,7 +39,7 @@ def test_an_outage_is_observed_or_fails_and_a_slow_service_passes(cluster: Clust
     view = run_step(cluster, slow, steadyState=STEADY_STATE)
     assert (view["status"], view["verdict"]) == ("completed", "passed"), view
     assert re.match(r"while web was slowed for [\d.]+ s, none of ", view["reason"]), view
-    assert view["service"]["clients"].startswith("none of "), view["service"]
+    assert view["service"]["clientSummary"].startswith("none of "), view["service"]
 
     view = run_step(cluster, outage("somebody asks", 300), steadyState=STEADY_STATE)
     assert (view["status"], view["verdict"]) == ("aborted", "failed"), view

@@ -29,8 +29,8 @@ EXPERIMENT: dict[str, Any] = {
     "spec": {
         "description": "Does checkout survive slow and failing payments?",
         "steadyState": [
-            {"name": "few requests fail", "type": "traffic", "expect": {"errorShareBelow": 0.4}},
-            {"name": "payments go on", "type": "traffic", "expect": {"requestsPerSecondAbove": 10}},
+            {"name": "few requests fail", "type": "traffic", "expect": {"maxErrorRate": 0.4}},
+            {"name": "payments go on", "type": "traffic", "expect": {"minRequestsPerSecond": 10}},
         ],
         "steps": [
             {

@@ -36,7 +36,7 @@ async def _tab_to(browser: Browser, label: str) -> None:
 
 def _experiment_with_probe(**spec: Any) -> dict[str, Any]:
     steps = [outage("down", 4), outage("down again", 4)]
-    probe = {"name": "some requests work", "type": "traffic", "expect": {"errorShareBelow": 0.99}, "during": ["after"]}
+    probe = {"name": "some requests work", "type": "traffic", "expect": {"maxErrorRate": 0.99}, "during": ["after"]}
     return orchestration("parallel", steps, steadyState=[probe], **spec)
 
 
@@ -68,7 +68,7 @@ async def test_a_broken_service_is_shown_in_red_and_in_words(
     cluster = shared_shop.cluster
     await browser.open(link(cluster))
     harmless = {"name": "harmless", "scenario": "latency", "durationSeconds": 3, "parameters": {"proxy": "web"}}
-    probe = {"name": "served", "type": "traffic", "expect": {"errorShareBelow": 0.1}}
+    probe = {"name": "served", "type": "traffic", "expect": {"maxErrorRate": 0.1}}
     steps = [harmless, outage("gone", 60)]
     task = await asyncio.to_thread(cluster.submit, orchestration("parallel", steps, steadyState=[probe]))
     await browser.sees("1 experiment is under way")
@@ -101,7 +101,7 @@ async def test_a_search_is_one_row_however_many_strengths_it_has(
     await browser.open(link(shared_shop.cluster))
     await browser.click("New experiment")
     await browser.click("slow-dependency")
-    await browser.sees("a search: 30")
+    await browser.sees("a bisection: 30")
     assert await browser.value("document.querySelectorAll('.plan > li').length") == 1
 
 

@@ -47,8 +47,8 @@ OVERVIEW: Final[dict[str, Fact]] = {
         data.of(result=verdict).last >= 1 for verdict in ("failed", "passed", "observed")
     ),
     "Health of each peer": lambda data, record: len(data.series) == NODES and data.least < 95,
-    "Notices waiting": lambda data, record: data.last == 0 and data.peak >= 1,
-    "Notices lost": lambda data, record: data.last == 0,
+    "Notifications pending": lambda data, record: data.last == 0 and data.peak >= 1,
+    "Notifications lost": lambda data, record: data.last == 0,
     "Audit lines lost": lambda data, record: data.last == 0,
     "Notices sent": lambda data, record: (
         data.of(notifier="webhook", result="sent").peak >= 1 and data.of(notifier="webhook", result="failed").peak >= 1

@@ -20,11 +20,11 @@ LATENCY_MS = 300
 NODES = 3
 
 _REFUSES = "#!/bin/sh\necho 'not today' >&2\nexit 1\n"
-_SUCCEEDS = "#!/bin/sh\necho '{\"touched\": 1}'\n"
+_SUCCEEDS = "#!/bin/sh\necho '{\"affected\": 1}'\n"
 _STUBBORN = """#!/bin/sh
 # The first try fails.
 if mkdir "{tried}" 2>/dev/null; then echo 'not yet' >&2; exit 1; fi
-echo '{{"touched": 1}}'
+echo '{{"affected": 1}}'
 """
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from grafana.source import kubernetes
 from grafana.source.__main__ import FOLDER
-from raftchaos.telemetry.catalogue import METRICS
+from raftchaos.telemetry.catalog import METRICS
 from tests.support.dashboards import lint
 from tests.support.prometheus_rules import prometheus_rules
 from tests.support.requirements import require_programs
@@ -37,8 +37,8 @@ UNCHANGED = {
     "raftchaos_raft_snapshot_seconds": "a log of less than 16 MiB is not replaced by a snapshot",
     "raftchaos_recording_dropped_total": "nothing is lost",
     "raftchaos_process_restarts_total": "no process is killed but a main",
-    "raftchaos_notices_dropped_total": "a receiver that fails does so once",
-    "raftchaos_audit_lost_total": "the disk takes every line",
+    "raftchaos_notifications_dropped_total": "a receiver that fails does so once",
+    "raftchaos_audit_lines_lost_total": "the disk takes every line",
 }
 """The metrics that do not change in this scenario, each with the reason."""
 

@@ -75,7 +75,7 @@ def test_all_four_analyses_accept_a_query(prometheus: str) -> None:
     assert (trend["direction"], trend["ratePerHour"]) == ("increasing", pytest.approx(0.1, rel=0.1))
     (anomaly,) = result_of(prometheus, "anomalies", LATENCY)["anomalies"]
     assert (anomaly["start"], anomaly["value"]) == (pytest.approx(OUTAGE, abs=300), 5000)
-    points = result_of(prometheus, "forecast", LATENCY, "--step", "1h", "--horizon", "1d")["forecast"]["expected"]
+    points = result_of(prometheus, "forecast", LATENCY, "--step", "1h", "--horizon", "1d")["forecast"]["points"]
     assert len(points) == 24
     assert np.mean([abs(point["value"] - true_latency(point["at"])) for point in points]) < 4
 

@@ -32,7 +32,7 @@ def test_the_site_is_whole_and_can_be_searched(tmp_path: Path) -> None:
     require_programs("chromium")
     options = ["--headless", "--disable-gpu", f"--user-data-dir={tmp_path}/profile", "--virtual-time-budget=20000"]
     options += ["--no-sandbox"] * (os.geteuid() == 0)  # Chromium's sandbox does not work for root.
-    arguments = [*options, "--dump-dom", f"{site.as_uri()}/search.html?q=retryAmplificationBelow"]
+    arguments = [*options, "--dump-dom", f"{site.as_uri()}/search.html?q=maxRetryAmplification"]
     dom = subprocess.run(["chromium", *arguments], capture_output=True, text=True, check=True, timeout=100).stdout
     search_results = dom[dom.index('id="search-results"') :]
     assert "how-to/retries.html" in search_results

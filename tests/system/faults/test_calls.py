@@ -247,10 +247,10 @@ def test_the_new_faults_through_a_peer(raftchaos: Chaos, tmp_path: Path) -> None
         ):
             assert client.incr("visits") == 2
             assert client.get("visits") == b"2"
-        assert (lost_increment.touched, lost_read.touched) == (1, 1)
+        assert (lost_increment.affected, lost_read.affected) == (1, 1)
         with proxy.half_open() as half_open:
             assert client.incr("visits") == 3
-        assert half_open.touched == 1
+        assert half_open.affected == 1
         assert client.get("visits") == b"3"
 
 

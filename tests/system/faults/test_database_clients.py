@@ -21,7 +21,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from raftchaos.subprocesses.ports import free_port
-from raftchaos.testing.chaos import Chaos, UntouchedFault
+from raftchaos.testing.chaos import Chaos, NoEffectWarning
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.requirements import require, require_programs
 from tests.support.services import real_servers
@@ -279,7 +279,7 @@ def test_tls_of_postgresql(raftchaos: Chaos, postgres: int, certificate: dict[st
     with (
         raftchaos.proxy("passed", upstream) as proxy,
         psycopg.connect(dsn(proxy.port, "sslmode=require"), autocommit=True) as connection,
-        pytest.warns(UntouchedFault, match="could not affect 1 connection with TLS"),
+        pytest.warns(NoEffectWarning, match="could not affect 1 connection with TLS"),
         proxy.postgresql_error(),
     ):
         connection.execute(write)

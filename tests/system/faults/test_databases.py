@@ -40,7 +40,7 @@ def test_a_demoted_redis(cache: tuple[Proxy, redis.Redis]) -> None:
             client.decr("stock")
         with client.pipeline() as pipeline, pytest.raises(redis.ReadOnlyError):
             pipeline.get("stock").decr("stock").execute()
-        assert fault.touched == 2
+        assert fault.affected == 2
     assert client.decr("stock") == 2
 
 
@@ -66,7 +66,7 @@ def test_a_demoted_postgresql(database: tuple[Proxy, str]) -> None:
                 connection.execute("update orders set state = 'paid'")
             with pytest.raises(psycopg.errors.ReadOnlySqlTransaction), connection.cursor() as cursor:
                 cursor.executemany(insert, [(2, "new"), (3, "new")])  # a pipeline
-            assert fault.touched == 3
+            assert fault.affected == 3
         connection.execute(insert, (4, "new"))
         assert connection.execute("select state, id from orders order by id").fetchall() == [("new", 1), ("new", 4)]
 
@@ -100,7 +100,7 @@ def test_a_demoted_mariadb(raftchaos: Chaos, tmp_path: Path) -> None:
             with pytest.raises(pymysql.err.OperationalError, match="--read-only option"):
                 cursor.execute("insert into shop.orders values (1)")
             assert cursor.execute("select * from shop.orders") == 0
-            assert fault.touched == 1
+            assert fault.affected == 1
         connection.begin()
         cursor.execute("insert into shop.orders values (2)")
         with proxy.mysql_error(error="deadlock"), pytest.raises(pymysql.err.OperationalError, match="1213"):

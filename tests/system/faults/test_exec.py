@@ -253,7 +253,7 @@ def test_every_client_receives_the_injected_responses(cluster: Cluster, clients:
         cancel_task(cluster, task)
     assert request_all(clients) == healthy
     (proxy,) = cluster["node-1"].get("/api/v1/proxies")["proxies"]
-    assert proxy["stats"]["distrusted"] == 0
+    assert proxy["stats"]["certificateRejections"] == 0
     assert proxy["stats"]["requests"] >= 6 * len(clients)
 
 

@@ -86,7 +86,7 @@ async def test_a_status_is_injected_and_reverted_on_an_open_channel(world: Proxi
     for number in range(50):
         assert await world.echo(b"%d" % number, trace=f"id-{number}") == b"%d" % number
     run = await world.inject(
-        status="RESOURCE_EXHAUSTED", message="nothing left: 100%", match={"path": "/shop.Cart/*"}, nameFault=True
+        status="RESOURCE_EXHAUSTED", message="nothing left: 100%", match={"path": "/shop.Cart/*"}, addFaultHeader=True
     )
     earlier_calls = len(world.shop.calls)
     for number in range(20):

@@ -177,7 +177,7 @@ def test_faults_end_with_their_lease_while_the_disk_hangs(stage: FailingDisk) ->
     until(lambda: stage.reverted_by() == ["reaper"] * 3, "the revert is recorded")
     assert stage.journal.epoch == 1
     assert main.poll() is None
-    assert [record.effects for record in stage.journal.records().values()] == [({"signalled": 1, "touched": 1},)] * 3
+    assert [record.effects for record in stage.journal.records().values()] == [({"signalled": 1, "affected": 1},)] * 3
 
 
 def test_a_limit_whose_marker_file_cannot_be_removed_blocks_no_other(stage: FailingDisk) -> None:

@@ -156,7 +156,7 @@ def test_a_timeout_writes_twice_and_a_missing_leader_loses_nothing(proxy: Proxy)
         assert consume_values(consumer, 2) == [b"twice"] * 2
         with proxy.kafka_error(error="leader_not_available", match={"topic": "orders"}) as active:
             retrying.produce("orders", b"late")
-            wait_until(lambda: active.touched >= 3, 30, "clients are refused")
+            wait_until(lambda: active.affected >= 3, 30, "clients are refused")
             assert send(producer, b"click", "clicks") == ""
             assert consume_values(consumer, 1) == [b"click"]
             assert retrying.flush(0) == 1

@@ -133,7 +133,7 @@ def test_a_signal_that_ends_no_process_completes_at_once(
     web = service(0, sys.executable, "-c", IGNORES_SIGHUP_SCRIPT)
     task = cluster.submit(orchestration("parallel", [kill_step(web.port, 600, signal=signal.SIGHUP.name)]))
     (run,) = cluster.wait_task(task, 60)["steps"][0]["runs"]
-    assert (run["status"], run["effects"]) == ("done", [{"signalled": 1, "touched": 1}])
+    assert (run["status"], run["effects"]) == ("done", [{"signalled": 1, "affected": 1}])
     assert not web.refused
 
 

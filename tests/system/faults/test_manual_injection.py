@@ -92,7 +92,9 @@ class TwoPeers:
 
     def fault_marks(self) -> dict[tuple[str, str], str]:
         """Return the marks of the listed faults, by fault and target."""
-        return {(entry["fault"], entry["target"]): entry["mark"] for entry in self.command("fault", "list")["faults"]}
+        return {
+            (entry["fault"], entry["target"]): entry["driftState"] for entry in self.command("fault", "list")["faults"]
+        }
 
     def request_seconds(self) -> float:
         """Return the duration of a request as the client measures it."""
@@ -144,7 +146,7 @@ def test_a_pulse_alternates_between_slow_and_fast_requests(stage: TwoPeers) -> N
     wait_until(lambda: stage.task(task)["status"] == "cancelled", 15, "it is cancelled")
     assert all(stage.request_seconds() < 0.3 for _ in range(5))
     (run,) = stage.task(task)["steps"][0]["runs"]
-    assert run["effects"][0]["touched"] >= 2
+    assert run["effects"][0]["affected"] >= 2
     assert stage.fault_marks() == {}
 
 
@@ -182,7 +184,7 @@ def test_a_plugin_is_injected_and_reverted(stage: TwoPeers) -> None:
     stage.command("fault", "revert", f"{task}/1/0/node-1/1")
     wait_until(lambda: not stage.flag.exists(), 10, "it is off")
     wait_until(lambda: stage.task(task)["status"] == "cancelled", 15, "it is cancelled")
-    assert stage.task(task)["steps"][0]["runs"][0]["effects"] == [{"touched": 1}]
+    assert stage.task(task)["steps"][0]["runs"][0]["effects"] == [{"affected": 1}]
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
@@ -214,4 +216,4 @@ def test_a_plugin_is_reverted_at_the_next_start_if_all_processes_were_killed(sta
         stage.peer.start(None, ("--plugins", str(stage.plugins)))
     stage.cluster.wait_ready()
     wait_until(lambda: stage.task(task)["status"] == "failed", 30, "its task has ended")
-    assert stage.task(task)["steps"][0]["runs"][0]["effects"] in ([{"touched": 1}], [])
+    assert stage.task(task)["steps"][0]["runs"][0]["effects"] in ([{"affected": 1}], [])

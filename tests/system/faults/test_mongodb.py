@@ -208,7 +208,7 @@ def test_a_write_waits_for_a_primary_until_the_fault_ends(
     with ThreadPoolExecutor(1) as pool:
         with proxy.mongodb_error(error=error) as fault:
             write = pool.submit(driver, url, "insert")
-            wait_until(lambda: fault.touched, 60, "the write is refused")
+            wait_until(lambda: fault.affected, 60, "the write is refused")
             with pytest.raises(TimeoutError):
                 write.result(0.7)
         assert write.result(60) == []
@@ -224,7 +224,7 @@ def test_a_write_is_retried_without_waiting_for_the_monitor_after_a_step_down(pr
         proxy.mongodb_error(error="interrupted_by_step_down", call={"count": 1}) as fault,
     ):
         assert driver(url, "insert") == []
-    assert fault.touched == 1
+    assert fault.affected == 1
 
 
 @pytest.mark.gate
@@ -232,7 +232,7 @@ def test_a_lost_reply_is_retried_without_a_second_write(replica_set: ReplicaSet,
     count_before = replica_set.count()
     with proxy.lose_reply(call={"name": "insert orders", "count": 1}) as fault:
         assert driver(f"mongodb://{proxy.address}/?replicaSet=rs", "insert") == []
-    assert (fault.touched, replica_set.count()) == (1, count_before + 1)
+    assert (fault.affected, replica_set.count()) == (1, count_before + 1)
 
 
 def test_hello_during_a_shutdown_is_refused_as_after_sigterm(raftchaos: Chaos, tmp_path: Path) -> None:

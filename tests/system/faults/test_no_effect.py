@@ -64,9 +64,9 @@ async def test_no_client(tmp_path: Path) -> None:
     await process.start()
     async with ProxyProcessDriver.open(process) as driver:
         runs = {kind: await inject(driver, kind) for kind in PROXY_FAULTS}
-        touched = {kind: (await process.revert(run))["touched"] for kind, run in runs.items()}
+        affected = {kind: (await process.revert(run))["affected"] for kind, run in runs.items()}
     await process.stop()
-    assert touched == dict.fromkeys(PROXY_FAULTS, 0)
+    assert affected == dict.fromkeys(PROXY_FAULTS, 0)
 
 
 @pytest.fixture
@@ -86,7 +86,7 @@ async def test_no_packet(hosts: TwoHosts, tmp_path: Path, kind: str) -> None:
     require(not missing, missing)
     fault = FaultDriver(kind, {"namespace": {"name": hosts.here}, **PACKET_FAULTS[kind]}, tmp_path)
     await fault.inject()
-    assert (await fault.revert())["touched"] == 0
+    assert (await fault.revert())["affected"] == 0
 
 
 @pytest.fixture
@@ -106,7 +106,7 @@ async def test_no_process_any_more(stage: TargetProcesses, tmp_path: Path, kind:
     victim.kill()
     victim.wait()
     await fault.again()
-    assert (await fault.revert())["touched"] == 0
+    assert (await fault.revert())["affected"] == 0
 
 
 @pytest.mark.parametrize("kind", PROGRAM_FAULTS)
@@ -123,7 +123,7 @@ async def test_a_program_that_does_nothing(stage: TargetProcesses, tmp_path: Pat
     selected = {"commandLine": stage.pattern} if kind == "process_restart" else {}
     fault = FaultDriver(kind, {**PROGRAM_FAULTS[kind], **selected}, tmp_path, plugins=folder)
     await fault.inject()
-    assert (await fault.revert())["touched"] == 0
+    assert (await fault.revert())["affected"] == 0
     # A restart command may outlast the revert, and Python warns about a process that was never waited for.
     async with asyncio.timeout(30):
         while await fault.fault.has_targets_down(INJECTION_KEY):  # noqa: ASYNC110 - there is no event for it

@@ -41,7 +41,7 @@ async def test_a_command_that_does_not_ask_for_the_time_is_not_touched(tmp_path:
         "clock_offset", {"command": ["sleeper", "60"], "offsetSeconds": 60.0}, tmp_path, plugins=plugins
     )
     await fault.inject()
-    assert (await fault.revert())["touched"] == 0
+    assert (await fault.revert())["affected"] == 0
 
 
 @pytest.mark.parametrize("offset", [86_400.0, -3600.0])
@@ -56,7 +56,7 @@ async def test_a_command_sees_the_offset_time(tmp_path: Path, plugins: Path, off
         assert boot_time() < deadline
         await asyncio.sleep(0.05)
     assert abs(time.time() - file.stat().st_mtime) < 5, "the clock of the machine is right"
-    assert (await fault.revert())["touched"] >= 1
+    assert (await fault.revert())["affected"] >= 1
     (token,) = [step["token"] for step in fault.plan]
     assert process_tree.stressor_pids(token) == []
 

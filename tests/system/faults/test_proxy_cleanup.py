@@ -153,7 +153,7 @@ class ProxiedServices:
             for name, port in self.ports.items()
         ]
 
-    def touched(self) -> set[str]:
+    def affected(self) -> set[str]:
         """Return the proxies through which a client does not promptly receive exactly what the service sent."""
         results = self.pool.map(self._relays_normally, self.ports)
         return {name for name, is_normal in zip(self.ports, results, strict=True) if not is_normal}
@@ -208,7 +208,7 @@ def start_faults(cluster: Cluster, street: ProxiedServices, seconds: float) -> l
         document["metadata"] = {"name": proxy}
         submit = partial(cluster.submit, document)
         tasks.append(wait_until(submit, 20, f"{name} is accepted: a busy node is degraded for a moment"))
-    wait_until(lambda: street.touched() == set(street.ports), 30, "every fault is on", 0.2)
+    wait_until(lambda: street.affected() == set(street.ports), 30, "every fault is on", 0.2)
     return tasks
 
 
@@ -219,29 +219,29 @@ def test_whatever_is_killed_all_proxies_relay_as_before(
     cluster.start(1, street.proxies)
     start_faults(cluster, street, 120)
     harm(cluster["node-1"])
-    wait_until(lambda: not street.touched(), REVERT_BOUND_SECONDS * 3, "all proxies relay again")
+    wait_until(lambda: not street.affected(), REVERT_BOUND_SECONDS * 3, "all proxies relay again")
 
 
 def test_faults_outlive_the_proxy_and_the_reaper_and_end_with_their_steps(
     cluster: Cluster, street: ProxiedServices
 ) -> None:
     cluster.start(1, street.proxies)
-    wait_until(lambda: not street.touched(), 20, "all proxies relay")
+    wait_until(lambda: not street.affected(), 20, "all proxies relay")
     tasks = start_faults(cluster, street, 45)
     for helper in HELPER_MODULES:
         kill_helper(cluster["node-1"], helper)
-        wait_until(lambda: street.touched() == set(street.ports), 10, "every fault is on again")
+        wait_until(lambda: street.affected() == set(street.ports), 10, "every fault is on again")
     for task, name in zip(tasks, PARAMETERS, strict=True):
         view = cluster.wait_task(task, 60)
         assert (view["status"], view["verdict"]) == ("completed", "observed"), (name, view)
-    wait_until(lambda: not street.touched(), 20, "all proxies relay again")
+    wait_until(lambda: not street.affected(), 20, "all proxies relay again")
 
 
 def test_a_half_open_connection_is_reset_when_the_main_process_is_killed(
     cluster: Cluster, street: ProxiedServices
 ) -> None:
     cluster.start(1, street.proxies)
-    wait_until(lambda: not street.touched(), 20, "all proxies relay")
+    wait_until(lambda: not street.affected(), 20, "all proxies relay")
     step = {"name": "silence", "scenario": "half_open", "durationSeconds": 120, "parameters": {"proxy": "latency"}}
     with socket.create_connection(("127.0.0.1", street.ports["latency"]), MAX_NORMAL_SECONDS) as sock:
 
@@ -255,7 +255,7 @@ def test_a_half_open_connection_is_reset_when_the_main_process_is_killed(
 
         wait_until(partial(cluster.submit, orchestration("parallel", [step])), 20, "the fault is accepted")
         wait_until(is_silent, 30, "the connection is silent")
-        assert not street.touched()
+        assert not street.affected()
         cluster["node-1"].kill()
         sock.settimeout(REVERT_BOUND_SECONDS * 3)
         with pytest.raises(ConnectionResetError):

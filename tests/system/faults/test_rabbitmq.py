@@ -149,11 +149,11 @@ def test_a_consumer_timeout(library: str, raftchaos: Chaos, node: RabbitMq, admi
 
 
 @every_client
-def test_a_canceled_consumer(library: str, raftchaos: Chaos, node: RabbitMq, admin: Any, tmp_path: Path) -> None:
+def test_a_cancelled_consumer(library: str, raftchaos: Chaos, node: RabbitMq, admin: Any, tmp_path: Path) -> None:
     results = new_queue(node)
 
     def events_after_cancel(client: Client) -> list[str]:
-        client.events_until("canceled")
+        client.events_until("cancelled")
         client.publish()
         return client.events_until("ack")
 
@@ -165,7 +165,7 @@ def test_a_canceled_consumer(library: str, raftchaos: Chaos, node: RabbitMq, adm
         running_client(library, node, proxy.address, results, tmp_path) as client,
         proxy.amqp_error(error="consumer_cancel"),
     ):
-        assert events_after_cancel(client) == real_events == ["delivery", "canceled", "ack"]
+        assert events_after_cancel(client) == real_events == ["delivery", "cancelled", "ack"]
         wait_for_queue(admin, client.jobs, messages=0, consumers=0)
 
 

@@ -48,7 +48,7 @@ def test_a_restarted_process_is_paused_again(tmp_path: Path, retarget: str) -> N
         peer.post(f"/api/v1/tasks/{task}/cancel", {})
         view = cluster.wait_task(task, 20)
         assert_not_paused(second)
-        assert view["steps"][0]["effects"][0]["touched"] == 2
+        assert view["steps"][0]["effects"][0]["affected"] == 2
     finally:
         cluster.end()
         processes.close()

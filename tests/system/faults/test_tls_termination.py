@@ -146,7 +146,7 @@ async def test_connection_refused_prevents_the_handshake(world: TlsProxy, serve:
         await world.connect(port)
     with pytest.raises(ConnectionRefusedError):
         await world.connect(port)
-    assert (await world.process.revert(run))["touched"] == 1
+    assert (await world.process.revert(run))["affected"] == 1
     assert await get_status(await world.connect(port)) == 200
 
 

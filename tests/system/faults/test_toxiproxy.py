@@ -239,10 +239,10 @@ def beside_the_command_line(api: ToxiproxyDriver, name: str, port: int) -> None:
     api.add(name, "latency", latency=100)
     wait_until(lambda: not relays(port, 0.1), 5, "it is on")
     active = [entry for entry in peer.get("/api/v1/faults/active")["faults"] if entry["target"] == f"proxy:{name}"]
-    assert [(entry["fault"], entry["origin"], entry["journal"], entry["mark"]) for entry in active] == [
+    assert [(entry["fault"], entry["origin"], entry["inJournal"], entry["driftState"]) for entry in active] == [
         ("latency", "toxiproxy", True, "")
     ]
-    assert active[0]["effect"]["touched"] >= 1
+    assert active[0]["effect"]["affected"] >= 1
     with pytest.raises(Exception, match="raftchaos fault list"):
         call_api(peer.api, "DELETE", f"/api/v1/proxies/{name}")
     assert peer.get("/api/v1/tasks")["tasks"] == []

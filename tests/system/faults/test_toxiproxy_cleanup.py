@@ -63,7 +63,7 @@ class ToxicProxies:
 
     def node_inventory(self) -> set[tuple[str, str]]:
         """Return the origin and the mark of each fault that the node reports as active."""
-        return {(fault["origin"], fault["mark"]) for fault in self.peer.get("/api/v1/faults/active")["faults"]}
+        return {(fault["origin"], fault["driftState"]) for fault in self.peer.get("/api/v1/faults/active")["faults"]}
 
 
 @pytest.mark.parametrize("harm", PEER_FAILURES)

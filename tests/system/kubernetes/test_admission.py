@@ -31,7 +31,7 @@ def step(**parameters: Any) -> Json:
 def bounded(operator: OperatorDriver) -> Iterator[None]:
     """Restart the operator with a limit of two nodes."""
     operator.stop()
-    operator.start("--max-nodes", "2", "--protect", "vault")
+    operator.start("--max-nodes", "2", "--protect-namespace", "vault")
     yield
     operator.stop()
     operator.start()

@@ -8,7 +8,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from raftchaos.subprocesses.ports import free_port
-from raftchaos.telemetry.catalogue.operator import METRICS
+from raftchaos.telemetry.catalog.operator import METRICS
 from tests.support.processes.cluster_driver import ApiError, wait_until
 from tests.support.real_kubernetes.api_server import CUSTOM_API_PATH, RESOURCES
 from tests.support.real_kubernetes.operator_driver import NO_TARGETS_SPEC, OperatorDriver, experiment_resource
@@ -44,7 +44,7 @@ def serves_scenarios(operator: OperatorDriver) -> bool:
     return True
 
 
-def test_the_metrics_are_those_of_the_catalogue(operator: OperatorDriver) -> None:
+def test_the_metrics_are_those_of_the_catalog(operator: OperatorDriver) -> None:
     operator.apply("measured", seconds=600)
     operator.wait("measured", "Running")
     wait_until(lambda: leads(operator), 30, "it leads")

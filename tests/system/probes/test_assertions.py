@@ -87,9 +87,9 @@ def test_retries_an_open_breaker_and_the_time_to_detect(cluster: Cluster, tmp_pa
         assertions = [
             {"proxy": name, claim: bound}
             for name in ("retried", "broken")
-            for claim, bound in (("retryAmplificationBelow", 2), ("breakerOpensWithinSeconds", 5))
+            for claim, bound in (("maxRetryAmplification", 2), ("maxBreakerTripSeconds", 5))
         ]
-        assertions.append({"probe": "pager", "detectsWithinSeconds": 15})
+        assertions.append({"probe": "pager", "maxDetectionSeconds": 15})
         pager = {
             "name": "pager",
             "type": "alert",
@@ -100,14 +100,14 @@ def test_retries_an_open_breaker_and_the_time_to_detect(cluster: Cluster, tmp_pa
         document = orchestration("parallel", [step], load=load, steadyState=[pager], assertions=assertions)
         view = cluster.wait_task(cluster.submit(document), 120)
     outcomes = {
-        assertion["name"]: (assertion["held"], assertion["told"]) for assertion in view["service"]["assertions"]
+        assertion["name"]: (assertion["passed"], assertion["message"]) for assertion in view["service"]["assertions"]
     }
     assert {name: held for name, (held, _) in outcomes.items()} == {
-        "retried: retryAmplificationBelow 2": False,
-        "retried: breakerOpensWithinSeconds 5": False,
-        "broken: retryAmplificationBelow 2": True,
-        "broken: breakerOpensWithinSeconds 5": True,
-        "pager: detectsWithinSeconds 15": True,
+        "retried: maxRetryAmplification 2": False,
+        "retried: maxBreakerTripSeconds 5": False,
+        "broken: maxRetryAmplification 2": True,
+        "broken: maxBreakerTripSeconds 5": True,
+        "pager: maxDetectionSeconds 15": True,
     }, outcomes
     assert view["verdict"] == "failed"
-    assert view["reason"].startswith(f"assertion: {outcomes['retried: retryAmplificationBelow 2'][1]}")
+    assert view["reason"].startswith(f"assertion: {outcomes['retried: maxRetryAmplification 2'][1]}")

@@ -26,6 +26,6 @@ def test_the_depth_of_a_queue_decides(cluster: Cluster, tmp_path: Path, depth: i
         def step(name: str, **fields: Any) -> dict[str, Any]:
             return {"name": name, "scenario": "latency", "durationSeconds": 3, **fields}
 
-        conditional = step("long queue", when="probes.queue.found > 5", **{"else": step("short queue")})
+        conditional = step("long queue", when="probes.queue.lastValue > 5", **{"else": step("short queue")})
         view = cluster.wait_task(cluster.submit(orchestration("parallel", [conditional], steadyState=[queue])), 60)
         assert [step_view["name"] for step_view in view["steps"] if step_view["status"] == "succeeded"] == [taken]

@@ -21,7 +21,7 @@ from raftchaos.records.record import from_plain
 from raftchaos.report import html
 from raftchaos.subprocesses.ports import free_port
 from raftchaos.testing.chaos import Chaos
-from raftchaos.testing.ledger import JobsFailed
+from raftchaos.testing.job_audit import JobsFailed
 from tests.support.processes.cluster_driver import Cluster, command_line_of, orchestration, wait_until
 from tests.support.services import job_queue, real_servers
 
@@ -87,12 +87,12 @@ def add_proxy(cluster: Cluster, upstream_port: int) -> tuple[str, int]:
 
 
 def job_load(name: str, command: list[str], read: Any, **ledger: Any) -> dict[str, Any]:
-    return {"name": name, "command": command, "requestsPerSecond": 5, "ledger": {"read": read, **ledger}}
+    return {"name": name, "command": command, "requestsPerSecond": 5, "audit": {"read": read, **ledger}}
 
 
 def results_of(view: dict[str, Any]) -> list[tuple[bool | None, str, dict[str, Any]]]:
     assertions = view["service"]["assertions"]
-    return [(result["held"], result["reason"]["code"], result["reason"]["facts"]) for result in assertions]
+    return [(result["passed"], result["reason"]["code"], result["reason"]["facts"]) for result in assertions]
 
 
 @pytest.mark.servers
@@ -104,8 +104,8 @@ def test_a_sound_worker_passes_without_waiting_for_the_time_limit(peer_cluster: 
         "parallel",
         [RESET | {"parameters": {"proxy": proxy}}],
         load=[load],
-        assertions=[{"load": "mail", "drainsWithinSeconds": 100}],
-        recoverWithinSeconds=600,
+        assertions=[{"load": "mail", "maxDrainSeconds": 100}],
+        recoveryTimeoutSeconds=600,
     )
     with worker(port, done_file, "sound"):
         task = peer_cluster.submit(document)
@@ -143,7 +143,7 @@ def test_each_defect_of_a_worker_or_a_producer_is_named(peer_cluster: Cluster, r
             job_load("hanging", ["until-faulty", "sleep 600"], {"file": "at-once"}),
         ]
         step = {"name": "reset", "faults": faults, "durationSeconds": 3}
-        task = peer_cluster.submit(orchestration("parallel", [step], load=loads, recoverWithinSeconds=8))
+        task = peer_cluster.submit(orchestration("parallel", [step], load=loads, recoveryTimeoutSeconds=8))
         wait_until(lambda: peer_cluster.leader().injected_faults(), 60, "the fault is active")
         (plugins / "faulty").touch()
         view = peer_cluster.wait_task(task, 120)
@@ -184,16 +184,16 @@ def test_the_fixture_counts_jobs(raftchaos: Chaos, redis_port: int, tmp_path: Pa
         raftchaos.proxy("redis", f"127.0.0.1:{redis_port}") as proxy,
         worker(int(proxy.address.rpartition(":")[2]), done_file, behavior),
         contextlib.nullcontext() if is_sound else pytest.raises(JobsFailed, match="not done after"),
-        raftchaos.ledger(
+        raftchaos.audit_jobs(
             write=functools.partial(client.rpush, "waiting"),
             read=done_file if is_sound else lambda: done_file.read_text().split(),
             backlog=10,
-            recover_within_seconds=60 if is_sound else 1,
+            recovery_timeout_seconds=60 if is_sound else 1,
         ) as jobs,
         proxy.reset_peer() as fault,
     ):
         # The client replaces an idle connection silently, so the worker may not notice the first reset.
-        wait_until(lambda: fault.touched >= 3, 30, "the worker tries to reconnect")
+        wait_until(lambda: fault.affected >= 3, 30, "the worker tries to reconnect")
 
     assert (jobs.summary.not_done.count == 0) is is_sound
     assert {job.id for job in jobs if job.delay_seconds is not None} <= set(done_file.read_text().split())
@@ -205,7 +205,7 @@ def test_the_fixture_does_not_pass_if_it_cannot_read(raftchaos: Chaos) -> None:
     done = lists[0]
     with (
         pytest.raises(JobLedgerError) as raised,
-        raftchaos.ledger(write=done.append, read=lambda: lists[0], recover_within_seconds=0),
+        raftchaos.audit_jobs(write=done.append, read=lambda: lists[0], recovery_timeout_seconds=0),
     ):
         lists.clear()
 

@@ -85,7 +85,7 @@ def test_nginx_over_tls(nginx: str, tmp_path: Path) -> None:
     trusted = {"url": f"{nginx}/health", "caFile": str(tmp_path / "cert.pem")}
     body = {"jsonPath": "$.status", "equals": "up"}
     headers = {"content-type": ["application/json*"], "Server": ["nginx*"]}
-    assert probe_failure("http", trusted, status=[200], headers=headers, body=body, belowMs=20_000) is None
+    assert probe_failure("http", trusted, status=[200], headers=headers, body=body, maxLatencyMs=20_000) is None
     assert probe_failure("http", {"url": f"{nginx}/health", "verify": False}) is None
     failure = probe_failure("http", {"url": f"{nginx}/health"})
     assert isinstance(failure, TlsHandshakeFailed)

@@ -49,7 +49,7 @@ def _sql(port: int, text: str) -> bool:
 
 
 def load_of(url: str) -> LoadParameters:
-    return LoadParameters(url=url, requests_per_second=1, verify=False, ledger=WriteAuditSpec(settle_seconds=0))
+    return LoadParameters(url=url, requests_per_second=1, verify=False, audit=WriteAuditSpec(settle_seconds=0))
 
 
 @pytest.mark.parametrize("login", LOGINS)
@@ -127,7 +127,7 @@ async def test_a_producer_of_kafka_writes_twice_after_a_lost_answer(raftchaos: C
         raftchaos.proxy("kafka", brokers.addresses[0], cluster=spare_ports(4)[0]) as proxy,
     ):
         brokers.do("topic_create", b"ledger", 2, 3)
-        load = replace(load_of(f"kafka://{proxy.address}/ledger"), ledger=WriteAuditSpec(settle_seconds=0, retries=1))
+        load = replace(load_of(f"kafka://{proxy.address}/ledger"), audit=WriteAuditSpec(settle_seconds=0, retries=1))
         assert anomaly_ranges(await write_and_verify(load, 3)) == [(), (), (), ()]
         with proxy.kafka_error(error="request_timed_out"):
             audit = await write_and_verify(replace(load, timeout_seconds=30), 2)
@@ -136,7 +136,7 @@ async def test_a_producer_of_kafka_writes_twice_after_a_lost_answer(raftchaos: C
             audit = await write_and_verify(replace(load, timeout_seconds=30), 40)
         assert audit.findings is not None
         assert (audit.findings.lost.count, audit.findings.unconfirmed.count) == (0, audit.failed)
-        assert audit.findings.duplicated.count == fault.touched - audit.failed > 0
+        assert audit.findings.duplicated.count == fault.affected - audit.failed > 0
         with kafka_consumer(proxy, **{"check.crcs": True}) as consumer:
             consumer.assign([confluent_kafka.TopicPartition("ledger", 0, 0)])
             assert [value[-2:] for value in consume_values(consumer, 7)] == [
@@ -167,23 +167,23 @@ def test_a_failover_loses_what_was_confirmed(cluster: Cluster, tmp_path: Path, d
         urls = {"cache": f"redis://127.0.0.1:{old}", "rows": f"postgresql://shop@127.0.0.1:{port}/postgres"}
         urls["login"] = f"postgresql://{LOGINS[0]}:p%40ss@127.0.0.1:{database}/postgres?sslmode=require"
         load = [
-            {"name": name, "url": url, "requestsPerSecond": 20, "verify": False, "ledger": {"settleSeconds": 0}}
+            {"name": name, "url": url, "requestsPerSecond": 20, "verify": False, "audit": {"settleSeconds": 0}}
             for name, url in urls.items()
         ]
-        load[0]["ledger"] = {"settleSeconds": 0, "read": f"redis://127.0.0.1:{new}"}
+        load[0]["audit"] = {"settleSeconds": 0, "read": f"redis://127.0.0.1:{new}"}
         step = {"name": "replica", "scenario": "postgresql_error", "durationSeconds": 3}
-        task = cluster.submit(orchestration("parallel", [step], load=load, recoverWithinSeconds=15))
+        task = cluster.submit(orchestration("parallel", [step], load=load, recoveryTimeoutSeconds=15))
         wait_until(lambda: cluster.leader().injected_faults(), 60, "the fault is active")
         replica.replicaof("NO", "ONE")
         view = cluster.wait_task(task, 90)
         (key,) = replica.keys()
         replicated_count = replica.llen(key)
     cache, rows, login = view["service"]["assertions"]
-    assert (view["verdict"], cache["held"], rows["held"], login["held"]) == ("failed", False, True, True), view[
+    assert (view["verdict"], cache["passed"], rows["passed"], login["passed"]) == ("failed", False, True, True), view[
         "service"
     ]
     assert f" lost (#{replicated_count + 1}-" in view["reason"]
-    assert rows["told"].endswith("that failed, none stored anyway")
+    assert rows["message"].endswith("that failed, none stored anyway")
     report = cluster.leader().get(f"/api/v1/tasks/{task}/report")
     assert "p%40ss" not in str(report)
     assert any(

@@ -109,7 +109,7 @@ def test_an_interrupted_scan_leaves_nothing_running(project: Project, signals: l
     assert scan.returncode == 128 + signals[0], project.errors.read_text()
     result = json.loads(output)["result"]
     assert [finding["check"] for finding in result["findings"]] == ["wrong_status"]
-    assert result["stoppedBy"] == "canceled"
+    assert result["stoppedBy"] == "cancelled"
     wait_until(lambda: not project.processes(), 30, "the helpers of the peer have ended")
 
 

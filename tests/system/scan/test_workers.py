@@ -171,7 +171,7 @@ def test_ctrl_c_shows_the_findings_so_far_and_leaves_nothing_running(queue: Queu
         output, _ = scan.communicate(timeout=_MAX_SCAN_SECONDS)
     result = msgspec.json.decode(output, type=ReportWithResult).result
     assert [(finding.check, finding.calls) for finding in result.findings] == [("worker_exit", ("BLMOVE",))]
-    assert result.stopped_by is Gap.CANCELED
+    assert result.stopped_by is Gap.CANCELLED
     assert "half-open" in {case.site.event for case in result.not_tested}
     wait_until(lambda: not queue.processes(), 30, "the worker and the producer have ended")
 

@@ -58,7 +58,7 @@ def test_a_certificate_calls_and_is_revoked_as_a_token(peer: PeerProcess, tmp_pa
     run_cli(tmp_path, "token", "create", "bob", "--role", "viewer", "--certificate", str(bob), "--peer", local_address)
     assert stat.S_IMODE(bob.stat().st_mode) == 0o600
     ca.write_text(run_cli(tmp_path, "ca", "show", "--pem", "--peer", local_address))
-    run_cli(tmp_path, "login", remote_address, "--certificate", str(bob), "--ca", str(ca))
+    run_cli(tmp_path, "login", remote_address, "--certificate", str(bob), "--ca-file", str(ca))
     assert "node-1" in run_cli(tmp_path, "node", "list", "--peer", remote_address)
     assert "requires operator" in run_cli(tmp_path, "halt", "--peer", remote_address, code=5)
     run_cli(tmp_path, "token", "revoke", "bob", "--peer", local_address)

@@ -95,10 +95,10 @@ def test_the_founder_prints_at_its_terminal_only_how_others_join(cluster: Cluste
 
 
 def test_a_token_is_used_by_one_or_by_many_until_it_ends(cluster: Cluster, founder: PeerProcess) -> None:
-    single = create_join_token(founder, single=True)
+    single = create_join_token(founder, singleUse=True)
     many = create_join_token(founder)
     revoked = create_join_token(founder)
-    expired = create_join_token(founder, seconds=0.5)
+    expired = create_join_token(founder, ttlSeconds=0.5)
     founder.delete(f"/api/v1/tokens/{parse_join_token(revoked).id}")
     for name, token in (("node-2", single), ("node-3", many)):
         wait_until(join(cluster, name, founder.api, token).ready, 40, f"{name} is ready")
@@ -118,7 +118,7 @@ def test_a_token_is_used_by_one_or_by_many_until_it_ends(cluster: Cluster, found
 
 
 def test_a_join_token_cannot_obtain_the_certificate_of_an_existing_peer(cluster: Cluster, founder: PeerProcess) -> None:
-    single = create_join_token(founder, single=True)
+    single = create_join_token(founder, singleUse=True)
     second = join(cluster, "node-2", founder.api, single)
     wait_until(second.ready, 40, "node-2 is ready")
     for victim in (founder, second):
@@ -128,7 +128,7 @@ def test_a_join_token_cannot_obtain_the_certificate_of_an_existing_peer(cluster:
         assert subject is not None
         before = founder.get(f"/api/v1/nodes/{victim.name}")
         request = create_csr(new_key(), victim.name).decode()
-        body = JoinBody(victim.name, subject.id, "127.0.0.1:1", "127.0.0.1:2", request=request)
+        body = JoinBody(victim.name, subject.id, "127.0.0.1:1", "127.0.0.1:2", csr=request)
         for token in (single, create_join_token(founder)):
             with pytest.raises(RaftchaosError) as error:
                 asyncio.run(join_with_token(f"127.0.0.1:{founder.api}", parse_join_token(token), body, now=time.time()))

@@ -90,7 +90,7 @@ def test_a_clock_that_leaps_for_some_seconds_ends_no_task_and_no_token(
     clock(0)
     offset = tmp_path / "offset0"
     peer = cluster.start(1)["node-1"]
-    peer.post("/api/v1/tokens", {"name": "ci", "role": "operator", "seconds": 86_400})
+    peer.post("/api/v1/tokens", {"name": "ci", "role": "operator", "ttlSeconds": 86_400})
     step = {"name": "load", "scenario": "cpu_load", "durationSeconds": 4, "parameters": {"percent": 1}}
     task = cluster.submit(orchestration("parallel", [step, {**step, "name": "again"}], {"names": ["node-1"]}), peer)
     wait_until(lambda: peer.status()["activeFaults"], 20, "the load is on")
@@ -100,7 +100,7 @@ def test_a_clock_that_leaps_for_some_seconds_ends_no_task_and_no_token(
         peer.post("/api/v1/tokens", {"name": f"t{abs(seconds)}{seconds < 0}".lower(), "role": "viewer"})
         time.sleep(1.0)  # The leader plans ten times meanwhile.
     assert cluster.wait_task(task, 30)["status"] == "completed"
-    assert "ci" in [token["name"] for token in peer.get("/api/v1/tokens")["tokens"] if not token["ended"]]
+    assert "ci" in [token["name"] for token in peer.get("/api/v1/tokens")["tokens"] if not token["expired"]]
 
 
 def raft_hello(peer: PeerProcess, context: ssl.SSLContext, identity: PeerIdentity) -> Any:
@@ -144,7 +144,7 @@ def test_a_member_cannot_speak_as_another_one(cluster: Cluster) -> None:
         assert "certificate" in reply["reason"], (lie, reply)
     honest = third.status()
     assert honest["leader"], "nobody was thrown out for it"
-    first.post("/api/v1/nodes/node-1/undrain")
+    first.post("/api/v1/nodes/node-1/uncordon")
 
 
 def test_certificates_of_another_cluster_open_neither_port(cluster: Cluster, tmp_path: Path) -> None:
@@ -168,7 +168,7 @@ def test_certificates_of_another_cluster_open_neither_port(cluster: Cluster, tmp
 def test_an_expired_token_is_refused(cluster: Cluster) -> None:
     peer = cluster.start(1)["node-1"]
     trusted = write_trusted_cas(peer, cluster.root / "ca.pem")
-    created = peer.post("/api/v1/tokens", {"name": "ci", "role": "viewer", "seconds": 5})
+    created = peer.post("/api/v1/tokens", {"name": "ci", "role": "viewer", "ttlSeconds": 5})
     header = f"Authorization: Bearer {created['token'].partition('@')[0]}"
     assert curl(peer, trusted, "-H", header, path="/api/v1/status")[0] == 200
     wait_until(lambda: curl(peer, trusted, "-H", header, path="/api/v1/status")[0] == 401, 15, "the token has ended")
@@ -184,7 +184,7 @@ def test_an_expired_certificate_of_a_caller_is_refused(
     trusted = write_trusted_cas(peer, cluster.root / "ca.pem")
     ci = tmp_path / "ci.pem"
     address = f"127.0.0.1:{peer.api}"
-    run_cli(tmp_path, "token", "create", "ci", "--certificate", str(ci), "--for", "1d", "--peer", address)
+    run_cli(tmp_path, "token", "create", "ci", "--certificate", str(ci), "--ttl", "1d", "--peer", address)
     assert curl(peer, trusted, "--cert", str(ci), path="/api/v1/status")[0] == 200
     with (tmp_path / "offset0").open("r+b") as file:  # The peer has this file mapped.
         file.write(struct.pack("<q", 86_400 + 60))

@@ -266,18 +266,18 @@ def one_node_at_a_time(history: History) -> list[str]:
     """
     violations = []
     spans: dict[str, dict[str, Span]] = defaultdict(dict)
-    touched: dict[str, list[Sample]] = defaultdict(list)
+    affected: dict[str, list[Sample]] = defaultdict(list)
     for sample in _faults(history):
         if sample.task not in history.sequential:
             continue
-        touched[sample.task].append(sample)
+        affected[sample.task].append(sample)
         span = spans[sample.task].setdefault(sample.node, Span(sample.node, sample.end, sample.start, sample.task))
         span.begin = min(span.begin, sample.end)
         span.end = max(span.end, sample.start)
     for task, nodes in spans.items():
         for first, second in itertools.combinations(nodes.values(), 2):
             overlapping_sample = next(
-                (sample for sample in touched[task] if _is_during_other_span(sample, first, second)), None
+                (sample for sample in affected[task] if _is_during_other_span(sample, first, second)), None
             )
             if max(first.begin, second.begin) < min(first.end, second.end):
                 violations.append(f"G5: {task} had {_describe_span(first)} and {_describe_span(second)} at once")

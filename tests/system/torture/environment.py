@@ -93,7 +93,7 @@ class TortureEnvironment:
             if "BEGIN" not in authority:
                 return "there is no CA yet"
             arguments = ("token", "create", "--role", "admin")
-            outputs = [first.command(*arguments, "torture"), first.command(*arguments, "short", "--for", "12h")]
+            outputs = [first.command(*arguments, "torture"), first.command(*arguments, "short", "--ttl", "12h")]
         except (AssertionError, subprocess.TimeoutExpired) as error:
             return str(error)
         context = client_context(authority.encode())

@@ -272,7 +272,7 @@ class Nemesis:
         self._history.halts.append(order)
         answer = _request_locally(machine, "POST", "/halt", {"id": order.id, "reason": "torture"})
         order.answered = now()
-        order.logged = answer.outcome == OK and bool(answer.body["logged"])
+        order.logged = answer.outcome == OK and bool(answer.body["committed"])
         self.record(f"halted at {machine.name}: {answer.problem or f'logged={order.logged}'}")
         self._stopping.wait(disturbance.lasts)
         order.resumed = now()

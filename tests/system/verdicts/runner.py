@@ -145,11 +145,11 @@ def _document(entry: Entry, measure: bool) -> dict[str, Any]:
     """Return the experiment's document. With `measure`, omit everything that would end its faults early."""
     spec = dict(entry.experiment)
     if measure:
-        for field in ("steadyState", "assertions", "rollout", "recoverWithinSeconds"):
+        for field in ("steadyState", "assertions", "rollout", "recoveryTimeoutSeconds"):
             spec.pop(field, None)
         spec["steps"] = [
-            {**{key: value for key, value in step.items() if key != "search"}, "ramp": {**step["search"], "steps": 2}}
-            if "search" in step
+            {**{key: value for key, value in step.items() if key != "bisect"}, "ramp": {**step["bisect"], "steps": 2}}
+            if "bisect" in step
             else step
             for step in spec["steps"]
         ]
@@ -161,7 +161,7 @@ def _customer_timeout(entry: Entry) -> float:
     """Return the seconds that customers wait for a response, according to the experiment's probes."""
     probes = [http_probe for http_probe in entry.experiment.get("steadyState", ()) if http_probe["type"] == "http"]
     limits = [
-        (http_probe.get("timeoutSeconds", 1), http_probe.get("expect", {}).get("belowMs", 60_000) / 1000)
+        (http_probe.get("timeoutSeconds", 1), http_probe.get("expect", {}).get("maxLatencyMs", 60_000) / 1000)
         for http_probe in probes
     ]
     return min((min(pair) for pair in limits), default=5.0)

@@ -46,7 +46,7 @@ async def test_a_run_is_granted_injected_reported_reverted_and_forgotten(
     assert node.agent.uses_target("proxy:web")
     node.proxy.touch(key, 3)
     await until(status_is(node, run, RunStatus.SUCCEEDED))
-    assert node.run_of(run).effects == ({"touched": 3},)
+    assert node.run_of(run).effects == ({"affected": 3},)
     assert node.proxy.faults == {}
     await until(lambda: not node.agent.active_faults() and str(run) not in node.executor.unfinished_runs())
     assert node.proxy.injections == [key]
@@ -122,7 +122,7 @@ async def test_a_node_marked_as_failed_reverts_its_fault_and_reports_the_effect(
     await cluster.say(NodeFailed(1, "a", 1))
     await until(lambda: not node.proxy.faults)
     assert node.run_of(run).status is INTERRUPTED
-    await until(lambda: node.run_of(run).effects == ({"touched": 2},))
+    await until(lambda: node.run_of(run).effects == ({"affected": 2},))
     assert node.run_of(run).reason == "nodeFailed"
 
 
@@ -140,11 +140,11 @@ async def test_a_restarted_peer_injects_no_run_of_its_previous_incarnation(clust
     assert restarted.run_of(run).status is ACTIVE
     journal = UndoJournal(restarted.folder)  # Act as the reaper would.
     await until(journal.try_lock)
-    assert journal.mark_done(str(run), ({"touched": 4},), "reaper")
+    assert journal.mark_done(str(run), ({"affected": 4},), "reaper")
     journal.unlock()
     journal.close()
     await until(status_is(restarted, run, INTERRUPTED))
-    assert (restarted.run_of(run).reason, restarted.run_of(run).effects) == ("peerRestarted", ({"touched": 4},))
+    assert (restarted.run_of(run).reason, restarted.run_of(run).effects) == ("peerRestarted", ({"affected": 4},))
     assert restarted.proxy.injections == []
 
 
@@ -155,11 +155,11 @@ async def test_a_revert_by_the_reaper_interrupts_the_run_with_the_recorded_effec
     journal = UndoJournal(node.folder)
     await until(journal.try_lock)
     journal.increment_epoch()
-    journal.mark_done(str(run), ({"touched": 5},), "reaper")
+    journal.mark_done(str(run), ({"affected": 5},), "reaper")
     journal.unlock()
     journal.close()
     await until(status_is(node, run, INTERRUPTED))
-    assert node.run_of(run).effects == ({"touched": 5},)
+    assert node.run_of(run).effects == ({"affected": 5},)
     assert node.proxy.faults == {}
 
 

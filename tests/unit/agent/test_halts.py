@@ -36,7 +36,7 @@ async def test_a_halt_reverts_faults_and_is_persisted_broadcast_and_logged(clust
     await until(status_is(first, run, RunStatus.ACTIVE))
     await until(lambda: second.proxy.faults)
     answer = await first.halts.halt("smoke in the rack")
-    assert (answer.logged, answer.told) == (True, ("a", "b"))
+    assert (answer.committed, answer.notified_peers) == (True, ("a", "b"))
     await until(lambda: not first.proxy.faults and not second.proxy.faults)
     await until(lambda: read_record(first.folder / "halt.msgpack", HALTS, list))
     assert [halt["reason"] for halt in read_record(first.folder / "halt.msgpack", HALTS, list)] == ["smoke in the rack"]
@@ -59,7 +59,7 @@ async def test_a_lifted_halt_is_dropped_and_a_late_message_about_it_is_ignored(
     assert first.mailbox.send("b", HaltMessage(answer.id, "late", "a"))
     await asyncio.sleep(0)  # Let the message arrive.
     assert not second.halts.halted
-    assert (await first.halts.halt("again", answer.id)).logged
+    assert (await first.halts.halt("again", answer.id)).committed
     assert not first.halts.halted
 
 
@@ -69,7 +69,7 @@ async def test_a_halt_works_without_a_quorum_and_is_logged_once_there_is_one(clu
     await until(status_is(nodes[0], run, RunStatus.ACTIVE))
     cluster.network.partition(["a"], ["b", "c"])
     answer = await nodes[0].halts.halt("cut off")
-    assert (answer.logged, answer.told) == (False, ("a",))
+    assert (answer.committed, answer.notified_peers) == (False, ("a",))
     assert [halt.id for halt in nodes[0].halts.uncommitted] == [answer.id]
     await until(lambda: not nodes[0].proxy.faults)
     assert not nodes[1].halts.halted
@@ -133,7 +133,7 @@ async def test_invalid_unicode_in_a_reason_is_replaced(cluster: AgentCluster) ->
     """JSON may contain half a surrogate pair. The halt must still be obeyed, persisted and logged."""
     node = await cluster.add("a")
     answer = await node.halts.halt("smoke\ud800")
-    assert answer.logged
+    assert answer.committed
     assert node.state.halts[answer.id].reason == "smoke?"
     await until(lambda: read_record(node.folder / "halt.msgpack", HALTS, list))
     assert [halt["reason"] for halt in read_record(node.folder / "halt.msgpack", HALTS, list)] == ["smoke?"]
@@ -161,7 +161,7 @@ async def test_a_disk_that_hangs_delays_neither_the_others_nor_the_log(
     monkeypatch.setattr("raftchaos.agent.halts.write_record", write)
     try:
         answer = await first.halts.halt("the disk is what is tested")
-        assert answer.logged
+        assert answer.committed
         assert second.halts.halted
         assert not (first.folder / "halt.msgpack").exists()
     finally:
@@ -173,5 +173,5 @@ async def test_a_disk_that_cannot_be_written_does_not_keep_a_halt_from_being_obe
     node = await cluster.add("a")
     (node.folder / "halt.msgpack.new").mkdir()
     answer = await node.halts.halt("full disk")
-    assert answer.logged
+    assert answer.committed
     assert node.halts.halted

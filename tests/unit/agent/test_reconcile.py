@@ -34,7 +34,7 @@ from raftchaos.model.state.tasks import Task
 RUN = RunId("t", 1, 0, "a", 1)
 OFFER = RunId("t", 1, 0, ANY_NODE, 1)
 NODE = Node("a", 7, "dir", "h:1", "h:2", proxies=("web",), capabilities=("latency",))
-EFFECT = ({"touched": 3},)
+EFFECT = ({"affected": 3},)
 STEP = ResolvedStep("slow", "latency", (ResolvedFault("latency", {}),), 30.0)
 TASK = Task(
     id="t",

@@ -46,7 +46,7 @@ from tests.support.probe_results import FAILURE_BY_OUTCOME, STATUS_503
 from tests.support.virtual_time import run_virtually
 from tests.support.waiting import until
 
-TRAFFIC = ResolvedProbe("clients", "traffic", {}, {"errorShareBelow": 0.01})
+TRAFFIC = ResolvedProbe("clients", "traffic", {}, {"maxErrorRate": 0.01})
 HEALTH = ResolvedProbe("health", "health", {}, {"above": 60.0}, source_nodes=SourcePolicy.TARGETS)
 
 
@@ -255,7 +255,7 @@ def test_a_load_is_sent_by_the_nodes_that_it_names_and_seen_by_its_probes() -> N
             ResolvedLoad("others", parameters, TargetRule(names=("a",))),
             ResolvedLoad("shoppers", parameters, nodes),
         )
-        load_probe = ResolvedProbe("served", "traffic", {"load": "shoppers"}, {"errorShareBelow": 0.01})
+        load_probe = ResolvedProbe("served", "traffic", {"load": "shoppers"}, {"maxErrorRate": 0.01})
         experiment = orchestration(steady_state=(TRAFFIC, load_probe), load=loads)
         await harness.peers["a"].log.propose("t", encode(SubmitTask("t", experiment)))
         await until(lambda: harness.loads[-1], 1.0)

@@ -38,7 +38,7 @@ def test_a_blocked_run_is_requested_periodically_until_it_may_start() -> None:
     driver.now_ms += 4_000
     request_start()
     assert should_skip()
-    driver.must(c.RunFinished(other, "n2", 1, "succeeded", "", [{"touched": 1}]))
+    driver.must(c.RunFinished(other, "n2", 1, "succeeded", "", [{"affected": 1}]))
     assert not should_skip()
     assert request_start()["granted"]
 

@@ -65,7 +65,7 @@ def test_a_quiet_recording_is_healthy_and_has_no_anomalies() -> None:
     assert health is not None
     assert health.score is not None
     assert health.score > 85
-    assert set(health.unknown) == {"availability", "waiting", "saturation", "revert"}
+    assert set(health.unmeasured_components) == {"availability", "waiting", "saturation", "revert"}
     trend = engine.analyze_trend("total_events", START, START + 7200)
     assert trend.direction == "stable"
 
@@ -145,8 +145,8 @@ def test_the_baseline_of_an_impact_excludes_other_faults(fault_source: str) -> N
         engine.register_faults([KnownFault("a", *outage), KnownFault("b", *own_fault)])
     (effect,) = engine.impact(*own_fault, ["latency_p95"], [outage, own_fault])
     assert effect.effect.value == pytest.approx(300, rel=0.05)
-    assert effect.lasting is not None
-    assert effect.lasting.value == pytest.approx(0, abs=5)
+    assert effect.lasting_effect is not None
+    assert effect.lasting_effect.value == pytest.approx(0, abs=5)
     whole_baseline = [(START - 10.0, START + 899.0)]
     assert engine.impact(*own_fault, ["latency_p95"], whole_baseline) == [], "there was no time without a fault"
 
@@ -171,8 +171,8 @@ def test_a_forecast_ignores_a_past_fault() -> None:
     engine = AdvancedAnalyticsEngine(analytics)
     engine.register_faults([KnownFault("a", START + 120 * 60, START + 150 * 60)])
     forecast = engine.forecast("latency_p95", 10)
-    assert all(40 < point.value < 100 for point in forecast.expected)
-    assert max(point.high95 for point in forecast.expected) < 200
+    assert all(40 < point.value < 100 for point in forecast.points)
+    assert max(point.high95 for point in forecast.points) < 200
 
 
 @pytest.mark.parametrize(("faults", "minutes"), [((90, None), 95), ((90, 94), 95), ((40, 80), 90)])
@@ -187,7 +187,7 @@ def test_a_forecast_during_or_after_a_fault_starts_now_and_ignores_it(
     start, end = (None if minute is None else START + 60.0 * minute for minute in faults)
     assert start is not None
     engine.register_faults([KnownFault("a", start, end)])
-    points = engine.forecast("latency_p95", 10).expected
+    points = engine.forecast("latency_p95", 10).points
     assert points[0].at == START + 60 * (minutes - 1)
     assert [point.value for point in points] == pytest.approx([50] * 10, rel=0.01)
 

@@ -138,8 +138,8 @@ def test_ten_readings_with_a_gap_are_enough() -> None:
     model = fit_model(hourly(values), 3)
     result = to_forecast("requests", model, model.predict(3))
     assert result.notes == ("1 reading is missing.",)
-    assert len(result.expected) == 3
-    assert all(step.low95 < step.low80 < step.value < step.high80 < step.high95 for step in result.expected)
+    assert len(result.points) == 3
+    assert all(step.low95 < step.low80 < step.value < step.high80 < step.high95 for step in result.points)
 
 
 @pytest.mark.parametrize("slope", [0.0, 0.1])
@@ -181,7 +181,7 @@ def test_impossible_values_are_not_predicted() -> None:
     prediction = model.predict(20)
     assert prediction.interval(0.95)[0].min() < 0
     result = to_forecast("total_events", model, prediction, (0.0, np.inf))
-    assert min(step.low95 for step in result.expected) == 0.0
+    assert min(step.low95 for step in result.points) == 0.0
 
 
 def test_a_single_past_outage_does_not_make_another_likely() -> None:

@@ -69,7 +69,7 @@ def test_a_long_pause_does_not_prevent_a_forecast_of_new_traffic() -> None:
     record_traffic(recording, 900, 908)
     forecast = AdvancedAnalyticsEngine(recording).forecast("latency_p95", 5)
     assert forecast.step_seconds == 10
-    assert forecast.expected[-1].value == pytest.approx(100, rel=0.15)
+    assert forecast.points[-1].value == pytest.approx(100, rel=0.15)
 
 
 def test_scheduled_faults_change_neither_trend_nor_season_and_stay_visible() -> None:

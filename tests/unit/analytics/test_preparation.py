@@ -157,4 +157,4 @@ def test_the_start_of_a_rise_is_not_called_stable(count: int, step: int) -> None
 def test_a_wide_interval_means_that_it_is_too_early_to_tell() -> None:
     trend = find_trend(series(100 + 10 * ar1(60, 0.0, 1), 1), "latency")
     assert (trend.direction, trend.confidence) == ("unknown", 0)
-    assert trend.sentence == "it is too early to tell whether latency has a trend"
+    assert trend.summary == "it is too early to tell whether latency has a trend"

@@ -73,8 +73,8 @@ def test_the_impact_is_the_difference_to_the_control_group() -> None:
     assert all(excludes_zero(impact.effect) for impact in impacts)
     assert impacts[0].effect.value == pytest.approx(200, rel=0.1)
     assert impacts[2].effect.value == pytest.approx(19, abs=3)
-    assert impacts[0].sentence.startswith("+")
-    assert "(95 % " in impacts[0].sentence
+    assert impacts[0].summary.startswith("+")
+    assert "(95 % " in impacts[0].summary
 
 
 def test_without_an_effect_every_interval_includes_zero() -> None:
@@ -92,9 +92,9 @@ def test_without_a_control_group_the_impact_is_estimated_from_before_and_after()
         impact = impact_by_time("latency_p95", "ms", series(values), 1_700_000_600.0, 1_700_001_000.0)
         assert impact.effect.low is not None
         assert impact.effect.high is not None
-        assert impact.lasting is not None
+        assert impact.lasting_effect is not None
         covered += impact.effect.low <= 50 <= impact.effect.high
-        lasting += excludes_zero(impact.lasting)
+        lasting += excludes_zero(impact.lasting_effect)
     assert covered >= 50
     assert lasting <= 9
 
@@ -103,7 +103,7 @@ def test_an_impact_needs_readings_before_and_during_and_flags_sparse_data() -> N
     values = series(np.array([10.0, 10.0, 30.0, 30.0, 10.0]))
     impact = impact_by_time("errors", "a minute", values, values.times[2], values.times[4])
     assert (impact.effect.value, impact.effect.low) == (20.0, None)
-    assert impact.sentence == "+20 a minute errors (too little independent data for an interval)"
+    assert impact.summary == "+20 a minute errors (too little independent data for an interval)"
     with pytest.raises(UsageError, match="must be after start"):
         impact_by_time("errors", "", values, 10.0, 10.0)
     with pytest.raises(UsageError, match=r"errors needs readings .* has 0 before"):
@@ -113,7 +113,7 @@ def test_an_impact_needs_readings_before_and_during_and_flags_sparse_data() -> N
 def test_errors_have_one_unit_whatever_they_are_compared_with() -> None:
     shares = series(np.r_[np.full(20, 0.01), np.full(10, 0.51), np.full(20, 0.01)])
     impact = impact_by_time("error_ratio", "", shares, shares.times[20], shares.times[30])
-    assert impact.sentence.startswith("+50 % share of errors (95 % ")
+    assert impact.summary.startswith("+50 % share of errors (95 % ")
 
 
 def test_the_sentence_of_a_report() -> None:
@@ -143,7 +143,7 @@ def test_sampled_requests_are_compared_with_the_control_group() -> None:
     assert latency.effect.low is not None
     assert latency.effect.high is not None
     assert latency.effect.low < 328 < latency.effect.high  # The true effect is 200 ms times e^(0.3 · 1.645).
-    assert latency.sentence.startswith("+3")
-    assert " ms p95 (95 % " in latency.sentence
+    assert latency.summary.startswith("+3")
+    assert " ms p95 (95 % " in latency.summary
     assert not excludes_zero(errors.effect)
     assert engine.control_groups.between(begin + 60, begin + 120) is None

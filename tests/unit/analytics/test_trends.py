@@ -23,7 +23,7 @@ def test_a_direction_is_reported_with_its_rate(slope: float, direction: str) -> 
     assert trend.direction == direction
     assert trend.rate_low <= 60 * slope <= trend.rate_high
     assert trend.confidence > 0.95
-    assert "latency" in trend.sentence
+    assert "latency" in trend.summary
 
 
 @pytest.mark.parametrize(
@@ -38,11 +38,11 @@ def test_a_direction_is_reported_with_its_rate(slope: float, direction: str) -> 
 def test_the_unit_of_a_rate_fits_the_time_span(step: float, phrase: str) -> None:
     rise = {60.0: 1 / 60}.get(step, 1.0)
     series = Series.regular(1_700_000_000.0, step, 100 + rise * np.arange(100) + 1e-6 * ar1(100, 0.0, 3))
-    assert phrase in find_trend(series, "sales").sentence
+    assert phrase in find_trend(series, "sales").summary
 
 
 def test_the_confidence_follows_the_claim_that_it_refers_to() -> None:
-    sentence = find_trend(minutes(100 + ar1(200, 0.3, 3)), "latency").sentence
+    sentence = find_trend(minutes(100 + ar1(200, 0.3, 3)), "latency").summary
     assert "it varies by less than 30 % of its median (99.99 % sure)" in sentence
 
 
@@ -54,14 +54,14 @@ def test_strong_autocorrelation_leaves_too_little_independent_data() -> None:
     trend = find_trend(minutes(np.cumsum(ar1(40, 0.0, 3))))
     assert trend.direction == "unknown"
     assert trend.confidence == 0
-    assert "not enough independent data" in trend.sentence
+    assert "not enough independent data" in trend.summary
 
 
 @pytest.mark.parametrize("values", [[], [1.0, 2.0], [float("nan")] * 30])
 def test_too_few_readings_give_an_unknown_direction(values: list[float]) -> None:
     trend = find_trend(minutes(values))
     assert (trend.direction, trend.test) == ("unknown", "none")
-    assert "not enough data" in trend.sentence
+    assert "not enough data" in trend.summary
 
 
 def test_a_constant_is_stable_with_full_confidence() -> None:
@@ -71,7 +71,7 @@ def test_a_constant_is_stable_with_full_confidence() -> None:
 
 def test_a_purely_seasonal_series_is_not_called_constant() -> None:
     trend = find_trend(Series.regular(0.0, 60.0, np.arange(700) % 7 + 40.0), "latency")
-    assert (trend.direction, trend.sentence) == ("stable", "latency only follows its seasonal pattern, around 43")
+    assert (trend.direction, trend.summary) == ("stable", "latency only follows its seasonal pattern, around 43")
 
 
 def test_autocorrelation_makes_no_trends() -> None:
@@ -116,7 +116,7 @@ def test_variation_is_reported_apart_from_the_season() -> None:
     values = 100 + 60 * np.sin(2 * np.pi * hours / 24) + np.random.default_rng(1).normal(0, 3, len(hours))
     trend = find_trend(Series.regular(0.0, 300.0, values), "requests")
     assert trend.direction == "stable"
-    assert "apart from its seasons it varies by less than 30 % of its median" in trend.sentence
+    assert "apart from its seasons it varies by less than 30 % of its median" in trend.summary
 
 
 @pytest.mark.parametrize("days", [2, 3])
@@ -147,7 +147,7 @@ def test_a_level_shift_is_a_change_point_and_not_a_trend(begin: int, end: int, p
     values[begin:end] += 30
     trend = find_trend(minutes(values), "latency")
     assert trend.direction == "stable"
-    assert phrase in trend.sentence
+    assert phrase in trend.summary
     assert abs(trend.rate_per_hour) < 0.01
 
 
@@ -195,7 +195,7 @@ def test_a_few_errors_are_neither_changes_nor_compared_with_a_median_of_0() -> N
     values[[30, 200, 444]] = 1
     trend = find_trend(minutes(values), "errors")
     assert not trend.change_points
-    assert trend.sentence == "errors is volatile: no trend, and most of its readings are 0"
+    assert trend.summary == "errors is volatile: no trend, and most of its readings are 0"
 
 
 def test_increasingly_frequent_errors_have_a_rate() -> None:
@@ -213,7 +213,7 @@ def test_one_reading_makes_no_series_volatile(position: int) -> None:
     trend = find_trend(minutes(values))
     assert trend.direction == "stable"
     assert not trend.change_points
-    assert trend.sentence.endswith("; 1 reading is far from the rest, such as 900")
+    assert trend.summary.endswith("; 1 reading is far from the rest, such as 900")
 
 
 def test_a_counter_with_a_reset_is_increasing() -> None:
@@ -247,8 +247,8 @@ def test_a_cumulative_series_is_increasing() -> None:
 def test_without_an_overall_trend_the_trend_since_the_last_change_is_reported() -> None:
     disk = 60 + np.maximum(np.arange(300) - 200, 0) * 0.35
     trend = find_trend(minutes(disk + ar1(300, 0.0, 3) / 100), "disk")
-    assert "since its last change, " in trend.sentence
-    assert "disk is increasing by 21 an hour" in trend.sentence
+    assert "since its last change, " in trend.summary
+    assert "disk is increasing by 21 an hour" in trend.summary
 
 
 def test_a_significant_slope_that_is_smaller_than_the_noise_is_not_a_trend() -> None:

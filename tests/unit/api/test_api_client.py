@@ -48,18 +48,18 @@ async def test_status_reports_the_leader_the_quorum_and_the_nodes(served: Served
 async def test_starting_is_unsafe_while_faults_are_active_or_a_service_is_unhealthy(
     served: ServedPeers, document: Document
 ) -> None:
-    assert (await served.client.status()).unsafe == ()
+    assert (await served.client.status()).unsafe_reasons == ()
     task = TaskDriver(served.log, (await served.client.submit(document)).id)
     task.plan("node-2")
     task.start("node-2")
-    assert (await served.client.status()).unsafe == ("1 experiment is under way", "faults are active at node-2")
+    assert (await served.client.status()).unsafe_reasons == ("1 experiment is under way", "faults are active at node-2")
     served.peers[0].measured = {"errors": 0.5}
     served.peers[0].quorum = False
     await served.client.halt(reason="enough")
     status = await served.client.status(peer=served.addresses[0])
-    assert status.faulty == ("node-2",)
+    assert status.nodes_with_faults == ("node-2",)
     assert status.confirmed_ms == 1_700_000_000_500, "the status dates from the last contact with a quorum"
-    assert status.unsafe == (
+    assert status.unsafe_reasons == (
         "there is no quorum",
         "a halt is in force",
         "the health of node-1 is 0 of 100",
@@ -71,7 +71,7 @@ async def test_starting_is_unsafe_at_a_peer_that_has_not_caught_up(
 ) -> None:
     lagging_status = replace(served.peers[0].status(), ready=False)
     monkeypatch.setattr(served.peers[0], "status", lambda: lagging_status)
-    assert (await served.client.status()).unsafe == ("this peer has not caught up with the cluster yet",)
+    assert (await served.client.status()).unsafe_reasons == ("this peer has not caught up with the cluster yet",)
 
 
 async def test_the_task_list_and_the_kubernetes_status_name_the_failed_steps(
@@ -126,9 +126,9 @@ async def test_nodes(served: ServedPeers) -> None:
         await served.client.node("node-9")
 
 
-async def test_drain_undrain_and_remove(served: ServedPeers) -> None:
+async def test_drain_uncordon_and_remove(served: ServedPeers) -> None:
     assert (await served.client.drain("node-2")).drained is True
-    assert (await served.client.undrain("node-2")).drained is False
+    assert (await served.client.uncordon("node-2")).drained is False
     assert (await served.client.promote("node-2")).role == "voter"
     await served.client.remove_node("node-2")
     assert [node.name for node in await served.client.nodes()] == ["node-1", "node-3"]
@@ -169,7 +169,7 @@ async def test_a_task_from_submit_to_its_end(served: ServedPeers, document: Docu
     driver.finish()
     ended_task = await served.client.task(task_id)
     assert (ended_task.status, ended_task.verdict, ended_task.progress) == ("completed", "observed", 1.0)
-    assert [run.effects[0]["touched"] for run in ended_task.steps[0].runs] == [7, 7, 7]
+    assert [run.effects[0]["affected"] for run in ended_task.steps[0].runs] == [7, 7, 7]
 
 
 async def test_the_breaching_step_is_reported_during_and_after_the_task(
@@ -179,15 +179,15 @@ async def test_the_breaching_step_is_reported_during_and_after_the_task(
     driver = TaskDriver(served.log, "t")
     driver.plan("node-1")
     driver.start("node-1")
-    assert (await served.client.task("t")).broke_in is None
+    assert (await served.client.task("t")).breach is None
     served.log.append(
         RecordStepEvaluation(TERM, "t", 1, 0, Survival.BROKE, breach_location=evaluation.BreachLocation(0, 5_000, 700))
     )
     running = await served.client.task("t")
-    assert running.broke_in == BreachPoint(step=0, at_ms=5_000, after_ms=700)
+    assert running.breach == BreachPoint(step=0, at_ms=5_000, after_ms=700)
     driver.end("node-1")
     served.log.append(FinishTask(TERM, "t", served.peers[0].state.tasks["t"].evaluation))
-    assert (await served.client.task("t")).broke_in == running.broke_in
+    assert (await served.client.task("t")).breach == running.breach
 
 
 async def test_submitting_the_same_task_id_again_changes_nothing(served: ServedPeers, document: Document) -> None:
@@ -239,7 +239,7 @@ async def test_cancel_pause_and_resume(served: ServedPeers, document: Document) 
     assert (await served.client.pause("t-1")).status == "paused"
     assert (await served.client.resume_task("t-1")).status == "pending"
     cancelled = await served.client.cancel("t-1", reason="enough")
-    assert (cancelled.status, cancelled.final, cancelled.reason) == ("reverting", "cancelled", "enough")
+    assert (cancelled.status, cancelled.final_status, cancelled.reason) == ("reverting", "cancelled", "enough")
     assert cancelled.reasons == (ReasonView("cancelRequested", "enough", {"message": "enough"}),)
     with pytest.raises(NotFound):
         await served.client.cancel("t-2")
@@ -268,8 +268,8 @@ async def test_the_task_list_is_paginated(served: ServedPeers, document: Documen
 
 async def test_halt_and_resume(served: ServedPeers, document: Document) -> None:
     answer = await served.client.halt("something burns")
-    assert answer.logged is True
-    assert answer.told == ("node-1", "node-2", "node-3")
+    assert answer.committed is True
+    assert answer.notified_peers == ("node-1", "node-2", "node-3")
     status = await served.client.status()
     assert status.halted is True
     assert [(halt.id, halt.reason) for halt in status.halts] == [(answer.id, "something burns")]
@@ -285,7 +285,7 @@ async def test_halt_works_without_a_quorum(served: ServedPeers) -> None:
     for peer in served.peers:
         peer.quorum = False
     answer = await served.client.halt("cut off")
-    assert answer.logged is False
+    assert answer.committed is False
     status = await served.client.status()
     assert (status.halted, status.stale) == (True, True)
     with pytest.raises(NoQuorum):

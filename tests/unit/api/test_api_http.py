@@ -143,8 +143,8 @@ async def test_invalid_queries_are_refused(http: aiohttp.ClientSession, query: s
         ("/resume", {"halts": [1]}),
         ("/halt", {"reason": "x" * 10_000}),
         ("/halt", {"reason": 5}),
-        ("/join", {"name": "n", "directory": "d", "raftAddress": "x", "apiAddress": "h:1"}),
-        ("/join", {"name": "n", "directory": "é" * 32, "raftAddress": "h:2", "apiAddress": "h:1"}),
+        ("/join", {"name": "n", "directoryId": "d", "raftAddress": "x", "apiAddress": "h:1"}),
+        ("/join", {"name": "n", "directoryId": "é" * 32, "raftAddress": "h:2", "apiAddress": "h:1"}),
         ("/join", {"name": "n"}),
     ],
 )
@@ -275,7 +275,7 @@ async def test_malformed_http_gets_400_and_logs_no_warning(
 
 
 @pytest.mark.parametrize(
-    "path", ["/tasks/t-1/pause", "/tasks/t-1/resume", "/nodes/node-1/drain", "/nodes/node-1/undrain"]
+    "path", ["/tasks/t-1/pause", "/tasks/t-1/resume", "/nodes/node-1/drain", "/nodes/node-1/uncordon"]
 )
 async def test_a_route_without_a_body_refuses_one(http: aiohttp.ClientSession, path: str) -> None:
     async with http.post(API + path, json={"reason": "x"}) as response:
@@ -313,7 +313,7 @@ async def test_an_ended_task_whose_steps_were_dropped_has_no_step_count(
     await served.client.cancel("t-1")
     TaskDriver(served.log, "t-1").finish()
     ended_task = await served.client.task("t-1")
-    assert "steps" in ended_task.shed
+    assert "steps" in ended_task.omitted_fields
     assert (ended_task.current_step, ended_task.step_count) == (0, 0)
 
 

@@ -15,7 +15,7 @@ from tests.support.fakes.fake_peer import ServedPeers
 async def test_the_trail_is_paginated(served: ServedPeers) -> None:
     # A command that a peer issues itself leaves no line in the trail.
     served.log.append(commands.DrainNode("node-2", True))
-    for change in (served.client.drain, served.client.undrain) * 2:
+    for change in (served.client.drain, served.client.uncordon) * 2:
         await change("node-1")
     newest_lines = (await served.client.audit(limit=2)).lines
     assert [line.kind for line in newest_lines] == ["drainNode", "drainNode"]

@@ -83,7 +83,7 @@ async def test_a_preview_for_a_viewer_inspects_no_machine(
             status, answer = await secured.ask(
                 "POST", f"{API}/tasks/preview", headers=caller, json={"document": experiment}
             )
-            outcomes.append((status, answer["accepted"], answer.get("asked", False), len(inspections)))
+            outcomes.append((status, answer["accepted"], answer.get("checkedByNodes", False), len(inspections)))
     assert outcomes == [(200, True, False, 0), (200, False, False, 0), (200, True, True, 2), (200, False, False, 3)]
 
 
@@ -390,7 +390,7 @@ async def test_metrics_are_for_viewers_and_for_allowed_networks(secured: Secured
 async def test_a_join_proves_its_token_to_this_server(secured: SecuredPeer) -> None:
     token = new_join_token(secured.authority.fingerprint)
     secured.peer.write(commands.CreateJoinToken(token.id, token.public_key, 60, False))
-    body = {"name": "node-9", "directory": "d" * 32, "raftAddress": "127.0.0.1:1", "apiAddress": "127.0.0.1:2"}
+    body = {"name": "node-9", "directoryId": "d" * 32, "raftAddress": "127.0.0.1:1", "apiAddress": "127.0.0.1:2"}
 
     async def join(proof: bytes, **changes: str) -> int:
         signed_body = {**body, **changes, "token": token.id, "proof": base64.b64encode(proof).decode()}

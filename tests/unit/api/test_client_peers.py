@@ -203,7 +203,7 @@ async def test_a_frozen_peer_does_not_hold_up_a_halt(
 ) -> None:
     monkeypatch.setattr("raftchaos.client.HALT_GRACE_SECONDS", 0.1)
     async with insecure_client([frozen, *served.addresses], timeout=60.0) as client, asyncio.timeout(4):
-        assert (await client.halt("stop")).told == ("node-1", "node-2", "node-3")
+        assert (await client.halt("stop")).notified_peers == ("node-1", "node-2", "node-3")
 
 
 async def test_a_frozen_peer_does_not_hold_up_its_own_removal(

@@ -24,10 +24,10 @@ def task(*runs: RunView, **fields: Any) -> TaskView:
 def test_the_period_lasts_from_the_first_injection_to_the_last_revert() -> None:
     assert fault_period(task(run(1000, 3100), run(1500, 4000)), 0) == (1.0, 4.0)
     assert fault_period(task(run(1000, 0)), 7000) == (1.0, 7.0)
-    assert fault_period(task(shed=["runs"]), 0) == (0.5, 9.0)
-    assert fault_period(task(shed=["runs"], recoveringMs=4000), 0) == (0.5, 4.0), (
+    assert fault_period(task(omittedFields=["runs"]), 0) == (0.5, 9.0)
+    assert fault_period(task(omittedFields=["runs"], recoveringMs=4000), 0) == (0.5, 4.0), (
         "the recovery is not part of the period"
     )
-    for task_without_faults in (task(), task(run(0, 0)), task(shed=["steps"])):
+    for task_without_faults in (task(), task(run(0, 0)), task(omittedFields=["steps"])):
         with pytest.raises(Refused, match="no fault of t was active"):
             fault_period(task_without_faults, 0)

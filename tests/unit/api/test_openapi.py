@@ -23,7 +23,7 @@ from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 
-JOIN_REQUEST = {"name": "node-4", "directory": "e" * 32, "raftAddress": "h:1", "apiAddress": "h:2"}
+JOIN_REQUEST = {"name": "node-4", "directoryId": "e" * 32, "raftAddress": "h:1", "apiAddress": "h:2"}
 TRIAL_FAULT = {"id": "reset", "proxy": "payments", "type": "reset_peer"}
 PROXY = {"name": "orders", "listen": "127.0.0.1:9000", "upstream": "127.0.0.1:9001", "certificate": "/a", "key": "/b"}
 
@@ -42,9 +42,9 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("DELETE", "/proxy-owners/{id}"): ("me", None),
         ("GET", "/faults"): ("", None),
         ("GET", "/faults/active"): ("", None),
-        ("POST", "/tokens"): ("", {**request, "seconds": 60}),
-        ("POST", "/tokens/certificate"): ("", {**request, "name": "cd", "request": "pem"}),
-        ("POST", "/tokens/join"): ("", {"single": True}),
+        ("POST", "/tokens"): ("", {**request, "ttlSeconds": 60}),
+        ("POST", "/tokens/certificate"): ("", {**request, "name": "cd", "csr": "pem"}),
+        ("POST", "/tokens/join"): ("", {"singleUse": True}),
         ("GET", "/tokens"): ("", None),
         ("GET", "/session"): ("", None),
         ("DELETE", "/tokens/{id}"): ("ci", None),
@@ -87,7 +87,7 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("GET", "/nodes"): ("", None),
         ("GET", "/nodes/{name}"): ("node-2", None),
         ("POST", "/nodes/{name}/drain"): ("node-2", None),
-        ("POST", "/nodes/{name}/undrain"): ("node-2", None),
+        ("POST", "/nodes/{name}/uncordon"): ("node-2", None),
         ("POST", "/nodes/{name}/promote"): ("node-2", None),
         ("DELETE", "/nodes/{name}"): ("node-2", None),
         ("GET", "/analytics/anomalies"): ("", None),
@@ -140,7 +140,7 @@ def _analyst_with_history(folder: Path) -> FakeAnalyst:
     timestamps = np.repeat(np.arange(now - 3600, now, 10.0), 16)
     failed = (generator.random(len(timestamps)) < 0.05) | ((now - 600 < timestamps) & (timestamps < now - 300))
     latency = generator.lognormal(4, 0.2, len(timestamps))
-    analyst.desk._analytics.record_events(timestamps, "request", endpoint="/cart", latency_ms=latency, error=failed)
+    analyst.desk._analytics.record_events(timestamps, "csr", endpoint="/cart", latency_ms=latency, error=failed)
     analyst.desk._engine.generate_insights()
     return analyst
 
@@ -159,6 +159,6 @@ async def _populate_cluster(served: ServedPeers, document: dict[str, object]) ->
     served.log.append(commands.SubmitTask("careful", needs_approval))
     served.log.append(commands.TrustAuthority("a" * 64, "pem"))
     served.peers[0].seen = [
-        ObservedFault(f"{TOXIPROXY_RUN_PREFIX}x", "latency", "proxy:a", True, ObservedFault.DORMANT, {"touched": 3}),
+        ObservedFault(f"{TOXIPROXY_RUN_PREFIX}x", "latency", "proxy:a", True, ObservedFault.DORMANT, {"affected": 3}),
         ObservedFault("running/1/0/node-1/1", "latency", "proxy:a", True, ""),
     ]

@@ -26,7 +26,7 @@ SPEC: dict[str, Any] = {
     ],
     "load": [
         {"name": "shoppers", "url": URL, "headers": HEADERS, "body": SECRET, "requestsPerSecond": 5},
-        {"name": "rows", "url": STORE, "ledger": {"read": STORE}, "requestsPerSecond": 5},
+        {"name": "rows", "url": STORE, "audit": {"read": STORE}, "requestsPerSecond": 5},
     ],
     "steadyState": [
         {"name": "cart", "type": "http", "parameters": {"url": URL, "headers": HEADERS, "body": {"pin": SECRET}}},
@@ -78,7 +78,7 @@ async def test_no_response_contains_a_secret_of_an_experiment(
     assert SECRET not in repr(events)
     assert SECRET in repr(previous_state.tasks["t"].orchestration), "the peers need the secret to run the experiment"
     (report,) = (
-        text for path, text in bodies.items() if path.startswith("/api/v1/tasks/t/report") and "sentence" in text
+        text for path, text in bodies.items() if path.startswith("/api/v1/tasks/t/report") and "summary" in text
     )
     for redacted_text in (
         '"Authorization":"(hidden)"',

@@ -44,16 +44,20 @@ async def test_a_report_has_the_whole_task_and_names_the_missing_nodes(
     assert report.experiment.name == "slow-payments"
     assert report.anomalies is None, "no node reported anomalies"
     assert [node.name for node in report.nodes] == ["node-1"]
-    assert [(node.name, node.reason) for node in report.missing] == [
+    assert [(node.name, node.reason) for node in report.missing_nodes] == [
         (name, "it is a fake") for name in ("node-2", "node-3")
     ]
-    assert served.peers[0].asked[-1][1]["asked"] == "false", "this peer has the experiment, so it does not request it"
+    assert served.peers[0].asked[-1][1]["includeTask"] == "false", (
+        "this peer has the experiment, so it does not request it"
+    )
 
 
 async def test_a_peer_sends_its_record_to_other_peers(served: ServedPeers, document: dict[str, object]) -> None:
     record = await _run_to_end(served, document)
     fetch = served.client.raw_analytics
-    full_record = await fetch("report/t", {"asked": "true"}, peer=served.addresses[0], max_bytes=10_000, timeout=5.0)
+    full_record = await fetch(
+        "report/t", {"includeTask": "true"}, peer=served.addresses[0], max_bytes=10_000, timeout=5.0
+    )
     assert unpack(full_record, TaskRecord) == record
     partial_record = await fetch("report/t", {}, peer=served.addresses[0], max_bytes=10_000, timeout=5.0)
     assert unpack(partial_record, TaskRecord).task_with_runs is None
@@ -91,7 +95,7 @@ async def test_a_running_task_has_a_provisional_report(served: ServedPeers, docu
     assert report.task.status == "running"
     assert [run.status for run in report.task.steps[0].runs] == ["active"]
     assert {"before", "faults", "now"} <= set(report.traffic.phases)
-    query = {"until": str(now_ms), "asked": "true"}
+    query = {"until": str(now_ms), "includeTask": "true"}
     packed_record = await served.client.raw_analytics(
         "report/t", query, peer=served.addresses[0], max_bytes=10_000, timeout=5.0
     )

@@ -29,7 +29,7 @@ def test_detect_writes_a_score_for_each_row(raftchaos, tmp_path: Path) -> None: 
     file = tmp_path / "data.csv"
     out = tmp_path / "scores.csv"
     text = write_series(file, 400)
-    result = raftchaos("analytics", "detect", str(file), "--out", str(out))
+    result = raftchaos("analytics", "detect", str(file), "--output-file", str(out))
     assert (result.code, result.out, "400 rows" in result.err) == (0, "", True), result.err
     lines = out.read_text().splitlines()
     assert lines[0] == "timestamp,value,anomaly_score"
@@ -64,7 +64,7 @@ def test_missing_values_and_quoted_times_on_standard_input(raftchaos, monkeypatc
 def test_bad_files_are_refused_and_leave_nothing(raftchaos, tmp_path: Path, text: str, line: int) -> None:  # type: ignore[no-untyped-def]
     file = tmp_path / "data.csv"
     file.write_text(text)
-    result = raftchaos("analytics", "detect", str(file), "--out", str(tmp_path / "scores.csv"))
+    result = raftchaos("analytics", "detect", str(file), "--output-file", str(tmp_path / "scores.csv"))
     assert (result.code, f"{file}:{line}: found" in result.err) == (2, True), result.err
     assert [path.name for path in tmp_path.iterdir()] == ["data.csv"]
 
@@ -82,7 +82,7 @@ def test_files_that_cannot_be_read_or_written(raftchaos, tmp_path: Path) -> None
     assert "cannot read" in raftchaos("analytics", "detect", str(file)).err
     write_series(file, 120)
     for out in (tmp_path / "missing" / "scores.csv", tmp_path):
-        result = raftchaos("analytics", "detect", str(file), "--out", str(out))
+        result = raftchaos("analytics", "detect", str(file), "--output-file", str(out))
         assert (result.code, f"cannot write {out}" in result.err) == (2, True)
 
 
@@ -112,7 +112,7 @@ def test_a_file_is_decomposed_without_a_peer(raftchaos, tmp_path: Path) -> None:
     values = 100 + 20 * np.sin(2 * np.pi * np.arange(96) / 24) + np.random.default_rng(1).normal(size=96)
     file.write_text(HEADER + "".join(f"{1_700_000_000 + 3600 * row},{value}\n" for row, value in enumerate(values)))
 
-    text_result = raftchaos("analytics", "decompose", str(file), "--out", str(out))
+    text_result = raftchaos("analytics", "decompose", str(file), "--output-file", str(out))
     assert text_result.code == 0, text_result.err
     assert "The season of 1d ranges from" in text_result.out
     assert out.read_text().startswith("timestamp,observed,trend,season_1d,remainder\n1700000000,")
@@ -142,7 +142,7 @@ def test_a_file_keeps_its_calendar(raftchaos, tmp_path: Path, frequency: str) ->
     assert "The season of 1y ranges" in decomposed
     assert f"{past[-1]:%Y-%m-%d} 00:00:00Z" in decomposed
     result = raftchaos("analytics", "forecast", str(file), "--horizon", "1y", "--period", "12mo", "-o", "json")
-    points = json.loads(result.out)["forecast"]["expected"]
+    points = json.loads(result.out)["forecast"]["points"]
     assert [point["at"] for point in points] == [date.timestamp() for date in dates[len(past) :]]
     assert "expected at least one step" in raftchaos("analytics", "forecast", str(file), "--horizon", "12").err
 

@@ -28,7 +28,7 @@ spec:
   login:
     - {path: /login, method: POST, body: {password: {valueFrom: password}}, capture: {token: {jsonPath: $.token}}}
   requests:
-    - {name: orders, path: "/orders?page=1", headers: {accept: application/json}, expect: {belowMs: 2500}}
+    - {name: orders, path: "/orders?page=1", headers: {accept: application/json}, expect: {maxLatencyMs: 2500}}
     - {name: checkout, sequence: [{path: /cart}, {path: /checkout, method: POST}]}
 """
 EXPERIMENT = """\
@@ -67,7 +67,7 @@ def test_without_a_steady_state_every_request_is_probed(path: Path) -> None:
     orders, checkout = submit(path).steady_state
     assert (orders.name, orders.parameters["url"]) == ("orders", "http://127.0.0.1:3000/orders?page=1")
     assert orders.parameters["headers"] == {"accept": "application/json", "Authorization": "Bearer ${token}"}
-    assert (orders.expect["belowMs"], orders.timeout_seconds) == (2500, 4)
+    assert (orders.expect["maxLatencyMs"], orders.timeout_seconds) == (2500, 4)
     assert [request["path"] for request in checkout.parameters["sequence"]] == ["/cart", "/checkout"]
     assert orders.parameters["login"] == checkout.parameters["login"]
 
@@ -75,19 +75,19 @@ def test_without_a_steady_state_every_request_is_probed(path: Path) -> None:
 def test_the_fields_of_a_probe_or_load_take_precedence() -> None:
     EXPERIMENT_FILE.write_text(
         EXPERIMENT
-        + "  steadyState: [{request: orders, name: fast, expect: {belowMs: 300}, during: [after]}]\n"
+        + "  steadyState: [{request: orders, name: fast, expect: {maxLatencyMs: 300}, during: [after]}]\n"
         + "  load: [{request: orders, url: 'http://127.0.0.1:13000', requestsPerSecond: 5}]\n"
     )
     experiment = submit()
     probe, _recovery_check = experiment.steady_state
-    assert (probe.name, probe.expect["belowMs"], probe.during) == ("fast", 300, ("after",))
+    assert (probe.name, probe.expect["maxLatencyMs"], probe.during) == ("fast", 300, ("after",))
     (load,) = experiment.load
     assert (load.name, load.parameters.url) == ("orders", "http://127.0.0.1:13000/orders?page=1")
     assert load.parameters.login
 
 
 def test_a_load_expects_the_response_of_its_request_but_not_its_latency() -> None:
-    APPLICATION_FILE.write_text(APPLICATION.replace("belowMs: 2500", "belowMs: 2500, status: 302"))
+    APPLICATION_FILE.write_text(APPLICATION.replace("maxLatencyMs: 2500", "maxLatencyMs: 2500, status: 302"))
     EXPERIMENT_FILE.write_text(EXPERIMENT + "  load: [{request: orders, name: users, requestsPerSecond: 5}]\n")
     (load,) = submit().load
     assert load.parameters.expect == ResponseExpected(status=[302])
@@ -95,7 +95,7 @@ def test_a_load_expects_the_response_of_its_request_but_not_its_latency() -> Non
 
 def test_an_assertion_about_a_probe_of_every_request_applies_to_each() -> None:
     EXPERIMENT_FILE.write_text(
-        EXPERIMENT + "  steadyState: [{request: '*', name: up}]\n  assertions: [{probe: up, holdsForShare: 0.9}]\n"
+        EXPERIMENT + "  steadyState: [{request: '*', name: up}]\n  assertions: [{probe: up, minSuccessRate: 0.9}]\n"
     )
     assert [assertion.subject for assertion in submit().assertions] == ["up: orders", "up: checkout"]
 
@@ -119,7 +119,7 @@ def test_a_mistake_in_the_experiment_is_reported_once_at_its_line(addition: str,
 @pytest.mark.parametrize("path", [EXPERIMENT_FILE, Path("chaos")])
 def test_a_mistake_in_the_application_is_reported_once_at_its_line(path: Path) -> None:
     APPLICATION_FILE.write_text(APPLICATION.replace("2500", "soon"))
-    assert problems_of(path) == [(str(APPLICATION_FILE), 10, "spec.requests[0].expect.belowMs")]
+    assert problems_of(path) == [(str(APPLICATION_FILE), 10, "spec.requests[0].expect.maxLatencyMs")]
 
 
 @pytest.mark.parametrize("content", [None, "password: [hunter2", EXPERIMENT])

@@ -30,7 +30,9 @@ def _without_capture(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def proxy(listen: str, upstream: str, own_certificate: str = "") -> ProxyView:
-    return ProxyView(node="a", name="a", listen=listen, upstream=upstream, stats=None, own_certificate=own_certificate)
+    return ProxyView(
+        node="a", name="a", listen=listen, upstream=upstream, stats=None, generated_certificate=own_certificate
+    )
 
 
 @pytest.mark.parametrize(

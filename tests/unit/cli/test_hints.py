@@ -9,7 +9,7 @@ import pytest
 from raftchaos.api.task_views import reason_view
 from raftchaos.cli.hints import unreached_request_hints
 from raftchaos.model.reasons.base import NameSample
-from raftchaos.model.reasons.execution import DependencyNotUsed, FaultTouchedNothing
+from raftchaos.model.reasons.execution import DependencyNotUsed, FaultAffectedNothing
 from tests.support.api.task_views import step, task
 
 
@@ -33,6 +33,6 @@ def test_a_fault_on_writes_needs_a_request_that_writes(
 ) -> None:
     view = task(
         steps=[step(name="one", faults=[{"type": fault, "parameters": parameters}])],
-        reasons=[reason_view(FaultTouchedNothing(fault, "one"))],
+        reasons=[reason_view(FaultAffectedNothing(fault, "one"))],
     )
     assert any("a request that writes" in hint for hint in unreached_request_hints(view)) is affects_only_writes

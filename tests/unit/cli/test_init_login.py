@@ -77,8 +77,8 @@ def test_a_login_form_is_read_and_filled_in(init: Init, application: OrderServic
     }
     (request,) = spec["requests"]
     assert request["path"] == "/orders", "the redirect is followed to the page that uses the dependencies"
-    assert list(request["expect"]) == ["belowMs"]
-    assert request["expect"]["belowMs"] > 1000
+    assert list(request["expect"]) == ["maxLatencyMs"]
+    assert request["expect"]["maxLatencyMs"] > 1000
 
 
 def test_the_suggested_command_logs_in(init: Init, raftchaos: Init, application: OrderService) -> None:

@@ -70,7 +70,7 @@ def test_validate_as_json_and_yaml(raftchaos, tmp_path: Path) -> None:  # type: 
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["ci", "--single"], "--single applies only to join tokens"),
+        (["ci", "--single-use"], "--single-use applies only to join tokens"),
         (["ci", "--join"], "NAME and --join cannot be used together"),
         ([], "either NAME or --join is required"),
     ],

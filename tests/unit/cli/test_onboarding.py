@@ -206,7 +206,7 @@ def test_init_prompts_for_missing_options(
     (experiment,) = resolve(read_documents([Path("chaos/experiments/redis-down.yaml")]))
     (probe,) = experiment.steady_state
     assert probe.parameters["url"] == "http://127.0.0.1:1/cart"
-    assert (probe.expect["status"], probe.expect["belowMs"]) == ([204], 800)
+    assert (probe.expect["status"], probe.expect["maxLatencyMs"]) == ([204], 800)
 
 
 def test_a_user_without_a_home_has_the_data_beside_the_config(

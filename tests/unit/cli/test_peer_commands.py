@@ -97,11 +97,11 @@ async def test_fault_list_shows_active_unreadable_and_leftover_faults(served: Se
     for number, peer in enumerate(served.peers):  # The registered addresses do not have the test's ports yet.
         served.log.append(commands.RegisterNode(peer.name, 2, "d" * 32, "h:1", served.addresses[number]))
     assert (await ask("fault", "list")).out == "no active faults\n"
-    served.peers[1].seen = [ObservedFault("t/1/0/n/1", "latency", "proxy:a", True, "", {"touched": 3})]
+    served.peers[1].seen = [ObservedFault("t/1/0/n/1", "latency", "proxy:a", True, "", {"affected": 3})]
     result = await ask("fault", "list", "-o", "json")
     assert result.code == 0, result.err
     (fault,) = json.loads(result.out)["faults"]
-    assert (fault["node"], fault["target"], fault["effect"]) == (served.peers[1].name, "proxy:a", {"touched": 3})
+    assert (fault["node"], fault["target"], fault["effect"]) == (served.peers[1].name, "proxy:a", {"affected": 3})
     served.peers[1].seen.append(ObservedFault("t/2/0/n/1", "custom", "plugin:p", True, ObservedFault.UNREADABLE))
     result = await ask("fault", "list")
     assert result.code == 0
@@ -210,7 +210,7 @@ async def test_nodes(ask: AsyncCliRunner) -> None:
     assert "liveRuns" in (await ask("node", "show", "node-2", "-o", "json")).out
     assert json.loads((await ask("node", "drain", "node-2", "-o", "json")).out)["drained"] is True
     assert "drained" in (await ask("node", "list")).out
-    assert json.loads((await ask("node", "drain", "node-2", "--undo", "-o", "json")).out)["drained"] is False
+    assert json.loads((await ask("node", "uncordon", "node-2", "-o", "json")).out)["drained"] is False
     assert "node-3" in (await ask("node", "remove", "node-3")).out
     assert "node-3" not in (await ask("node", "list")).out
     missing = await ask("node", "show", "node-9")

@@ -71,7 +71,7 @@ async def test_a_wait_for_several_tasks_names_those_that_were_not_waited_for(
 ) -> None:
     file = tmp_path / "two.yaml"
     file.write_text(LATENCY_EXPERIMENT + "---\n" + LATENCY_EXPERIMENT.replace("slow-payments", "slower-payments"))
-    result = await ask("run", str(file), "--together", "--wait", "--keep-running", "--timeout", "0.2", "-o", "json")
+    result = await ask("run", str(file), "--parallel", "--wait", "--keep-running", "--timeout", "0.2", "-o", "json")
     assert result.code == 4
     problem = json.loads(result.out)
     (other,) = problem["details"]["others"]
@@ -164,10 +164,10 @@ async def test_watch_writes_events_as_they_come(
     driver.plan("node-1", "node-2")
     for node in ("node-1", "node-2"):
         driver.start(node)
-        driver.end(node, touched=0)
+        driver.end(node, affected=0)
     driver.finish()
     result = await asyncio.wait_for(watch_command, 20)
-    assert result.code == 4, result.err  # The faults touched nothing, so the task is inconclusive.
+    assert result.code == 4, result.err  # The faults affected nothing, so the task is inconclusive.
     events = [json.loads(line) for line in result.out.splitlines()]
     assert {event["type"] for event in events} >= {"runStatus", "taskStatus"}
     assert (events[-1]["type"], events[-1]["task"]["verdict"]) == ("task", "inconclusive")
@@ -189,7 +189,7 @@ async def test_several_experiments_run_in_turn_and_share_one_table_and_one_repor
     def pending_task_ids() -> list[str]:
         return [key for key, task in served.peers[0].state.tasks.items() if task.status == "pending"]
 
-    for name, touched in touches.items():
+    for name, affected in touches.items():
         await until(pending_task_ids)
         (task,) = pending_task_ids()
         assert task.startswith(f"{name}-")
@@ -197,7 +197,7 @@ async def test_several_experiments_run_in_turn_and_share_one_table_and_one_repor
         driver.plan("node-1", "node-2")
         for node in ("node-1", "node-2"):
             driver.start(node)
-            driver.end(node, touched=touched)
+            driver.end(node, affected=affected)
         driver.finish()
     result = await asyncio.wait_for(run_command, 20)
     assert result.code == 4, result.err
@@ -225,7 +225,7 @@ async def test_a_junit_report_lists_refused_and_skipped_experiments(ask: AsyncCl
 async def test_two_orchestrations_together(served: ServedPeers, ask: AsyncCliRunner, tmp_path: Path) -> None:
     file = tmp_path / "two.yaml"
     file.write_text(LATENCY_EXPERIMENT + "---\n" + LATENCY_EXPERIMENT.replace("slow-payments", "slower-payments"))
-    result = await ask("run", str(file), "--together", "-o", "json")
+    result = await ask("run", str(file), "--parallel", "-o", "json")
     assert result.code == 0, result.err
     assert len(json.loads(result.out)["tasks"]) == 2
     assert len(served.peers[0].state.tasks) == 2
@@ -237,7 +237,7 @@ async def test_run_wait_leaves_nothing_behind_if_only_a_part_is_accepted(
     file = tmp_path / "two.yaml"
     refused = LATENCY_EXPERIMENT.replace("slow-payments", "slower-payments").replace("node-1, node-2", "node-9")
     file.write_text(f"{LATENCY_EXPERIMENT}---\n{refused}")
-    run_command = asyncio.create_task(ask("run", str(file), "--wait", "--together"))
+    run_command = asyncio.create_task(ask("run", str(file), "--wait", "--parallel"))
     peer = served.peers[0]
     await until(lambda: any(task.status == "reverting" for task in peer.state.tasks.values()))
     TaskDriver(served.log, next(iter(peer.state.tasks))).finish()

@@ -28,15 +28,15 @@ from raftchaos.cli.views.progress import (
 from raftchaos.cli.views.task import format_active_seconds, format_affected, format_counters, task_exit_code, task_parts
 from raftchaos.errors import NoQuorum, error_classes_by_code
 from raftchaos.model.api.analytics import Estimate, HealthFactor, HealthScore, Impact
-from raftchaos.model.api.cluster import ClusterStatus, NodeCounts, NoticeCounts, Quorum
-from raftchaos.model.api.tasks import PreviewAnswer
+from raftchaos.model.api.cluster import ClusterStatus, NodeCounts, NotificationCounts, Quorum
+from raftchaos.model.api.tasks import PreviewResponse
 from raftchaos.model.explanations import explain_run_reason
 from raftchaos.model.state.statuses import CoordinationMode
 from tests.support.api.task_views import run, step, task
 
 
 def test_a_task_with_its_runs(capsys: pytest.CaptureFixture[str]) -> None:
-    ended_run = run(status="succeeded", endedMs=11_200, effects=[{"touched": 7, "requests": 9}, {"touched": 1}])
+    ended_run = run(status="succeeded", endedMs=11_200, effects=[{"affected": 7, "requests": 9}, {"affected": 1}])
     render(*task_parts(task(ended_run, status="completed", verdict="observed"), verbose=True))
     text = capsys.readouterr().out
     for word in ("slow [web]", "node-1", "succeeded", "10.2", "requests 9", "observed"):
@@ -99,12 +99,12 @@ def test_voters_that_are_not_reached_are_named(capsys: pytest.CaptureFixture[str
         confirmed_ms=0,
         halted=False,
         halts=(),
-        unsafe=(),
-        faulty=(),
+        unsafe_reasons=(),
+        nodes_with_faults=(),
         nodes=NodeCounts(3, 0, 2, 0, 1),
         tasks_unfinished=0,
         tasks_finished=0,
-        notices=NoticeCounts(0, 0),
+        notifications=NotificationCounts(0, 0),
         active_faults=(),
         commit_index=1,
         last_term=1,
@@ -113,7 +113,7 @@ def test_voters_that_are_not_reached_are_named(capsys: pytest.CaptureFixture[str
     )
     render(*status_parts(status))
     assert "2 of 3 voters reachable, not node-2" in capsys.readouterr().out
-    render(*status_parts(replace(status, quorum=replace(quorum, reachable=voters), unsafe=("a", "b"))))
+    render(*status_parts(replace(status, quorum=replace(quorum, reachable=voters), unsafe_reasons=("a", "b"))))
     text = capsys.readouterr().out
     assert "3 of 3 voters reachable\n" in text.replace(" \n", "\n")
     assert re.search("safe to start +no: a; b", text)
@@ -122,19 +122,19 @@ def test_voters_that_are_not_reached_are_named(capsys: pytest.CaptureFixture[str
 PROBES = [
     {
         "name": "answers",
-        "asked": 40,
-        "bad": 2,
-        "unknown": 1,
+        "total": 40,
+        "failed": 2,
+        "notRun": 1,
         "before": {"p50": 4, "p95": 6, "p99": 9},
         "faults": {"p50": 204, "p95": 340, "p99": 990},
-        "belowMs": 1000,
+        "maxLatencyMs": 1000,
     }
 ]
 SERVICE = {
-    "clients": "none of 300 requests failed",
+    "clientSummary": "none of 300 requests failed",
     "recoveredMs": 1_234,
-    "broken": "",
-    "unknown": "",
+    "recoveryFailure": "",
+    "inconclusiveReason": "",
     "probes": PROBES,
 }
 
@@ -161,7 +161,11 @@ SERVICE = {
             "verdict failed: 'a' on n1: 503; it recovered 1.2 s after the last fault",
         ),
         (
-            {"verdict": "inconclusive", "status": "aborted", **reason_fields("'answers' on n1: 503", "notWell")},
+            {
+                "verdict": "inconclusive",
+                "status": "aborted",
+                **reason_fields("'answers' on n1: 503", "unhealthyBaseline"),
+            },
             "verdict inconclusive: the service was not healthy before the first fault, so none was injected: 'answers' "
             "on n1: 503",
         ),
@@ -186,7 +190,7 @@ def test_a_task_that_was_aborted_is_shown_as_stopped_early(capsys: pytest.Captur
     blackhole_step = step(
         run(status="interrupted", reason="steadyState"), faults=[{"type": "blackhole", "parameters": {}}]
     )
-    breach_fields = {"brokeIn": {"step": 0, "atMs": 2_000, "afterMs": 1_000}, "status": "aborted", "verdict": "failed"}
+    breach_fields = {"breach": {"step": 0, "atMs": 2_000, "afterMs": 1_000}, "status": "aborted", "verdict": "failed"}
     render(*task_parts(task(steps=[blackhole_step], **breach_fields)))
     text = capsys.readouterr().out
     assert text.startswith("t: stopped early\n")
@@ -264,7 +268,7 @@ def test_a_preview(capsys: pytest.CaptureFixture[str]) -> None:
         "delayBeforeSeconds": 0.0,
         "continueOnFailure": False,
         "runs": [{"run": f"p/1/0/*/{number}", "node": "*", "durationSeconds": 30.0} for number in (1, 2)],
-        "deeds": {"node-1": "disk_fill takes 1 GiB of /dev/sda"},
+        "actions": {"node-1": "disk_fill takes 1 GiB of /dev/sda"},
     }
     preview = {
         "accepted": False,
@@ -273,13 +277,13 @@ def test_a_preview(capsys: pytest.CaptureFixture[str]) -> None:
         "mode": "peerToPeer",
         "deadlineSeconds": 3600.0,
         "targets": ["a", "b"],
-        "takers": 1,
-        "limits": {"activeNodes": 3, "maxNodes": None, "maxPercent": 50, "atOnce": 1},
+        "maxConcurrentNodes": 1,
+        "limits": {"activeNodes": 3, "maxNodes": None, "maxPercent": 50, "effectiveMaxNodes": 1},
         "steps": [step],
-        "disarmed": ["selfHarm"],
+        "disabledSafeguards": ["selfHarm"],
         "stages": [["a"], ["a", "b"]],
     }
-    render(*preview_parts(msgspec.convert(preview, PreviewAnswer)))
+    render(*preview_parts(msgspec.convert(preview, PreviewResponse)))
     text = capsys.readouterr().out
     for word in (
         "a, b",
@@ -375,7 +379,9 @@ def test_a_list_without_entries_says_so(capsys: pytest.CaptureFixture[str]) -> N
 
 def test_a_narrow_terminal_folds_no_status(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftchaos.cli.views.output.output_width", lambda: 80)
-    ended_run = run(status="revertFailed", endedMs=11_200, effects=[{"touched": 7, "requests": 9}], reason="long " * 20)
+    ended_run = run(
+        status="revertFailed", endedMs=11_200, effects=[{"affected": 7, "requests": 9}], reason="long " * 20
+    )
     render(*task_parts(task(ended_run)))
     text = capsys.readouterr().out
     assert "revertFailed" in text
@@ -385,7 +391,7 @@ def test_a_narrow_terminal_folds_no_status(capsys: pytest.CaptureFixture[str], m
 
 
 def test_the_dropped_parts_of_an_ended_task_are_named(capsys: pytest.CaptureFixture[str]) -> None:
-    render(*task_parts(task(shed=["runs", "node effects"])))
+    render(*task_parts(task(omittedFields=["runs", "node effects"])))
     assert "runs, node effects: see `raftchaos report" in capsys.readouterr().out
 
 
@@ -426,8 +432,14 @@ def test_a_lasting_effect_is_shown_with_its_confidence_interval() -> None:
     """-25.7 ms alone looks as if the fault had made the service faster."""
     impact = Impact("latency_p95", "ms", Estimate(270.0), "interruptedTimeSeries", "+270 ms p95")
     assert format_lasting_effect(impact) == ""
-    assert format_lasting_effect(replace(impact, lasting=Estimate(-25.7, -60.0, 9.0))) == "-25.7 ms (95 % CI: -60 to 9)"
-    assert format_lasting_effect(replace(impact, lasting=Estimate(-87.0))) == "-87 ms (too little data for an interval)"
+    assert (
+        format_lasting_effect(replace(impact, lasting_effect=Estimate(-25.7, -60.0, 9.0)))
+        == "-25.7 ms (95 % CI: -60 to 9)"
+    )
+    assert (
+        format_lasting_effect(replace(impact, lasting_effect=Estimate(-87.0)))
+        == "-87 ms (too little data for an interval)"
+    )
 
 
 @pytest.mark.parametrize(

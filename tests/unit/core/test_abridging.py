@@ -7,14 +7,14 @@ from raftchaos.core.fsm.truncation import abridge_evaluation, abridge_explanatio
 from raftchaos.model.reasons.base import Abridged
 from raftchaos.model.reasons.execution import CancelRequested
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.reasons.observations import NoAnswerInTime
+from raftchaos.model.reasons.observations import NoResponseInTime
 from raftchaos.model.reasons.steady_state import DuringFaults, MultiStepExposure
 from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.model.state.statuses import ReasonCategory
 from raftchaos.records.record import pack
 
 PROBE = "p" * limits.MAX_NAME_LENGTH
-SMALL = NoAnswerInTime(PROBE)
+SMALL = NoResponseInTime(PROBE)
 HUGE = DuringFaults((MultiStepExposure(2, 1000),) * 100, SMALL)
 
 

@@ -46,7 +46,7 @@ def submit_with_assertion(
 
 def outcome(result: FinishedTask) -> tuple[str, bool | None, AnyReason]:
     (assertion,) = result.evaluation.assertions
-    return result.verdict, assertion.held, assertion.reason
+    return result.verdict, assertion.passed, assertion.reason
 
 
 @pytest.mark.parametrize(

@@ -109,7 +109,7 @@ def test_a_stage_that_breaks_the_service_in_its_last_seconds_is_not_survived(del
         step(f"slow {value:g}", 10.0, delay_before_seconds=delay, stage=StepStage("slow", "latencyMs", value))
         for value in VALUES[:4]
     ]
-    strict = probe(hiccup_seconds=1, failure_threshold=9)
+    strict = probe(max_outage_seconds=1, failure_threshold=9)
     driver.accept("t", orchestration("parallel", *steps, steady_state=(strict,)))
     recovers_at_ms = 0
     while "t" in driver.state.tasks:

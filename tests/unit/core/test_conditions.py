@@ -45,8 +45,8 @@ def executed_steps(driver: StateMachineDriver, experiment: ResolvedOrchestration
     [
         ("zone == 'eu'", [0, 1, 3]),
         ("zone != 'eu'", [0, 2, 3]),
-        ("steps.first.status == 'succeeded' and steps.first.touched >= 5", [0, 1, 3]),
-        ("probes.answers.bad > 0", [0, 2, 3]),
+        ("steps.first.status == 'succeeded' and steps.first.affected >= 5", [0, 1, 3]),
+        ("probes.answers.failed > 0", [0, 2, 3]),
     ],
 )
 def test_exactly_one_of_a_step_and_its_else_branch_runs(mode: str, expression: str, expected: list[int]) -> None:
@@ -64,7 +64,7 @@ def test_exactly_one_of_a_step_and_its_else_branch_runs(mode: str, expression: s
 @pytest.mark.parametrize(("value", "expected"), [(7.0, [0]), (3.0, [1])])
 def test_a_condition_uses_the_latest_value_of_a_probe(value: float, expected: list[int]) -> None:
     driver = StateMachineDriver(1)
-    first, other = if_else_steps("probes.answers.found > 5", of=0)
+    first, other = if_else_steps("probes.answers.lastValue > 5", of=0)
     driver.accept("t", orchestration("parallel", first, other, steady_state=(probe(),)))
     driver.services.update(driver.now_ms, driver.state)
     # The sample of n2 is older than those of n1.
@@ -86,7 +86,7 @@ def test_a_failed_step_is_known_to_later_ones() -> None:
 def test_a_new_leader_keeps_the_decision_of_the_previous_one() -> None:
     """The condition no longer holds when the second and third nodes reach the step."""
     driver = StateMachineDriver()
-    steps = if_else_steps("probes.answers.asked < 20", of=0)
+    steps = if_else_steps("probes.answers.total < 20", of=0)
     driver.accept("t", orchestration("sequential", *steps, steady_state=(probe(),)))
     driver.pass_time(20.0)
     driver.term += 1
@@ -100,14 +100,14 @@ def test_a_new_leader_keeps_the_decision_of_the_previous_one() -> None:
 def test_a_step_waits_until_its_condition_holds(wait: float, expected: list[int]) -> None:
     """The step is skipped if its condition does not hold within the waiting time."""
     driver = StateMachineDriver(1)
-    when = Condition(0, "probes.answers.asked > 20", wait_seconds=wait)
+    when = Condition(0, "probes.answers.total > 20", wait_seconds=wait)
     steps = step("then", when=when), step("else", when=replace(when, expected_value=False))
     assert executed_steps(driver, orchestration("parallel", *steps, steady_state=(probe(),))) == expected
 
 
 def test_each_iteration_decides_anew() -> None:
     driver = StateMachineDriver()
-    steps = if_else_steps("probes.answers.asked < 20", of=0)
+    steps = if_else_steps("probes.answers.total < 20", of=0)
     driver.accept("t", orchestration("parallel", *steps, iterations=3, steady_state=(probe(),)))
     driver.finish("t")
     assert [line.split()[1] for line in driver.timeline("active") if "n1" in line] == [
@@ -190,9 +190,9 @@ def test_all_stages_of_a_bisection_share_its_condition(expression: str) -> None:
 def test_a_dry_run_shows_both_branches_with_their_conditions() -> None:
     driver = StateMachineDriver()
     preview = dry_run(
-        driver.state, orchestration("parallel", *if_else_steps("probes.answers.bad > 0", of=0)), driver.now_ms
+        driver.state, orchestration("parallel", *if_else_steps("probes.answers.failed > 0", of=0)), driver.now_ms
     )
     assert [(step_view.when, len(step_view.runs)) for step_view in preview.steps] == [
-        ("probes.answers.bad > 0", 3),
-        ("not (probes.answers.bad > 0)", 3),
+        ("probes.answers.failed > 0", 3),
+        ("not (probes.answers.failed > 0)", 3),
     ]

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.core.evaluation.causes.confounders import find_confounder, find_kubelet_probes_hit
 from raftchaos.core.fsm import commands as c
-from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFETY_NET, KubeletProbe
+from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFEGUARD, KubeletProbe
 from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.steady_state import (
     Confounder,
@@ -172,18 +172,18 @@ def test_faults_that_hit_kubelet_probes_over_tls_are_a_confounder() -> None:
     active_run(driver)
     (run,) = driver.state.runs_of("t")
     task = driver.state.tasks["t"]
-    run = replace(run, effects=({"touched": 4, "not_ready_ms": 20_000},))
-    for probes, disarm, expected in (
+    run = replace(run, effects=({"affected": 4, "not_ready_ms": 20_000},))
+    for probes, disabled_safeguards, expected in (
         ((KubeletProbe(80, "/ready", tls=True),), (), True),
-        ((KubeletProbe(80, "/ready", tls=True),), (KUBELET_PROBES_SAFETY_NET,), False),
+        ((KubeletProbe(80, "/ready", tls=True),), (KUBELET_PROBES_SAFEGUARD,), False),
         ((KubeletProbe(80, "/ready"),), (), False),
     ):
         pod = Pod("shop", "web", "uid", "web", "n1", (80,), probes)
-        steps = (replace(task.orchestration.steps[0], pods=(pod,), disarmed_safety_nets=disarm),)
+        steps = (replace(task.orchestration.steps[0], pods=(pod,), disabled_safeguards=disabled_safeguards),)
         changed = replace(task, orchestration=replace(task.orchestration, steps=steps))
         hit = find_kubelet_probes_hit(changed, [run])
         assert hit == (KubeletProbesHit(20_000, restarts=0) if expected else None)
         assert find_confounder(driver.state, changed, [run], START_MS, driver.now_ms) == hit
-        assert find_kubelet_probes_hit(changed, [replace(run, effects=({"touched": 4},))]) is None
-        restarted = find_kubelet_probes_hit(changed, [replace(run, effects=({"touched": 4, "restarts": 1},))])
+        assert find_kubelet_probes_hit(changed, [replace(run, effects=({"affected": 4},))]) is None
+        restarted = find_kubelet_probes_hit(changed, [replace(run, effects=({"affected": 4, "restarts": 1},))])
         assert restarted == (KubeletProbesHit(0, restarts=1) if expected else None)

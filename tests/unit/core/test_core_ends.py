@@ -11,7 +11,7 @@ from raftchaos.core.planning import admission
 from raftchaos.model.reasons.execution import (
     CancelRequested,
     DeadlinePassed,
-    FaultTouchedNothing,
+    FaultAffectedNothing,
     HaltRequested,
     NeverApproved,
     StepIncomplete,
@@ -237,17 +237,17 @@ def test_a_task_does_not_finish_while_runs_are_open() -> None:
 def test_a_fault_that_touched_nothing_proves_nothing() -> None:
     driver = StateMachineDriver(2)
     for node in driver.nodes.values():
-        node.touched = 0
+        node.affected = 0
     driver.accept("t", orchestration())
     result = driver.finish("t")
     assert (result.status, result.verdict) == ("completed", "inconclusive")
-    assert result.explanation == Explanation.of(ReasonCategory.NO_EVIDENCE, FaultTouchedNothing("latency", "one"))
+    assert result.explanation == Explanation.of(ReasonCategory.NO_EVIDENCE, FaultAffectedNothing("latency", "one"))
     assert driver.state.outcome_counts == {"inconclusive/parallel": 1}
 
 
 def test_an_effect_on_one_node_is_enough_evidence() -> None:
     driver = StateMachineDriver(2)
-    driver.nodes["n1"].touched = 0
+    driver.nodes["n1"].affected = 0
     driver.accept("t", orchestration())
     assert driver.finish("t").verdict == "observed"
 

@@ -248,9 +248,9 @@ def test_a_deeply_nested_command_is_refused_without_an_exception(depth: int) -> 
 def test_texts_of_the_state_do_not_depend_on_what_python_can_print() -> None:
     """Peers may run Python releases with different Unicode tables, which changes the output of `repr`."""
     driver = StateMachineDriver(1)
-    driver.nodes["n1"].touched = 0
+    driver.nodes["n1"].affected = 0
     driver.accept("t", orchestration("parallel", step("\ue000")))
-    assert driver.finish("t").reason == "no evidence: latency of the step '\ue000' touched nothing"
+    assert driver.finish("t").reason == "noEvidence: latency of the step '\ue000' affected nothing"
     assert "'\ue000?'" in driver.do(c.CancelTask("\ue000\n"))["error"]
 
 

@@ -78,11 +78,11 @@ def test_the_next_incarnation_may_report_the_effects_of_an_interrupted_run() -> 
     driver = StateMachineDriver(1)
     run = active_run(driver)
     driver.restart("n1")
-    finished = c.RunFinished(run, "n1", 2, "interrupted", "", [{"touched": 3}])
+    finished = c.RunFinished(run, "n1", 2, "interrupted", "", [{"affected": 3}])
     assert driver.must(finished)["late"]
-    assert driver.run(run).effects == ({"touched": 3},)
-    driver.must(c.RunFinished(run, "n1", 2, "succeeded", "", [{"touched": 9}]))
-    assert driver.run(run).effects == ({"touched": 3},)
+    assert driver.run(run).effects == ({"affected": 3},)
+    driver.must(c.RunFinished(run, "n1", 2, "succeeded", "", [{"affected": 9}]))
+    assert driver.run(run).effects == ({"affected": 3},)
     assert driver.run(run).status is RunStatus.INTERRUPTED
 
 

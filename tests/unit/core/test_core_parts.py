@@ -27,7 +27,7 @@ from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.execution import (
     CancelRequested,
     ContinuedWithoutNodes,
-    FaultTouchedNothing,
+    FaultAffectedNothing,
     NoNodeMatched,
     StepIncomplete,
 )
@@ -92,7 +92,7 @@ def test_peer_to_peer_keeps_all_matching_nodes_as_candidates() -> None:
     assert targeting.select_nodes(_nodes("a", "b", "c"), document).names == ("a", "b", "c")
 
 
-def test_the_faults_on_proxies_are_those_of_the_catalogue() -> None:
+def test_the_faults_on_proxies_are_those_of_the_catalog() -> None:
     on_proxies = {name for name, fault in FAULTS.items() if "proxy" in fault.needs}
     assert on_proxies >= capability.PROXY_FAULT_TYPES
 
@@ -251,7 +251,7 @@ def _summarize_task(
             RunStatus.FAILED if node == names[-1] else RunStatus.SUCCEEDED,
             node,
             reason=reason,
-            effects=({"touched": 3, "bytes": 1000},) * faults,
+            effects=({"affected": 3, "bytes": 1000},) * faults,
         )
         for index in range(steps)
         for node in names
@@ -265,7 +265,7 @@ def _summarize_task(
 def test_the_summary_of_a_small_task_is_complete() -> None:
     summary = _summarize_task(2, 2)
     assert summary.omitted_details == ()
-    both = {"bytes": 2000, "touched": 6}
+    both = {"bytes": 2000, "affected": 6}
     assert summary.steps[0] == task_summary.FinishedStep(
         0, "step 0", "failed", ("latency",), 5, (both,), ({"latencyMs": 1.0},)
     )
@@ -273,7 +273,7 @@ def test_the_summary_of_a_small_task_is_complete() -> None:
     assert summary.nodes["n0000001"] == task_summary.FinishedNode("failed", "", 2, 6, both)
     run = summary.runs[0]
     assert str(summary.expand_run(run).id) == "task-1/1/0/n0000000/1"
-    assert (run.node, run.status, run.effects) == ("n0000000", "succeeded", ({"bytes": 1000, "touched": 3},))
+    assert (run.node, run.status, run.effects) == ("n0000000", "succeeded", ({"bytes": 1000, "affected": 3},))
     assert summary.outcomes == {"succeeded": 1, "failed": 1}
 
 
@@ -416,20 +416,20 @@ def test_a_verdict_needs_evidence_of_every_fault_of_every_step() -> None:
     document = orchestration("parallel", step("one"), step("two"))
     task = Task("t", document, ("a", "b"), 9, START_MS, START_MS)
 
-    def run(index: int, node: str, touched: int) -> Run:
-        effects = ({"touched": touched},)
+    def run(index: int, node: str, affected: int) -> Run:
+        effects = ({"affected": affected},)
         return Run(RunId("t", 1, index, node, 1), RunStatus.SUCCEEDED, node, effects=effects)
 
     good = [run(0, "a", 1), run(0, "b", 0), run(1, "a", 0), run(1, "b", 2)]
     assert conclude(Progress(task, good), Evaluation()).verdict is Verdict.OBSERVED
     assert conclude(Progress(task, good[:3]), Evaluation()).verdict is Verdict.INCONCLUSIVE
     assert conclude(Progress(task, good[:3]), Evaluation()).explanation.reasons == (
-        FaultTouchedNothing("latency", "two"),
+        FaultAffectedNothing("latency", "two"),
     )
     reason = "no request reached proxy web while it was slowed"
     with_reason = [*good[:2], replace(good[2], reason=reason)]
     assert conclude(Progress(task, with_reason), Evaluation()).explanation == Explanation.of(
-        ReasonCategory.NO_EVIDENCE, FaultTouchedNothing("latency", "two", reason)
+        ReasonCategory.NO_EVIDENCE, FaultAffectedNothing("latency", "two", reason)
     )
 
 
@@ -437,7 +437,7 @@ def test_continue_on_failure_hides_neither_a_fault_that_failed_nor_a_lost_node()
     document = orchestration("parallel", step("one", continue_on_failure=True))
     document = replace(document, steady_state=(ResolvedProbe("shop", "http", {}, {}),))
     task = Task("t", document, ("a", "b"), 9, START_MS, START_MS)
-    good = Run(RunId("t", 1, 0, "a", 1), RunStatus.SUCCEEDED, "a", effects=({"touched": 1},))
+    good = Run(RunId("t", 1, 0, "a", 1), RunStatus.SUCCEEDED, "a", effects=({"affected": 1},))
     failed = Run(RunId("t", 1, 0, "b", 1), RunStatus.FAILED, "b", reason="no such proxy")
     lost = replace(failed, status=RunStatus.INTERRUPTED, reason="nodeFailed")
     assert conclude(Progress(task, [good, failed]), Evaluation())[1:] == (

@@ -29,7 +29,7 @@ from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.model.scan.verdict import ScanTally
 from raftchaos.model.state.evaluation import BreachLocation, Evaluation
 from raftchaos.model.state.nodes import NodeStatus
-from raftchaos.model.state.probe_counts import CountsUnderFaults
+from raftchaos.model.state.probe_counts import CountsDuringFaults
 from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import (
     HookAt,
@@ -172,12 +172,12 @@ class ClusterHistory(RuleBasedStateMachine):
         if name not in self.driver.state.nodes:
             self.driver.restart(name)
 
-    @rule(name=names, stuck=st.booleans(), step_number=st.integers(0, 3), touched=st.integers(0, 2))
-    def behaves(self, name: str, stuck: bool, step_number: int, touched: int) -> None:
+    @rule(name=names, stuck=st.booleans(), step_number=st.integers(0, 3), affected=st.integers(0, 2))
+    def behaves(self, name: str, stuck: bool, step_number: int, affected: int) -> None:
         node = self.driver.nodes[name]
         node.stuck = stuck
         node.fails = {step_number}
-        node.touched = touched
+        node.affected = affected
 
     @rule(name=names, asks=st.booleans())
     def is_silent(self, name: str, asks: bool) -> None:
@@ -378,7 +378,7 @@ _BY_NAME = {
     "issuer": st.sampled_from([letter * 64 for letter in "abc"]),
     "trusts": st.lists(st.sampled_from([letter * 64 for letter in "abc"]), max_size=3),
 }
-_REASONS = st.tuples(st.just("noAnswerInTime"), _TEXT | st.just("long " * 400))
+_REASONS = st.tuples(st.just("noResponseInTime"), _TEXT | st.just("long " * 400))
 _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     str: _TEXT,
     int: st.integers(0, 3),
@@ -413,7 +413,7 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     list[tuple[Pod, ...]]: st.just([[to_plain(Pod("shop", "web", "uid", "web", "n1"))]]),
     list[str]: st.lists(_TEXT, max_size=3),
     BreachLocation | None: st.none() | st.tuples(*[st.integers(0, 3)] * 3),
-    tuple[CountsUnderFaults, ...]: st.lists(st.tuples(*[st.integers(0, 3)] * 3), max_size=2),
+    tuple[CountsDuringFaults, ...]: st.lists(st.tuples(*[st.integers(0, 3)] * 3), max_size=2),
     dict[str, str]: st.dictionaries(_TEXT, _TEXT, max_size=2),
 }
 

@@ -185,12 +185,12 @@ def test_effects_are_kept_within_their_bounds() -> None:
     driver = StateMachineDriver(1)
     run = active_run(driver)
     many = {f"count{index}": index for index in range(50)}
-    effect = {**many, "touched": 4, "x" * 100: 1, "negative": -1}
-    driver.must(c.RunFinished(run, "n1", 1, "succeeded", "r" * 5000, [effect, {"touched": 1}]))
+    effect = {**many, "affected": 4, "x" * 100: 1, "negative": -1}
+    driver.must(c.RunFinished(run, "n1", 1, "succeeded", "r" * 5000, [effect, {"affected": 1}]))
     stored = driver.run(run)
     assert len(stored.effects) == 1
     assert len(stored.effects[0]) == limits.MAX_EFFECT_COUNTERS
-    assert stored.effects[0]["touched"] == 4
+    assert stored.effects[0]["affected"] == 4
     assert len(stored.reason.encode()) <= limits.MAX_RUN_REASON_BYTES
 
 

@@ -14,7 +14,7 @@ from raftchaos.model.loader import load_documents, parse_submission
 from raftchaos.model.reasons.execution import NoNodeMatched
 from raftchaos.model.state.resolved import OnNoTargets, ResolvedFault, SafetyLimits, SourcePolicy, TargetRule
 from raftchaos.model.state.schedules import Schedule, ScheduleTiming
-from raftchaos.model.templates import template
+from raftchaos.model.templates import TEMPLATES
 from raftchaos.records.record import to_plain
 from tests.support.core.assertions import active_run, assert_refused, new_node_fields
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
@@ -130,7 +130,7 @@ def test_a_parallel_task_that_can_never_fit_is_refused_with_the_numbers() -> Non
 
 @pytest.mark.parametrize("nodes", range(1, 8))
 def test_the_starter_template_is_accepted_by_any_number_of_nodes(nodes: int) -> None:
-    (document,) = load_documents(template(), "template")
+    (document,) = load_documents(TEMPLATES["parallel"], "template")
     StateMachineDriver(nodes).accept("t", parse_submission(document.data, "template"))
 
 

@@ -7,7 +7,7 @@ import pytest
 from raftchaos.core.fsm import commands as c
 from raftchaos.core.planning.dry_run import dry_run
 from raftchaos.core.planning.planner import plan
-from raftchaos.model.api.tasks import BlastRadiusView, PlannedLoad, PlannedRun, SearchStage
+from raftchaos.model.api.tasks import BisectionStage, BlastRadiusView, PlannedLoad, PlannedRun
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.state.resolved import ResolvedLoad, SafetyLimits, SourcePolicy, StepStage, TargetRule
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
@@ -19,7 +19,7 @@ def test_a_dry_run_lists_the_runs_of_each_step() -> None:
     preview = dry_run(driver.state, document, driver.now_ms)
     assert (preview.accepted, preview.refusals) == (True, ())
     assert preview.targets == ("n1", "n2", "n3")
-    assert preview.limits == BlastRadiusView(active_nodes=3, max_nodes=None, max_percent=100, at_once=3)
+    assert preview.limits == BlastRadiusView(active_nodes=3, max_nodes=None, max_percent=100, effective_max_nodes=3)
     assert [[run.node for run in step_view.runs] for step_view in preview.steps] == [["n1", "n2", "n3"]] * 2
     assert preview.steps[1].runs[0] == PlannedRun("preview/1/1/n1/1", "n1", 7)
 
@@ -29,8 +29,8 @@ def test_a_dry_run_labels_the_stages_of_a_bisection() -> None:
     steps = (step(f"slower {value}", 5, stage=StepStage("slower", "latencyMs", value)) for value in (100, 200))
     preview = dry_run(driver.state, orchestration("parallel", *steps, step("last")), driver.now_ms)
     assert [step_view.stage for step_view in preview.steps] == [
-        SearchStage("slower", "latencyMs", 100),
-        SearchStage("slower", "latencyMs", 200),
+        BisectionStage("slower", "latencyMs", 100),
+        BisectionStage("slower", "latencyMs", 200),
         None,
     ]
 

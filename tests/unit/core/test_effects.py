@@ -19,15 +19,15 @@ from tests.support.reasons import assert_reason
 @pytest.mark.parametrize(
     ("fault", "effect", "expected"),
     [
-        ("memory_pressure", {"asked": 1000, "reached": 410}, AmountNotReached("memory", 0.41)),
-        ("memory_pressure", {"asked": 1000, "reached": 900}, None),
-        ("disk_fill", {"asked": 1000, "reached": 4}, AmountNotReached("diskSpace", 0.004)),
-        ("cpu_load", {"asked": 1000, "reached": 500}, None),
-        ("cpu_load", {"asked": 1000, "reached": 200}, AmountNotReached("cpuTime", 0.2)),
-        ("file_descriptors", {"asked": 10, "reached": 0}, AmountNotReached("files", 0)),
-        ("file_descriptors", {"limited": 1, "touched": 1}, None),
-        ("a plug-in's", {"asked": 10, "reached": 5}, AmountNotReached("other", 0.5)),
-        ("latency", {"touched": 7}, None),
+        ("memory_pressure", {"requested": 1000, "reached": 410}, AmountNotReached("memory", 0.41)),
+        ("memory_pressure", {"requested": 1000, "reached": 900}, None),
+        ("disk_fill", {"requested": 1000, "reached": 4}, AmountNotReached("diskSpace", 0.004)),
+        ("cpu_load", {"requested": 1000, "reached": 500}, None),
+        ("cpu_load", {"requested": 1000, "reached": 200}, AmountNotReached("cpuTime", 0.2)),
+        ("file_descriptors", {"requested": 10, "reached": 0}, AmountNotReached("files", 0)),
+        ("file_descriptors", {"limited": 1, "affected": 1}, None),
+        ("a plug-in's", {"requested": 10, "reached": 5}, AmountNotReached("other", 0.5)),
+        ("latency", {"affected": 7}, None),
         ("latency", {}, None),
     ],
 )
@@ -36,14 +36,22 @@ def test_shortfall_of_a_fault(fault: str, effect: dict[str, int], expected: Amou
 
 
 def test_counters_are_affected_not_matched_or_missed() -> None:
-    effect = {"touched": 5, "requests": 5, "delayedMs": 90, "unmatched": 2, "passed": 1, "unread_tls": 4, "bypassed": 0}
+    effect = {
+        "affected": 5,
+        "requests": 5,
+        "delayedMs": 90,
+        "unmatched": 2,
+        "passed": 1,
+        "unreadable_tls": 4,
+        "bypassed": 0,
+    }
     assert Coverage.from_effect(effect) == Coverage(5, 3, (Miss(MissCause.TLS, 4),))
 
 
 @pytest.mark.parametrize("cause", MissCause)
 def test_every_cause_can_be_stored_and_described(cause: MissCause) -> None:
     assert len(cause) <= limits.MAX_EFFECT_NAME_LENGTH
-    assert shortfall("latency", {"touched": 9, cause: 1}) == TargetPartlyMissed((Miss(cause, 1),))
+    assert shortfall("latency", {"affected": 9, cause: 1}) == TargetPartlyMissed((Miss(cause, 1),))
     assert describe_misses([Miss(cause, 1)])
 
 
@@ -52,7 +60,7 @@ def test_every_cause_can_be_stored_and_described(cause: MissCause) -> None:
     [
         ("a_new_escape", MissCause.OTHER, ""),
         ("an_escape_whose_name_is_too_long_to_store", MissCause.OTHER, ""),
-        ("unread_tls", MissCause.TLS, ""),
+        ("unreadable_tls", MissCause.TLS, ""),
         ("budget_blocked", MissCause.DISRUPTION_BUDGET, "from the node"),
     ],
 )
@@ -62,7 +70,7 @@ def test_a_miss_makes_a_task_inconclusive_however_many_counters_there_are(
     driver = StateMachineDriver(1)
     run = active_run(driver)
     measurements = {f"a{number}_total": 1 for number in range(limits.MAX_EFFECT_COUNTERS)}
-    driver.must(RunFinished(run, "n1", 1, "succeeded", "from the node", [{"touched": 9, **measurements, counter: 2}]))
+    driver.must(RunFinished(run, "n1", 1, "succeeded", "from the node", [{"affected": 9, **measurements, counter: 2}]))
     result = driver.finish("t")
     assert result.verdict is Verdict.INCONCLUSIVE
     assert_reason(result.explanation, FaultFellShort, shortfall=TargetPartlyMissed((Miss(cause, 2),)), sources=sources)

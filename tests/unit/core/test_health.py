@@ -28,7 +28,7 @@ def test_the_weights_are_percentages() -> None:
 def test_a_healthy_target_scores_100_without_deductions() -> None:
     health = compute_health("proxy:cart", HEALTHY)
     assert health is not None
-    assert (health.score, health.unknown) == (100.0, ())
+    assert (health.score, health.unmeasured_components) == (100.0, ())
     assert all(factor.impact == 0 for factor in health.factors)
 
 
@@ -67,7 +67,7 @@ def test_unknown_components_are_omitted_and_the_others_weigh_more() -> None:
     health = compute_health("x", {"errors": 0.1, "saturation": 0.2, "anomalies": math.nan})
     assert health is not None
     assert health.score == pytest.approx(100 - 25 / 35 * 100, abs=0.01)
-    assert health.unknown == ("availability", "latency", "waiting", "anomalies", "revert")
+    assert health.unmeasured_components == ("availability", "latency", "waiting", "anomalies", "revert")
     assert sum(factor.weight for factor in health.factors) == pytest.approx(1)
     assert compute_health("x", {}) is None
     assert compute_health("x", {"errors": math.nan}) is None

@@ -61,7 +61,7 @@ def test_there_is_no_score_without_requests() -> None:
     health = tracker.score(10.0, OTHERS)
     assert health is not None
     assert health.score is None
-    assert health.unknown == ("availability", "errors", "latency", "waiting", "anomalies", "revert")
+    assert health.unmeasured_components == ("availability", "errors", "latency", "waiting", "anomalies", "revert")
 
 
 def test_a_hanging_service_is_unhealthy_although_no_request_fails() -> None:

@@ -11,7 +11,7 @@ from raftchaos.core.fsm import snapshot
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.fsm.notices import Notice
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.reasons.observations import NoAnswerInTime
+from raftchaos.model.reasons.observations import NoResponseInTime
 from raftchaos.model.state.statuses import ReasonCategory
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration
 
@@ -60,13 +60,13 @@ def test_the_end_of_a_task_creates_one_notice() -> None:
     driver.must(c.SubmitTask("t", orchestration()))
     driver.must(
         c.WindDownTask(
-            driver.term, "t", "aborted", Explanation.of(ReasonCategory.UNHEALTHY_BASELINE, NoAnswerInTime("shop"))
+            driver.term, "t", "aborted", Explanation.of(ReasonCategory.UNHEALTHY_BASELINE, NoResponseInTime("shop"))
         )
     )
     driver.must(c.FinishTask(driver.term, "t"))
     (notice,) = notices(driver)
     assert (notice.kind, notice.reason) == ("verdict", "")
-    assert notice.explanation == Explanation.of(ReasonCategory.UNHEALTHY_BASELINE, NoAnswerInTime("shop"))
+    assert notice.explanation == Explanation.of(ReasonCategory.UNHEALTHY_BASELINE, NoResponseInTime("shop"))
 
 
 def test_a_failed_revert_creates_one_notice() -> None:
@@ -76,7 +76,7 @@ def test_a_failed_revert_creates_one_notice() -> None:
     driver.must(c.StartRun("t/1/0/n1/1", "n1", 2, "dir-n1", ["proxy:web"]))
     failed = c.RunFinished("t/1/0/n1/1", "n1", 2, "revertFailed", "it is stuck")
     driver.must(failed)
-    driver.must(replace(failed, effects=[{"touched": 3}]))  # its effect comes late
+    driver.must(replace(failed, effects=[{"affected": 3}]))  # its effect comes late
     (notice,) = notices(driver)
     assert (notice.kind, notice.run, notice.node, notice.reason) == ("revertFailed", "t/1/0/n1/1", "n1", "it is stuck")
 

@@ -31,8 +31,8 @@ END_MS = 130_000
 REQUEST_STARTS_MS = range(FIRST_REQUEST_MS, END_MS - 1000, 950)
 POLLS_MS = range(80_500, END_MS, 3000)
 PAGE = {"name": "page", "type": "http", "parameters": {"url": "http://127.0.0.1:8080/issues?token=secret"}}
-SELECTIVE_EFFECT = {"touched": 7, "statements": 7, "unmatched": 20}
-LEDGER = {"name": "orders", "url": "redis://127.0.0.1:6379/0", "requestsPerSecond": 1, "ledger": {}}
+SELECTIVE_EFFECT = {"affected": 7, "statements": 7, "unmatched": 20}
+LEDGER = {"name": "orders", "url": "redis://127.0.0.1:6379/0", "requestsPerSecond": 1, "audit": {}}
 
 
 class Experiment:
@@ -137,8 +137,8 @@ def test_without_a_measurement_only_a_delay_decides(fault: str, delay_ms: int, e
 @pytest.mark.parametrize(
     "spec",
     [
-        {"steadyState": [PAGE, {"name": "all", "type": "traffic", "expect": {"errorShareBelow": 0.1}}]},
-        {"assertions": [{"proxy": "db", "retryAmplificationBelow": 2}]},
+        {"steadyState": [PAGE, {"name": "all", "type": "traffic", "expect": {"maxErrorRate": 0.1}}]},
+        {"assertions": [{"proxy": "db", "maxRetryAmplification": 2}]},
     ],
 )
 def test_a_check_that_sees_the_background_traffic_is_reached(spec: dict[str, Any]) -> None:

@@ -127,7 +127,7 @@ def test_checks_count_only_if_the_node_has_received_the_baseline(has_baseline: b
 
 def test_the_verdict_says_how_the_requests_of_a_load_failed() -> None:
     driver = StateMachineDriver()
-    probe = ResolvedProbe("served", "traffic", {"load": "editors"}, {"errorShareBelow": 0.01})
+    probe = ResolvedProbe("served", "traffic", {"load": "editors"}, {"maxErrorRate": 0.01})
     driver.accept("t", orchestration("parallel", step("one", 30.0), steady_state=(probe,), load=(LOAD,)))
     report(driver, LoadSource(0), good_responses(driver, 10))
     while "t" in driver.state.tasks:

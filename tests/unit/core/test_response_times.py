@@ -28,7 +28,7 @@ def test_a_response_counts_in_the_phase_in_which_its_request_was_sent() -> None:
 
 
 def test_an_immediate_error_does_not_count_as_a_fast_response() -> None:
-    series = PolledSeries(replace(probe(), expect={"belowMs": 300}), list)
+    series = PolledSeries(replace(probe(), expect={"maxLatencyMs": 300}), list)
     for at_ms, bad, took_ms in ((1, 0, 20), (2, 1, 5), (3, 1, 1_200)):
         series.on_sample(at_ms, "n", ProbeSample(at_ms, ((1, bad),), duration_ms=took_ms))
     assert [*series.response_times] == [(1, 20), (3, 1_200)]

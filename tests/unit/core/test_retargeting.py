@@ -28,7 +28,9 @@ from tests.support.reasons import assert_reason
 def end_targets(driver: StateMachineDriver) -> None:
     """Make every active run report that its target was replaced."""
     for run in [run for run in driver.state.runs.values() if run.status is RunStatus.ACTIVE]:
-        driver.must(RunFinished(str(run.id), run.node, 1, "interrupted", run_reasons.TARGET_REPLACED, [{"touched": 1}]))
+        driver.must(
+            RunFinished(str(run.id), run.node, 1, "interrupted", run_reasons.TARGET_REPLACED, [{"affected": 1}])
+        )
 
 
 @pytest.mark.parametrize("mode", ["parallel", "sequential", "leaderAssigned"])
@@ -123,7 +125,7 @@ def test_a_lost_run_still_fails_its_step_after_pods_are_replaced() -> None:
     driver.accept("t", orchestration("parallel", replace(pod_step("one", "n1", "n2"), retarget=True), iterations=2))
     driver.pass_time(4)
     driver.fail("n2")
-    driver.must(RunFinished("t/1/0/n1/1", "n1", 1, "succeeded", "", [{"touched": 1}]))
+    driver.must(RunFinished("t/1/0/n1/1", "n1", 1, "succeeded", "", [{"affected": 1}]))
     replace_all(driver, "n1", "n3")
     assert_reason(driver.finish("t").explanation, StepFailed, outcome="lost", node="n2")
 
@@ -133,7 +135,7 @@ def test_an_active_run_keeps_its_pods() -> None:
     driver.accept("t", orchestration("parallel", replace(pod_step("one", "n1", "n2"), retarget=True)))
     driver.pass_time(4)
     run = driver.run("t/1/0/n1/1")
-    driver.must(RunFinished(str(run.id), "n1", 1, "interrupted", run_reasons.TARGET_REPLACED, [{"touched": 1}]))
+    driver.must(RunFinished(str(run.id), "n1", 1, "interrupted", run_reasons.TARGET_REPLACED, [{"affected": 1}]))
     replace_all(driver, "n3")
     assert driver.state.tasks["t"].orchestration.steps[0].nodes == ("n2", "n3")
     assert driver.finish("t").verdict == "observed"

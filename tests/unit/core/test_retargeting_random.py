@@ -37,7 +37,9 @@ def random_experiment(rng: random.Random) -> ResolvedOrchestration:
 def replace_random_pods(driver: StateMachineDriver, rng: random.Random) -> None:
     """End some pods, and let the leader's lookup find replacements for an arbitrary subset of all pods."""
     for run in [run for run in driver.state.runs_of("t") if run.status is RunStatus.ACTIVE and rng.random() < 0.2]:
-        driver.must(RunFinished(str(run.id), run.node, 1, "interrupted", run_reasons.TARGET_REPLACED, [{"touched": 1}]))
+        driver.must(
+            RunFinished(str(run.id), run.node, 1, "interrupted", run_reasons.TARGET_REPLACED, [{"affected": 1}])
+        )
     task = driver.state.tasks["t"]
     progress = Progress(task, driver.state.runs_of("t"))
     if progress.needs_pod_lookup and task.status == "running":

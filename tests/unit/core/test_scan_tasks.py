@@ -17,7 +17,7 @@ from raftchaos.model.reasons.scan import ScanClientLost
 from raftchaos.model.reasons.steady_state import OtherTasksActive
 from raftchaos.model.scan.verdict import ScanTally
 from raftchaos.model.spec.documents import API_VERSION
-from raftchaos.model.state.runs import TOUCHED_COUNTER, TRIAL_FAULTS_COUNTER, Effect, RunStatus
+from raftchaos.model.state.runs import AFFECTED_COUNTER, TRIAL_FAULTS_COUNTER, Effect, RunStatus
 from raftchaos.model.state.schedules import Freeze
 from raftchaos.model.state.statuses import TaskStatus, Verdict
 from raftchaos.records.record import pack
@@ -144,7 +144,7 @@ def test_only_an_interrupted_scan_may_explain_a_failure_just_after_it(
 
 @pytest.mark.parametrize(
     ("effect", "is_confounder"),
-    [({TOUCHED_COUNTER: 0}, False), ({TOUCHED_COUNTER: 0, TRIAL_FAULTS_COUNTER: 1}, True), ({}, True)],
+    [({AFFECTED_COUNTER: 0}, False), ({AFFECTED_COUNTER: 0, TRIAL_FAULTS_COUNTER: 1}, True), ({}, True)],
 )
 def test_a_scan_that_injected_nothing_explains_no_failure(effect: Effect, is_confounder: bool) -> None:
     cluster = ScanCluster().begin_scan()

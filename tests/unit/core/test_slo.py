@@ -12,36 +12,36 @@ from raftchaos.core.evaluation.slo import Objective, objectives_for
 from raftchaos.core.evaluation.window_stats import Measurement
 from raftchaos.core.evaluation.windows import FaultWindow
 from raftchaos.model.reasons.observations import (
-    AnswersMissing,
     ErrorCount,
+    FailedChecks,
     FailedRequests,
     LowThroughput,
-    NoAnswerInTime,
-    NoGoodAnswer,
+    NoResponseInTime,
+    NoSuccessfulCheck,
     Observation,
     OutageMaybeTooLong,
     OutageTooLong,
+    ResultsMissing,
     SeenTooBriefly,
     SlowRequests,
     TooManyErrors,
-    WrongAnswers,
 )
 from raftchaos.model.state.probe_failures import ResponseTimeout
 from raftchaos.model.state.resolved import ResolvedProbe
 from tests.support.probe_results import STATUS_503
 from tests.support.reasons import about_seconds
 
-TRAFFIC = {"errorShareBelow": 0.01}
+TRAFFIC = {"maxErrorRate": 0.01}
 
 
-def wrong_answers(count: int, *, of: int) -> WrongAnswers:
+def wrong_answers(count: int, *, of: int) -> FailedChecks:
     """Return the counts of a probe that got so many wrong answers."""
-    return WrongAnswers("shop", of, count, STATUS_503)
+    return FailedChecks("shop", of, count, STATUS_503)
 
 
 def traffic_objective(expect: dict[str, Any], seconds: Iterable[tuple[int, int]], hiccup: int = 5) -> Objective:
     """Return a traffic objective that has observed the given requests and failures of each second."""
-    (objective,) = objectives_for(ResolvedProbe("shop", "traffic", {}, expect, hiccup_seconds=hiccup), None, ALPHA)
+    (objective,) = objectives_for(ResolvedProbe("shop", "traffic", {}, expect, max_outage_seconds=hiccup), None, ALPHA)
     for index, (requests, bad) in enumerate(seconds):
         objective.observe(
             Measurement(1000 * index, 1000 * index + 1000, requests, bad, failed=bad * (expect == TRAFFIC))
@@ -70,9 +70,9 @@ def probe_objective(answers: str, every_ms: int = 1000, **changes: Any) -> Objec
         ("++++++-+++++-+++++++", None, TooManyErrors(wrong_answers(2, of=20), 0.05)),
         ("++-++++++-++++++-+++", None, TooManyErrors(wrong_answers(3, of=20), 0.05)),
         ("--------------------", OutageTooLong(wrong_answers(20, of=20), about_seconds(20)), None),
-        ("----", None, NoGoodAnswer(wrong_answers(4, of=4))),
+        ("----", None, NoSuccessfulCheck(wrong_answers(4, of=4))),
         ("+??????????????????+", None, SeenTooBriefly("shop", about_seconds(2), 20_000)),
-        ("????????????????????", None, NoAnswerInTime("shop")),
+        ("????????????????????", None, NoResponseInTime("shop")),
     ],
 )
 def test_probe_results_determine_the_breach_or_the_uncertainty(
@@ -113,7 +113,7 @@ def test_one_bad_answer_among_few_is_no_outage_unless_it_hangs() -> None:
             TooManyErrors(wrong_answers(2, of=44), 0.05, too_close_to_tell=True),
         ),
         ("+++++????+++++", None),
-        ("+++-+????+++++", AnswersMissing("shop", about_seconds(5), wrong_answers(1, of=10))),
+        ("+++-+????+++++", ResultsMissing("shop", about_seconds(5), wrong_answers(1, of=10))),
     ],
 )
 def test_a_pass_does_not_hinge_on_one_answer_nor_on_missing_ones(answers: str, uncertainty: Observation | None) -> None:
@@ -124,7 +124,7 @@ def test_a_pass_does_not_hinge_on_one_answer_nor_on_missing_ones(answers: str, u
 
 
 def test_requests_that_time_out_among_good_ones_were_an_outage_when_they_were_sent() -> None:
-    objective = traffic_objective({"errorShareBelow": 0.3}, [], hiccup=1)
+    objective = traffic_objective({"maxErrorRate": 0.3}, [], hiccup=1)
     objective.set_baseline([Measurement(1000 * second, 1000 * second + 1000, 5) for second in range(10)])
     for second in range(10, 70):
         late = 5 * (20 <= second < 23)
@@ -163,12 +163,12 @@ def test_an_objective_holds_only_after_enough_good_results(answers: str, holds: 
     [
         (TRAFFIC, FailedRequests("shop", 5600, failed=800), 0.01),
         (
-            {"latency": {"belowMs": 400, "forShare": 0.95}},
+            {"latency": {"maxLatencyMs": 400, "quantile": 0.95}},
             SlowRequests("shop", 5600, slow=800, limit_ms=400),
             0.05,
         ),
         (
-            {"requestsPerSecondAbove": 80},
+            {"minRequestsPerSecond": 80},
             LowThroughput("shop", 48, promised_per_second=80),
             1 / 11,
         ),
@@ -181,7 +181,7 @@ def test_a_breach_carries_its_counts(expect: dict[str, Any], errors: ErrorCount,
 
 @pytest.mark.parametrize(("succeeded", "holds"), [(0, False), (10, False), (24, True)])
 def test_a_throughput_objective_requires_enough_successful_requests(succeeded: int, holds: bool) -> None:
-    objective = traffic_objective({"requestsPerSecondAbove": 20}, [(succeeded, 0)] * 60)
+    objective = traffic_objective({"minRequestsPerSecond": 20}, [(succeeded, 0)] * 60)
     assert objective.status(60_000).holds is holds
     assert bool(objective.breach(60_000, has_ended=True)) is not holds
 
@@ -193,7 +193,7 @@ def test_a_total_outage_breaches_every_objective_once_it_is_clearly_longer_than_
 ) -> None:
     for outage_seconds, broken in ((hiccup, False), (hiccup + 3, True)):
         objective = traffic_objective(
-            {"errorShareBelow": error_share}, [(20, 0)] * 300 + [(20, 20)] * outage_seconds, hiccup
+            {"maxErrorRate": error_share}, [(20, 0)] * 300 + [(20, 20)] * outage_seconds, hiccup
         )
         assert bool(objective.breach(1000 * (300 + outage_seconds), has_ended=False)) is broken
 

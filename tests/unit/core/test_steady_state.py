@@ -18,13 +18,13 @@ from raftchaos.model.reasons.base import BaseReason, NameSample
 from raftchaos.model.reasons.execution import DependencyUseUnknown
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import (
-    NoAnswerInTime,
-    NoGoodAnswer,
+    FailedChecks,
     NoNodeCanProbe,
+    NoResponseInTime,
+    NoSuccessfulCheck,
     OutageTooLong,
     ProbeCouldNotRun,
     ProbeNotReported,
-    WrongAnswers,
 )
 from raftchaos.model.reasons.steady_state import (
     Confounded,
@@ -84,8 +84,8 @@ def run_to_end(
     """Advance until the task ends. `during_fault` maps the fault's age in seconds to the probe's result."""
     while "t" in driver.state.tasks:
         fault_ages = active_seconds(driver)
-        touched = driver.state.tasks["t"].may_have_injected
-        driver.answers["answers"] = during_fault(max(fault_ages)) if fault_ages else after if touched else PROBE_PASSED
+        affected = driver.state.tasks["t"].may_have_injected
+        driver.answers["answers"] = during_fault(max(fault_ages)) if fault_ages else after if affected else PROBE_PASSED
         driver.pass_time(0.5)
 
 
@@ -149,7 +149,7 @@ def test_a_breach_names_all_parallel_steps_that_were_active() -> None:
             PROBE_FAILED,
             Explanation.of(
                 ReasonCategory.UNHEALTHY_BASELINE,
-                OutageTooLong(WrongAnswers("answers", 12, 12, STATUS_503), about_seconds(5.5)),
+                OutageTooLong(FailedChecks("answers", 12, 12, STATUS_503), about_seconds(5.5)),
             ),
         ),
         (
@@ -189,7 +189,7 @@ def test_a_breach_reverts_all_faults_and_the_service_is_monitored_until_it_recov
     driver.answers["answers"] = PROBE_PASSED
     result = driver.finish("t")
     assert (result.status, result.verdict) == ("aborted", "failed")
-    outage = OutageTooLong(WrongAnswers("answers", 12, 12, STATUS_503), about_seconds(5.8))
+    outage = OutageTooLong(FailedChecks("answers", 12, 12, STATUS_503), about_seconds(5.8))
     later = ErrorsOutsideFaults("answers", total=41, wrong=20, longest_outage_ms=about_seconds(10))
     assert result.explanation == Explanation.of(
         ReasonCategory.STEADY_STATE, DuringFaults((slowed("web", 6),), outage), later
@@ -222,9 +222,9 @@ def test_answers_between_two_faults_do_not_hide_those_under_them() -> None:
 @pytest.mark.parametrize(
     ("seconds", "wrong", "reason"),
     [
-        (1.0, 9.0, NoGoodAnswer),
-        (4.5, 9.0, NoGoodAnswer),
-        (10.0, 0.0, NoAnswerInTime),
+        (1.0, 9.0, NoSuccessfulCheck),
+        (4.5, 9.0, NoSuccessfulCheck),
+        (10.0, 0.0, NoResponseInTime),
     ],
 )
 def test_too_few_observations_are_inconclusive(seconds: float, wrong: float, reason: type[BaseReason]) -> None:
@@ -239,7 +239,7 @@ def test_too_few_observations_are_inconclusive(seconds: float, wrong: float, rea
 
 def test_a_service_that_stays_unhealthy_is_not_reported_as_recovered() -> None:
     driver = StateMachineDriver()
-    start_task(driver, probe(during=(ProbePhase.BEFORE, ProbePhase.AFTER)), recover_within_seconds=20.0)
+    start_task(driver, probe(during=(ProbePhase.BEFORE, ProbePhase.AFTER)), recovery_timeout_seconds=20.0)
     run_to_end(driver, lambda _: PROBE_PASSED, after=PROBE_FAILED)
     result = driver.result("t")
     assert (result.verdict, codes(result.explanation)) == ("failed", ["notRecovered", "notCheckedDuringFaults"])
@@ -247,7 +247,7 @@ def test_a_service_that_stays_unhealthy_is_not_reported_as_recovered() -> None:
 
 def test_a_service_that_stays_unhealthy_fails() -> None:
     driver = StateMachineDriver()
-    start_task(driver, recover_within_seconds=20.0)
+    start_task(driver, recovery_timeout_seconds=20.0)
     run_to_end(driver, lambda _: PROBE_PASSED, after=PROBE_FAILED)
     result = driver.result("t")
     assert (result.status, result.verdict) == ("completed", "failed")
@@ -260,7 +260,7 @@ def test_a_service_that_stays_unhealthy_fails() -> None:
 def test_a_service_that_fails_again_afterwards_is_found() -> None:
     """nginx and connection pools behave like this: they retry an abandoned upstream a few seconds later."""
     driver = StateMachineDriver()
-    start_task(driver, recover_within_seconds=5.0)
+    start_task(driver, recovery_timeout_seconds=5.0)
     driver.until(lambda: status(driver) is TaskStatus.RECOVERING)
     driver.pass_time(3.0)
     driver.answers["answers"] = PROBE_FAILED
@@ -341,7 +341,7 @@ def test_a_task_that_waits_for_others_is_not_blamed_for_their_faults() -> None:
 
 def test_the_recovery_time_is_unaffected_by_the_loss_of_the_probing_node() -> None:
     driver = StateMachineDriver()
-    start_task(driver, targets=TargetRule(names=("n3",)), recover_within_seconds=5.0)
+    start_task(driver, targets=TargetRule(names=("n3",)), recovery_timeout_seconds=5.0)
     driver.until(lambda: status(driver) is TaskStatus.RECOVERING)
     driver.nodes["n1"].up = False
     driver.pass_time(limits.NODE_FAILURE_TIMEOUT)

@@ -19,9 +19,9 @@ from raftchaos.model.reasons.steady_state import ClientRequestCount, ClientsAllF
 from raftchaos.model.state.resolved import ResolvedProbe
 
 START_MS = 1_700_000_000_000  # 22:13:20 UTC
-ERRORS = {"errorShareBelow": 0.01}
-LATENCY = {"latency": {"belowMs": 400, "forShare": 0.95}}
-RATE = {"requestsPerSecondAbove": 20}
+ERRORS = {"maxErrorRate": 0.01}
+LATENCY = {"latency": {"maxLatencyMs": 400, "quantile": 0.95}}
+RATE = {"minRequestsPerSecond": 20}
 
 
 def probe(expect: dict[str, Any], **parameters: Any) -> TrafficProbe:

@@ -17,7 +17,7 @@ from raftchaos.model.reasons.base import BaseReason
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import (
     FailedRequests,
-    NoGoodAnswer,
+    NoSuccessfulCheck,
     OutageMaybeTooLong,
     OutageTooLong,
     StatusesMayHaveChanged,
@@ -29,12 +29,12 @@ from tests.support.core.state_machine_driver import StateMachineDriver, orchestr
 from tests.support.reasons import assert_reason, slowed
 from tests.support.sweeps import sweep
 
-LOAD_PROBE = ResolvedProbe("served", "traffic", {"load": "shoppers"}, {"errorShareBelow": 0.01})
+LOAD_PROBE = ResolvedProbe("served", "traffic", {"load": "shoppers"}, {"maxErrorRate": 0.01})
 LOAD = ResolvedLoad("shoppers", LoadParameters(url="http://shop/", requests_per_second=50.0))
 
 
 def client_probe(share: float) -> ResolvedProbe:
-    return ResolvedProbe("clients", "traffic", {}, {"errorShareBelow": share})
+    return ResolvedProbe("clients", "traffic", {}, {"maxErrorRate": share})
 
 
 def test_failures_while_a_task_is_paused_are_ignored() -> None:
@@ -163,7 +163,7 @@ def test_an_outage_begins_when_responses_stop_and_not_at_the_first_timeout() -> 
 
 def test_a_fault_under_which_every_request_fails_is_no_pass_however_short_it_is() -> None:
     result = run_task(StateMachineDriver(), 4.5, lambda at: (20, 20 * (at <= 5), False))
-    reason = DuringFaults((slowed("web", 5),), NoGoodAnswer(FailedRequests("clients", 100, 100)))
+    reason = DuringFaults((slowed("web", 5),), NoSuccessfulCheck(FailedRequests("clients", 100, 100)))
     assert (result.verdict, result.explanation) == ("inconclusive", Explanation.of(ReasonCategory.UNKNOWN, reason))
 
 
@@ -185,7 +185,7 @@ def test_an_outage_before_the_first_fault_is_not_attributed_to_it(new_leader: bo
             driver.services.on_samples(driver.now_ms, driver.state, "n1", samples)
     result = driver.result("t")
     assert result.verdict == "passed"
-    assert result.evaluation.probes[0].counts_during_faults.bad == 0
+    assert result.evaluation.probes[0].counts_during_faults.failed == 0
 
 
 def test_a_new_leader_evaluates_the_traffic_of_all_nodes_together() -> None:
@@ -309,7 +309,7 @@ def test_a_second_in_which_requests_only_wait_is_no_request() -> None:
         StateMachineDriver(), 20.0, lambda second: (0, 0, True) if second % 4 and second < 20 else (20, 0, False)
     )
     (probe_summary,) = result.evaluation.probes
-    assert (probe_summary.counts_during_faults.asked, probe_summary.counts_during_faults.bad) == (80, 0)
+    assert (probe_summary.counts_during_faults.total, probe_summary.counts_during_faults.failed) == (80, 0)
 
 
 _NONE_PENDING = PendingRequests()

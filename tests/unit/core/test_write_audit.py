@@ -71,8 +71,8 @@ class AuditedTask:
     def __init__(self, ledger: WriteAuditSpec | None = None) -> None:
         self.driver = StateMachineDriver()
         self._reports = list[tuple[str, TaskSample]]()
-        parameters = LoadParameters(url="redis://cache", requests_per_second=10, ledger=ledger or WriteAuditSpec())
-        assertions = (ResolvedAssertion(AssertionKind.LEDGER, 0.0, "orders"),)
+        parameters = LoadParameters(url="redis://cache", requests_per_second=10, audit=ledger or WriteAuditSpec())
+        assertions = (ResolvedAssertion(AssertionKind.AUDIT, 0.0, "orders"),)
         self.driver.accept(
             "t", orchestration("parallel", load=(ResolvedLoad("orders", parameters),), assertions=assertions)
         )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from grafana.source.__main__ import built
-from raftchaos.telemetry.catalogue import BY_NAME
+from raftchaos.telemetry.catalog import BY_NAME
 from tests.support.dashboards import lint
 from tests.support.dashboards.promql import selectors
 from tests.support.prometheus_rules import prometheus_rules

@@ -10,7 +10,7 @@ from raftchaos.errors import HostEnvironmentError, Unreachable, UsageError
 from raftchaos.model.loader import parse_submission
 from raftchaos.subprocesses.ports import free_port
 
-STEADY_STATE = [{"name": "it works", "type": "traffic", "expect": {"errorShareBelow": 0.1}}]
+STEADY_STATE = [{"name": "it works", "type": "traffic", "expect": {"maxErrorRate": 0.1}}]
 
 
 def test_a_scenario_is_the_document_that_a_file_would_be() -> None:

@@ -59,19 +59,19 @@ async def test_a_revert_during_a_disk_hang_is_recorded_when_the_disk_recovers(
     monkeypatch.setattr(limits, "UNDO_WRITE_TIMEOUT", 0.05)
     disk.hang()
     with pytest.raises(HostEnvironmentError, match="has not responded"):
-        await journal.mark_done("a", ({"touched": 1},))
+        await journal.mark_done("a", ({"affected": 1},))
     monkeypatch.setattr(limits, "UNDO_WRITE_TIMEOUT", 60)
     # This fails at once, so that reverting many runs does not wait for each.
     with pytest.raises(HostEnvironmentError):
-        await journal.mark_done("b", ({"touched": 2},))
+        await journal.mark_done("b", ({"affected": 2},))
     other = UndoJournal(tmp_path)
     assert not other.try_lock(), "the lock is held while the write hangs"
     disk.resume()
     async with journal.exclusive_writer():
         await journal.record_open("c", "continuous", PLAN)
     assert {run: record.effects for run, record in other.records().items() if record.done} == {
-        "a": ({"touched": 1},),
-        "b": ({"touched": 2},),
+        "a": ({"affected": 1},),
+        "b": ({"affected": 2},),
     }
     assert [record.run for record in other.open_records()] == ["c"]
     assert other.try_lock()
@@ -127,8 +127,8 @@ async def test_marks_of_another_process_are_noticed_and_take_precedence(
     journal.on_change = lambda: changes.append(1)
     with other.lock(5):
         other.increment_epoch()
-        other.mark_done("a", ({"touched": 7},), "reaper")
+        other.mark_done("a", ({"affected": 7},), "reaper")
     await until(lambda: "a" in journal.contents.reverted and bool(changes))
     assert journal.epoch == 1
-    assert await journal.mark_done("a", ({"touched": 1},)) == ({"touched": 7},)
+    assert await journal.mark_done("a", ({"affected": 1},)) == ({"affected": 7},)
     other.close()

@@ -299,7 +299,10 @@ def test_pods_that_do_not_allow_faults_are_refused_however_they_are_reached(serv
     for radius in (bank, blast_radius.TargetBlastRadius(addresses=(network,))):
         assert refusal_message(radius) == "the fault would affect the pod bank/db, which does not allow faults"
     assert "does not list on worker" in refusal_message(blast_radius.TargetBlastRadius(pod_uids=frozenset({"0" * 32})))
-    assert refusal_message(shop, spared=("shop",)) == "the fault would affect the pod shop/web-0, which is protected"
+    assert (
+        refusal_message(shop, protected_namespaces=("shop",))
+        == "the fault would affect the pod shop/web-0, which is protected"
+    )
     server.annotations["web-0"] = "disabled"
     for radius in (
         shop,
@@ -311,7 +314,7 @@ def test_pods_that_do_not_allow_faults_are_refused_however_they_are_reached(serv
 def test_the_nodes_consent_covers_pods_without_an_annotation(server: FakeApiServer) -> None:
     whole_node = blast_radius.TargetBlastRadius(affects_node=True, affects_all_pods=True)
     assert refusal_message(whole_node) == ""
-    assert "bank/db, which is protected" in refusal_message(whole_node, spared=("bank",))
+    assert "bank/db, which is protected" in refusal_message(whole_node, protected_namespaces=("bank",))
     server.annotations["bank"] = "disabled"
     assert "bank/db, which does not allow faults" in refusal_message(whole_node)
     assert refusal_message(blast_radius.TargetBlastRadius(affects_node=True)) == ""
@@ -341,16 +344,14 @@ OUTSIDE = "redis://192.0.2.1"
         {"steady_state": (ResolvedProbe("service", "tcp", {"address": "10.2.0.9:6379"}, {}),)},
         {"steady_state": (ResolvedProbe("pods", "kubernetes", {"namespace": "bank"}, {}),)},
         {"steady_state": (ResolvedProbe("by", "http", {"url": "http://192.0.2.1/", "proxyUrl": HTTP["url"]}, {}),)},
-        {"load": (ResolvedLoad("l", LoadParameters(url=STORE, requests_per_second=1, ledger=WriteAuditSpec())),)},
+        {"load": (ResolvedLoad("l", LoadParameters(url=STORE, requests_per_second=1, audit=WriteAuditSpec())),)},
         {
             "load": (
-                ResolvedLoad(
-                    "l", LoadParameters(url=OUTSIDE, requests_per_second=1, ledger=WriteAuditSpec(read=STORE))
-                ),
+                ResolvedLoad("l", LoadParameters(url=OUTSIDE, requests_per_second=1, audit=WriteAuditSpec(read=STORE))),
             )
         },
     ],
-    ids=["load", "hook", "service", "pods", "proxy", "store", "ledger"],
+    ids=["load", "hook", "service", "pods", "proxy", "store", "audit"],
 )
 def test_the_user_needs_permission_for_the_destinations_of_loads_hooks_and_probes(
     server: FakeApiServer, asks: dict[str, Any]
@@ -362,7 +363,7 @@ def test_the_user_needs_permission_for_the_destinations_of_loads_hooks_and_probe
         authorization.authorize_requests(Kubernetes(""), replace(experiment, impersonation=Impersonation("bob")))
     with pytest.raises(Refused, match="confined to the namespace shop"):
         authorization.authorize_requests(
-            Kubernetes(""), replace(experiment, impersonation=Impersonation(within="shop"))
+            Kubernetes(""), replace(experiment, impersonation=Impersonation(allowed_namespace="shop"))
         )
     server.allowed_namespaces.add("bank")
     authorization.authorize_requests(Kubernetes(""), replace(experiment, impersonation=Impersonation("bob")))
@@ -396,7 +397,7 @@ def test_a_probe_without_a_destination_needs_permission_for_the_node(server: Fak
 
 def test_a_load_with_a_command_needs_permission_for_the_node_even_if_it_names_a_host(server: FakeApiServer) -> None:
     parameters = LoadParameters(
-        command=["enqueue"], requests_per_second=1, ledger=WriteAuditSpec(read="http://192.0.2.1/done")
+        command=["enqueue"], requests_per_second=1, audit=WriteAuditSpec(read="http://192.0.2.1/done")
     )
     experiment = orchestration(load=(ResolvedLoad("jobs", parameters),))
     with pytest.raises(Refused, match="bob may not create ChaosOrchestrations in all namespaces"):

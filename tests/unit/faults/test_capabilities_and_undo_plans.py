@@ -82,7 +82,7 @@ UNDONE: list[str] = []
 
 def undo_step(step: dict[str, object]) -> dict[str, int]:
     UNDONE.append(str(step["what"]))
-    return {"touched": 1}
+    return {"affected": 1}
 
 
 def broken_step(step: dict[str, object]) -> dict[str, int]:
@@ -100,14 +100,14 @@ def test_steps_are_dispatched_by_name_and_a_broken_one_stops_no_other(monkeypatc
     with UndoPass() as undo_pass:
         effects, problem = undo_pass.undo(UndoRecord("r", 0, "continuous", plan))
     assert UNDONE == ["a"]
-    assert effects == ({"touched": 1}, {"touched": 0})
+    assert effects == ({"affected": 1}, {"affected": 0})
     assert "ZeroDivisionError: a defect" in problem
     assert "does not know the undo step 'test.none'" in problem
 
 
 def undo_batch(steps: list[dict[str, object]]) -> list[dict[str, int] | RevertFailed]:
     UNDONE.append("+".join(str(step["what"]) for step in steps))
-    return [RevertFailed("it stays") if step["what"] == "stays" else {"touched": 1} for step in steps]
+    return [RevertFailed("it stays") if step["what"] == "stays" else {"affected": 1} for step in steps]
 
 
 def test_batchable_steps_are_undone_together_and_each_record_has_its_own_outcome(
@@ -126,7 +126,7 @@ def test_batchable_steps_are_undone_together_and_each_record_has_its_own_outcome
     }
     with UndoPass() as undo_pass:
         outcomes = undo_pass.undo_all([UndoRecord(run, 0, "continuous", tuple(plan)) for run, plan in plans.items()])
-        outcome_by_run = {record.run: (effects[0]["touched"], problem) for record, effects, problem in outcomes}
+        outcome_by_run = {record.run: (effects[0]["affected"], problem) for record, effects, problem in outcomes}
     assert outcome_by_run == {"a": (1, ""), "stays": (1, "it stays"), "twice": (3, ""), "other": (1, "")}
     assert UNDONE == ["a+stays+twice", "between", "between", "twice", "between"]
 
@@ -137,7 +137,7 @@ def test_a_failing_batch_does_not_block_other_steps(monkeypatch: pytest.MonkeyPa
     plan = ({"do": "test.gone", "what": "a"}, {"do": "test.many", "fault": 1, "use": 1})
     with UndoPass() as undo_pass:
         effects, problem = undo_pass.undo(UndoRecord("r", 0, "continuous", plan))
-    assert effects == ({"touched": 1}, {"touched": 0})
+    assert effects == ({"affected": 1}, {"affected": 0})
     assert "ZeroDivisionError: a defect" in problem
 
 
@@ -163,7 +163,7 @@ BARRIER = threading.Barrier(3)
 
 def slow_step(step: dict[str, object]) -> dict[str, int]:
     BARRIER.wait(30)
-    return {"touched": 1}
+    return {"affected": 1}
 
 
 def test_slow_steps_of_a_run_are_reverted_concurrently(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -171,7 +171,7 @@ def test_slow_steps_of_a_run_are_reverted_concurrently(monkeypatch: pytest.Monke
     monkeypatch.setitem(journal_plan._STEP_HANDLERS, "plugins.revert", f"{__name__}:slow_step")
     plan = tuple({"do": "plugins.revert", "fault": number, "use": number} for number in range(3))
     with UndoPass() as undo_pass:
-        assert undo_pass.undo(UndoRecord("r", 0, "continuous", plan)) == (({"touched": 1},) * 3, "")
+        assert undo_pass.undo(UndoRecord("r", 0, "continuous", plan)) == (({"affected": 1},) * 3, "")
 
 
 def test_every_undo_step_handler_exists() -> None:

@@ -100,7 +100,7 @@ def test_processes_and_cpu_time_have_limits_too(tmp_path: Path, monkeypatch: pyt
         fault.resolve(fault.decode({}), NodeContext("here", ()))
 
 
-def test_the_peers_own_disk_is_not_filled_unless_self_harm_is_disarmed(tmp_path: Path) -> None:
+def test_the_peers_own_disk_is_not_filled_unless_self_harm_is_disabled(tmp_path: Path) -> None:
     fault = disk_fill.make(Host(FakeDataPlane(SystemClock()), tmp_path))
     with pytest.raises(Refused, match=r"which holds .*this peer's data"):
         fault.resolve(fault.decode({"path": str(tmp_path)}), NodeContext("here", ()))

@@ -32,7 +32,7 @@ class ObservableFault:
         return self._observed  # type: ignore[no-any-return]
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
-        return {"touched": 5}
+        return {"affected": 5}
 
 
 def record(run: str = RUN) -> UndoRecord:
@@ -47,7 +47,7 @@ async def inventory_rows(
         RUN: [Injection(0, fault, target, Parameters(), f"{RUN}#0", 1, maybe_active=active) for target in targets]
     }
     inventory = await take_inventory({"slow": fault}, injections, [record(run)])
-    return [(entry.run, entry.fault, entry.target, entry.journal, entry.mark) for entry in inventory]
+    return [(entry.run, entry.fault, entry.target, entry.in_journal, entry.drift_state) for entry in inventory]
 
 
 async def test_a_fault_that_matches_the_journal_has_no_mark() -> None:
@@ -85,9 +85,9 @@ async def test_leftovers_of_an_earlier_start_are_matched_by_their_run() -> None:
 
 async def test_the_effect_includes_past_and_current_counts() -> None:
     fault: Any = ObservableFault("slow", [(f"{RUN}#0", "p:a")])
-    injection = Injection(0, fault, "p:a", Parameters(), f"{RUN}#0", 1, maybe_active=True, past_effect={"touched": 2})
+    injection = Injection(0, fault, "p:a", Parameters(), f"{RUN}#0", 1, maybe_active=True, past_effect={"affected": 2})
     (entry,) = await take_inventory({"slow": fault}, {RUN: [injection]}, [record()])
-    assert entry.effect == {"touched": 7}
+    assert entry.effect == {"affected": 7}
 
 
 class SlowFault(ObservableFault):
@@ -120,7 +120,7 @@ async def test_a_fault_is_missing_only_once_its_injection_has_ended() -> None:
     fault.may_inject.set()
     await injecting
     (afterwards,) = await take_inventory({"slow": fault}, {RUN: [injection]}, [record()])
-    assert (during.mark, afterwards.mark) == (ObservedFault.CHANGING, ObservedFault.MISSING)
+    assert (during.drift_state, afterwards.drift_state) == (ObservedFault.CHANGING, ObservedFault.MISSING)
 
 
 @pytest.mark.parametrize(("records", "marks"), [([record()], [ObservedFault.CHANGING]), ([], [])])
@@ -133,4 +133,4 @@ async def test_a_fault_that_is_reverted_during_the_read_back_is_not_left_over(
     await fault.is_observing.wait()
     await injection.revert()
     fault.may_observe.set()
-    assert [entry.mark for entry in await inventory] == marks
+    assert [entry.drift_state for entry in await inventory] == marks

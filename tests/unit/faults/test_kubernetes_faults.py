@@ -155,7 +155,7 @@ def test_the_remote_undo_record_is_kept_until_the_change_is_reverted(server: Fak
         assert "no answer in time" in problem
         assert not [request for request in server.requests if request.startswith("DELETE")]
         server.before = lambda *_: server.responses.update({"GET worker": NODE})
-        assert undo_pass.undo(record) == (({"touched": 1, "changed": 1},), "")
+        assert undo_pass.undo(record) == (({"affected": 1, "changed": 1},), "")
     assert [request for request in server.requests if request.startswith("DELETE")]
 
 

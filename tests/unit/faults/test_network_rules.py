@@ -159,13 +159,13 @@ def test_a_comment_holds_the_fault_and_the_key() -> None:
 def test_counters_are_the_effect() -> None:
     counters = {"incoming": (2, 120), "outgoing": (3, 180), "passed": (7, 1), "dropped": (0, 0)}
     assert effect_from_counters(counters) == {
-        "touched": 5,
+        "affected": 5,
         "packets_in": 2,
         "packets_out": 3,
         "bytes": 300,
         "passed": 7,
     }
-    assert effect_from_counters({}) == {"touched": 0}
+    assert effect_from_counters({}) == {"affected": 0}
 
 
 def test_port_ranges_are_merged() -> None:
@@ -208,7 +208,7 @@ def test_two_peers_have_two_handles() -> None:
 def test_traffic_of_the_peers_own_cluster_is_refused(traffic: PacketMatch) -> None:
     with pytest.raises(Refused, match="cut this peer off from its own cluster") as refused:
         self_isolation_check.check_packet_match(traffic, own=True, cluster=CLUSTER, ephemeral=EPHEMERAL)
-    assert "disarm: [selfHarm]" in refused.value.hint
+    assert "disableSafeguards: [selfHarm]" in refused.value.hint
     self_isolation_check.check_packet_match(traffic, own=False, cluster=CLUSTER, ephemeral=EPHEMERAL)
 
 

@@ -72,13 +72,13 @@ async def test_the_example_is_injected_and_reverted(stage: PluginFolder) -> None
     assert stage.fault.resolve(stage.parameters, NODE) == (TARGET,)
     await stage.inject()
     assert stage.flag.read_text() == KEY
-    assert await stage.fault.revert(KEY, TARGET) == {"touched": 1}
+    assert await stage.fault.revert(KEY, TARGET) == {"affected": 1}
     assert not stage.flag.exists()
-    assert await stage.fault.revert(KEY, TARGET) == {"touched": 1}
+    assert await stage.fault.revert(KEY, TARGET) == {"affected": 1}
 
 
 async def test_the_effect_of_a_cancelled_revert_is_counted(stage: PluginFolder) -> None:
-    stage.script("revert", """[ -e "$0.begun" ] && exit 0; touch "$0.begun"; sleep 0.2; echo '{"touched": 5}'""")
+    stage.script("revert", """[ -e "$0.begun" ] && exit 0; touch "$0.begun"; sleep 0.2; echo '{"affected": 5}'""")
     await stage.inject()
     begun = stage.folder / "maintenance-page" / "revert.begun"
     reverting = asyncio.create_task(stage.fault.revert(KEY, TARGET))
@@ -88,7 +88,7 @@ async def test_the_effect_of_a_cancelled_revert_is_counted(stage: PluginFolder) 
     reverting.cancel()
     with pytest.raises(asyncio.CancelledError):
         await reverting
-    assert await stage.fault.revert(KEY, TARGET) == {"touched": 5}
+    assert await stage.fault.revert(KEY, TARGET) == {"affected": 5}
 
 
 async def test_a_plugin_is_reverted_without_the_peer(stage: PluginFolder, tmp_path: Path) -> None:
@@ -98,7 +98,7 @@ async def test_a_plugin_is_reverted_without_the_peer(stage: PluginFolder, tmp_pa
         await stage.inject()
         assert undo_open_records(journal) == {}
     assert not stage.flag.exists()
-    assert journal.records()["t/1/0/a/1"].effects == ({"touched": 1},)
+    assert journal.records()["t/1/0/a/1"].effects == ({"affected": 1},)
     journal.close()
 
 
@@ -133,8 +133,8 @@ async def test_a_hanging_revert_times_out(stage: PluginFolder, monkeypatch: pyte
 async def test_a_service_that_revert_starts_again_is_left_running(stage: PluginFolder) -> None:
     await stage.inject()
     pid_file = stage.folder.parent / "pid"
-    stage.script("revert", f"sleep 60 & echo $! >{pid_file}; echo '{{\"touched\": 2}}'")
-    assert await stage.fault.revert(KEY, TARGET) == {"touched": 2}
+    stage.script("revert", f"sleep 60 & echo $! >{pid_file}; echo '{{\"affected\": 2}}'")
+    assert await stage.fault.revert(KEY, TARGET) == {"affected": 2}
     os.kill(int(pid_file.read_text()), signal.SIGKILL)  # This raises if the service is no longer running.
 
 
@@ -191,10 +191,10 @@ def test_a_peer_without_a_plugin_folder_supports_no_plugins(tmp_path: Path) -> N
 @pytest.mark.parametrize(
     ("output", "counts"),
     [
-        ("", {"touched": 0}),
-        ("words", {"touched": 0}),
-        ("[1]", {"touched": 0}),
-        ('first\n{"touched": 3, "bytes": 9, "bad": -1, "x": "y"}\n', {"touched": 3, "bytes": 9}),
+        ("", {"affected": 0}),
+        ("words", {"affected": 0}),
+        ("[1]", {"affected": 0}),
+        ('first\n{"affected": 3, "bytes": 9, "bad": -1, "x": "y"}\n', {"affected": 3, "bytes": 9}),
     ],
 )
 def test_counters_are_parsed_from_the_last_line(output: str, counts: dict[str, int]) -> None:
@@ -248,9 +248,9 @@ async def test_a_package_provides_its_fault(loaded: dict[str, str], tmp_path: Pa
         journal.record_open("r", "continuous", build_undo_plan([Injection(0, fault, target, parameters, KEY, 1)]))
         assert undo_open_records(journal) == {}
     assert not path.exists()
-    assert journal.records()["r"].effects == ({"touched": 1},)
+    assert journal.records()["r"].effects == ({"affected": 1},)
     journal.close()
-    assert await fault.revert(KEY, target) == {"touched": 0}
+    assert await fault.revert(KEY, target) == {"affected": 0}
 
 
 def test_a_package_that_is_gone_leaves_its_record_open(tmp_path: Path) -> None:

@@ -20,7 +20,7 @@ from raftchaos.faults.kubernetes.unredirected import UnredirectedConnections
 from raftchaos.faults.network import netns, sock_diag, target_resolver
 from raftchaos.faults.network.netns import CommandError, NetNamespace
 from raftchaos.faults.proxy.managed import build_proxy_fault
-from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFETY_NET, KubeletProbe
+from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFEGUARD, KubeletProbe
 from raftchaos.model.state.coverage import MissCause
 from raftchaos.model.state.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
@@ -125,19 +125,19 @@ async def test_an_unreachable_pod_does_not_block_the_lease_renewal_of_others(
 
 
 @pytest.mark.usefixtures("reached")
-def test_kubelet_probes_are_exempt_unless_the_safety_net_is_disarmed(data_dir: Path) -> None:
+def test_kubelet_probes_are_exempt_unless_the_safeguard_is_disabled(data_dir: Path) -> None:
     host = Host(proxy=ProxySupervisor(data_dir / "proxy", SystemClock()), data_dir=data_dir)
     fault = build_proxy_fault("latency", host)
     plain = KubeletProbe(80, "/up")
     other_port = KubeletProbe(81, "/up")
     encrypted = KubeletProbe(80, "/up", tls=True)
-    for disarmed, probes, exempt, warning in (
+    for disabled_safeguards, probes, exempt, warning in (
         ((), (plain, other_port), (plain,), None),
         ((), (plain, encrypted), (plain,), "also affects the kubelet's probes at web-2.shop:80, as they use TLS"),
-        ((KUBELET_PROBES_SAFETY_NET,), (plain, encrypted), (), None),
+        ((KUBELET_PROBES_SAFEGUARD,), (plain, encrypted), (), None),
     ):
         pods = tuple(replace(pod, probes=probes) for pod in pods_of(2))
-        (target,) = fault.resolve(fault.decode({}), NodeContext("node-1", (), disarmed, pods=pods))
+        (target,) = fault.resolve(fault.decode({}), NodeContext("node-1", (), disabled_safeguards, pods=pods))
         assert (fault._pod_redirector.exempt_probes(target), fault.dry_run(fault.decode({}), target)) == (
             exempt,
             warning,

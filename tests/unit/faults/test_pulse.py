@@ -83,7 +83,7 @@ class RecordingFault:
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         self._call("revert")
-        return {"touched": 2}
+        return {"affected": 2}
 
     async def forget(self, key: str, target: str) -> None:
         return
@@ -96,7 +96,7 @@ class RecordingFault:
         return self.ended
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
-        return {"touched": 1}
+        return {"affected": 1}
 
     async def has_targets_down(self, key: str) -> bool:
         return self.down_until > CLOCK.boot()
@@ -198,7 +198,7 @@ async def test_a_pulse_comes_and_goes_under_one_record(bench: PulseDriver) -> No
     assert bench.executor.unfinished_runs() == {RUN}
     revert = await bench.executor.revert(RUN)
     assert revert.ok
-    assert revert.effects == ({"touched": 6},)
+    assert revert.effects == ({"affected": 6},)
     calls = list(fault.calls)
     await asyncio.sleep(0.3)
     assert fault.calls == calls
@@ -208,7 +208,7 @@ async def test_a_dormant_pulse_is_not_reverted_again(bench: PulseDriver) -> None
     fault = await bench.start("continuous", pulse=pulse(0.1, 60.0, 0.1))
     assert fault.calls == []
     await fault.wait_for_calls(2)
-    assert (await bench.executor.revert(RUN)).effects == ({"touched": 2},)
+    assert (await bench.executor.revert(RUN)).effects == ({"affected": 2},)
     assert fault.calls == ["inject", "revert"]
 
 
@@ -227,7 +227,7 @@ async def test_a_run_that_the_reaper_reverted_is_not_injected_again(bench: Pulse
     fault = await bench.start("continuous", pulse=pulse(0.1, 0.1))
     await fault.wait_for_calls(2)
     with bench.journal.lock(WAIT_SECONDS):
-        bench.journal.mark_done(RUN, ({"touched": 1},), "reaper")
+        bench.journal.mark_done(RUN, ({"affected": 1},), "reaper")
     calls = len(fault.calls)
     await asyncio.sleep(0.4)
     assert len(fault.calls) <= calls + 1
@@ -289,8 +289,8 @@ async def test_a_renewal_does_not_wait_for_the_lock_of_the_undo_journal(bench: P
 async def test_a_one_shot_fault_is_done_once_and_known_as_done(bench: PulseDriver) -> None:
     fault = await bench.start("oneShot")
     assert bench.journal.records()[RUN].kind == "oneShot"
-    assert (await bench.executor.revert(RUN)).effects == ({"touched": 2},)
-    assert (await bench.executor.revert(RUN)).effects == ({"touched": 2},)
+    assert (await bench.executor.revert(RUN)).effects == ({"affected": 2},)
+    assert (await bench.executor.revert(RUN)).effects == ({"affected": 2},)
     assert fault.calls == ["inject", "revert"]
     assert bench.executor.one_shot_outcomes() == {RUN: True}
 
@@ -315,7 +315,7 @@ async def test_a_one_shot_run_is_over_once_its_target_serves_again(bench: PulseD
     assert bench.executor.early_end_reasons() == {RUN: run_reasons.TARGET_RECOVERED}
     (effect,) = (await bench.executor.revert(RUN)).effects
     assert 100 <= effect.pop(AWAY_MS_COUNTER) <= elapsed_ms
-    assert effect == {"touched": 2}
+    assert effect == {"affected": 2}
 
 
 async def test_a_one_shot_run_that_is_ended_early_reports_the_downtime_so_far(bench: PulseDriver) -> None:
@@ -348,7 +348,7 @@ async def test_a_one_shot_fault_may_repeat(bench: PulseDriver) -> None:
     fault = await bench.start("oneShot", every={"seconds": 0.1})
     await fault.wait_for_calls(6)
     effects = (await bench.executor.revert(RUN)).effects
-    assert effects == ({"touched": 2 * fault.calls.count("inject")},)
+    assert effects == ({"affected": 2 * fault.calls.count("inject")},)
     assert fault.calls.count("inject") == fault.calls.count("revert") >= 3
 
 
@@ -372,4 +372,4 @@ async def test_the_reaper_counts_the_effects_from_before_the_main_process_was_ki
 
 
 def expected_effects(fault: RecordingFault) -> tuple[dict[str, int]]:
-    return ({"touched": fault.calls.count("inject") * 2},)
+    return ({"affected": fault.calls.count("inject") * 2},)

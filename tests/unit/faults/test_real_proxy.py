@@ -138,7 +138,7 @@ async def test_a_fault_affects_clients_is_counted_and_is_reverted(
     assert is_affected(fault, await stage.get())
     revert = await stage.executor.revert(RUN)
     assert revert.ok
-    assert revert.effects[0]["touched"] >= 1
+    assert revert.effects[0]["affected"] >= 1
     assert not is_affected(fault, await stage.get())
 
 
@@ -154,8 +154,8 @@ async def test_an_undo_plan_reverts_a_fault_without_the_main_process(
     journal.close()
     assert not is_affected(fault, await stage.get())
     await until(lambda: RUN in stage.executor.reverted_runs())
-    assert stage.executor.reverted_runs()[RUN][0]["touched"] >= 1
-    assert (await stage.executor.revert(RUN)).effects[0]["touched"] >= 1
+    assert stage.executor.reverted_runs()[RUN][0]["affected"] >= 1
+    assert (await stage.executor.revert(RUN)).effects[0]["affected"] >= 1
 
 
 async def test_an_active_fault_can_be_reverted_manually(stage: ProxiedService) -> None:
@@ -164,7 +164,7 @@ async def test_an_active_fault_can_be_reverted_manually(stage: ProxiedService) -
     assert await asyncio.to_thread(revert_all, stage.data_dir) == OfflineRevertResult((RUN,), {})
     assert (await stage.get())[0] == "200"
     await until(lambda: RUN in stage.executor.reverted_runs())
-    assert stage.executor.reverted_runs()[RUN][0]["touched"] >= 1
+    assert stage.executor.reverted_runs()[RUN][0]["affected"] >= 1
     assert await asyncio.to_thread(revert_all, stage.data_dir) == OfflineRevertResult((), {})
 
 

@@ -119,7 +119,7 @@ def test_the_reaper_reverts_and_exits_after_the_main_process_is_killed(world: Re
     main.kill()
     wait_until(lambda: world.reverted_by() == "reaper", "the record is done")
     assert world.proxy.on == set()
-    assert world.journal.records()[RUN].effects == ({"touched": 5, "bytes": 100},)
+    assert world.journal.records()[RUN].effects == ({"affected": 5, "bytes": 100},)
     assert reaper.wait(WAIT_SECONDS) == 0
     assert world.journal.epoch >= 1
 
@@ -226,7 +226,7 @@ def test_a_proxy_process_that_is_gone_has_no_faults(world: ReaperDriver) -> None
     world.proxy.path.unlink()
     main.kill()
     wait_until(lambda: world.reverted_by() == "reaper", "the record is done")
-    assert world.journal.records()[RUN].effects == ({"touched": 0},)
+    assert world.journal.records()[RUN].effects == ({"affected": 0},)
 
 
 def test_a_record_that_is_done_is_left_alone(world: ReaperDriver) -> None:
@@ -234,7 +234,7 @@ def test_a_record_that_is_done_is_left_alone(world: ReaperDriver) -> None:
     reaper = world.start_reaper(main)
     world.open_record()
     with world.journal.lock(5):
-        world.journal.mark_done(RUN, ({"touched": 1},), "main")
+        world.journal.mark_done(RUN, ({"affected": 1},), "main")
     main.kill()
     assert reaper.wait(WAIT_SECONDS) == 0
     assert world.proxy.asked == []

@@ -44,8 +44,8 @@ def test_io_limits_are_read_and_written(tmp_path: Path) -> None:
     assert (cgroup / "io.max").read_text() == "8:0 rbps=5 wiops=max"
 
 
-@pytest.mark.parametrize(("limit", "touched"), [(1_000, 5), (1_000_000_000, 0)])
-async def test_a_throttle_above_the_traffic_touches_nothing(limit: int, touched: int, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("limit", "affected"), [(1_000, 5), (1_000_000_000, 0)])
+async def test_a_throttle_above_the_traffic_touches_nothing(limit: int, affected: int, tmp_path: Path) -> None:
     throttle = DiskThrottle(Host(proxy=FakeDataPlane(SystemClock()), data_dir=tmp_path))
     throttle._resolved["io:/a 8:0"] = _CgroupDisk(fake_cgroup(tmp_path, "", ""), "8:0")
     throttle.undo_steps("run", "io:/a 8:0")
@@ -53,8 +53,8 @@ async def test_a_throttle_above_the_traffic_touches_nothing(limit: int, touched:
     await throttle.inject("run", "io:/a 8:0", parameters, 0, 0)
     (tmp_path / "io.stat").write_text("8:0 rbytes=0 wbytes=4096 rios=0 wios=5")
     assert await throttle.ended_early() == {}
-    assert await throttle.effects("run", "io:/a 8:0") == {"read_bytes": 0, "written_bytes": 4096, "touched": touched}
-    assert (await throttle.revert("run", "io:/a 8:0"))["touched"] == touched
+    assert await throttle.effects("run", "io:/a 8:0") == {"read_bytes": 0, "written_bytes": 4096, "affected": affected}
+    assert (await throttle.revert("run", "io:/a 8:0"))["affected"] == affected
 
 
 def test_restoring_the_limits_of_a_removed_cgroup_succeeds(tmp_path: Path) -> None:

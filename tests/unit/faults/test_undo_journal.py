@@ -30,7 +30,7 @@ def filled_journal(data_dir: Path) -> UndoJournal:
     with journal.lock(1):
         journal.record_open("t/1/0/a/1", "continuous", PLAN)
         journal.record_open("t/1/1/a/1", "continuous", PLAN)
-        assert journal.mark_done("t/1/0/a/1", ({"touched": 3},), "main")
+        assert journal.mark_done("t/1/0/a/1", ({"affected": 3},), "main")
     return journal
 
 
@@ -39,7 +39,7 @@ def test_open_and_done_records_are_read_by_another_process(tmp_path: Path) -> No
     other = UndoJournal(tmp_path)
     assert [record.run for record in other.open_records()] == ["t/1/1/a/1"]
     done = other.records()["t/1/0/a/1"]
-    assert (done.done, done.effects, done.reverted_by, list(done.plan)) == (True, ({"touched": 3},), "main", PLAN)
+    assert (done.done, done.effects, done.reverted_by, list(done.plan)) == (True, ({"affected": 3},), "main", PLAN)
 
 
 def test_a_run_is_opened_once_and_done_once(tmp_path: Path) -> None:
@@ -136,7 +136,7 @@ def test_every_flipped_bit_before_the_last_record_is_found(tmp_path: Path) -> No
     filled_journal(tmp_path)
     file = tmp_path / "undo" / "journal"
     data = file.read_bytes()
-    last_entry_size = len(journal_records.encode_done_entry("t/1/0/a/1", ({"touched": 3},), "main"))
+    last_entry_size = len(journal_records.encode_done_entry("t/1/0/a/1", ({"affected": 3},), "main"))
     for offset in range(len(data) - last_entry_size):
         file.write_bytes(data[:offset] + bytes([data[offset] ^ 0x10]) + data[offset + 1 :])
         with pytest.raises(DataCorrupt, match="journal") as raised:

@@ -86,7 +86,7 @@ async def test_a_fault_needs_no_node_lease_and_its_record_is_held_by_the_main_pr
     assert bench.unmanaged.active_keys() == {key}
     assert bench.unmanaged.affects_target("proxy:web")
     inventory = await bench.executor.inventory()
-    assert [(entry.run, entry.fault, entry.target, entry.mark, entry.origin) for entry in inventory] == [
+    assert [(entry.run, entry.fault, entry.target, entry.drift_state, entry.origin) for entry in inventory] == [
         (key, "latency", "proxy:web", "", "toxiproxy")
     ]
     await bench.unmanaged.revert(key)
@@ -154,7 +154,7 @@ async def test_a_replacement_reuses_the_undo_record(bench: UnmanagedDriver) -> N
         await bench.unmanaged.replace_all(key, BLACKHOLE)
     assert bench.unmanaged.active_keys() == {key}
     assert bench.proxy.faults == {f"{key}#0@web": ("blackhole", "web")}
-    assert [(entry.fault, entry.mark) for entry in await bench.executor.inventory()] == [("blackhole", "")]
+    assert [(entry.fault, entry.drift_state) for entry in await bench.executor.inventory()] == [("blackhole", "")]
     await bench.unmanaged.revert(key)
     assert bench.proxy.faults == {}
     assert bench.journal.open_records() == []

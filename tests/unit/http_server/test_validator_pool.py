@@ -18,7 +18,7 @@ from raftchaos.core.planning import dry_run
 from raftchaos.errors import Busy, InvalidDocument, RaftchaosError, TooLarge
 from raftchaos.http_server import validator_pool
 from raftchaos.http_server.validator_pool import ValidatorPool, check_text
-from raftchaos.model.api.tasks import PreviewAnswer
+from raftchaos.model.api.tasks import PreviewResponse
 from raftchaos.model.faults.catalog import FAULTS
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 from tests.support.processes.capture_driver import has_exited
@@ -122,7 +122,9 @@ async def test_a_dry_run_is_computed_in_a_worker(monkeypatch: pytest.MonkeyPatch
     expected = dry_run.dry_run(driver.state, document, driver.now_ms)
     monkeypatch.delattr(dry_run, "dry_run")  # The function no longer exists in this process.
     arguments = dry_run.pack_dry_run_state(driver.state), document, driver.now_ms
-    assert await ValidatorPool().run_in_worker("bob", PreviewAnswer, dry_run.dry_run_from_plain, *arguments) == expected
+    assert (
+        await ValidatorPool().run_in_worker("bob", PreviewResponse, dry_run.dry_run_from_plain, *arguments) == expected
+    )
     assert sum(len(planned_step.runs) for planned_step in expected.steps) == 60
 
 

@@ -39,7 +39,7 @@ class Node:
     def __init__(self, folder: Path) -> None:
         (folder / "enqueue").write_text(PRODUCER)
         (folder / "enqueue").chmod(0o755)
-        document = {"command": ["enqueue"], "requestsPerSecond": 1, "ledger": {"read": {"file": "done"}}}
+        document = {"command": ["enqueue"], "requestsPerSecond": 1, "audit": {"read": {"file": "done"}}}
         load = convert(document, LoadParameters)
         self.operation = PrivilegedOperation(load, ProbePolicy(folder))
         self.run_privileged = self.operation.run
@@ -134,7 +134,7 @@ async def test_a_producer_that_accepts_one_job_and_then_refuses_does_not_pass(
     await node.recorder.write()
     skip_time(601)
 
-    assert evaluate_jobs("mail", [await node.findings()], allows_doubled=False).held is False
+    assert evaluate_jobs("mail", [await node.findings()], allows_duplicates=False).held is False
 
 
 async def test_a_file_that_is_trimmed_does_not_prove_that_a_job_was_repeated(node: Node, tmp_path: Path) -> None:
@@ -147,4 +147,4 @@ async def test_a_file_that_is_trimmed_does_not_prove_that_a_job_was_repeated(nod
     findings = await node.findings()
 
     assert findings.failure == CompletionsTruncated()
-    assert evaluate_jobs("mail", [findings], allows_doubled=False).held is None
+    assert evaluate_jobs("mail", [findings], allows_duplicates=False).held is None

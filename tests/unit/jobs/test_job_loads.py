@@ -27,7 +27,7 @@ ONE_DONE_TWICE = replace(ALL_DONE, summary=replace(ALL_DONE.summary, done_twice=
 
 
 def load_of(read: Any, **ledger: Any) -> LoadParameters:
-    document = {"command": ["enqueue", "secret"], "requestsPerSecond": 1, "ledger": {"read": read, **ledger}}
+    document = {"command": ["enqueue", "secret"], "requestsPerSecond": 1, "audit": {"read": read, **ledger}}
     return convert(document, LoadParameters)
 
 
@@ -42,13 +42,13 @@ def load_of(read: Any, **ledger: Any) -> LoadParameters:
         load_of("http://shop/{record}"),
         load_of({"file": "done"}, retries=1),
         load_of({"file": "done"}, allow=["lost"]),
-        replace(load_of({"file": "done"}), ledger=None),
+        replace(load_of({"file": "done"}), audit=None),
         replace(load_of({"file": "done"}), url="http://shop/{record}"),
         replace(load_of({"file": "done"}), url="redis://cache", command=None),
     ],
 )
 def test_fields_that_do_not_fit_a_load_of_jobs_are_rejected(load: LoadParameters) -> None:
-    assert load_of({"file": "done"}, allow=["doubled"], backlog=5).validate() is None
+    assert load_of({"file": "done"}, allow=["duplicated"], backlog=5).validate() is None
     assert load.validate() is not None
 
 
@@ -112,18 +112,18 @@ async def test_a_private_file_is_read_only_if_it_is_in_the_plugin_folder(tmp_pat
 def test_a_pass_needs_all_evidence_and_a_failure_only_its_own(
     findings: list[JobFindings], code: str, held: bool | None
 ) -> None:
-    result = evaluate_jobs("mail", findings, allows_doubled=False)
+    result = evaluate_jobs("mail", findings, allows_duplicates=False)
 
     assert (result.reason.code, result.held) == (code, held)
 
 
 def test_repeated_jobs_can_be_allowed_but_a_lost_ledger_never_passes() -> None:
-    assert evaluate_jobs("mail", [ONE_DONE_TWICE], allows_doubled=True).held is True
-    assert evaluate_jobs("mail", [ALL_DONE], allows_doubled=True, has_lost_ledger=True).held is None
+    assert evaluate_jobs("mail", [ONE_DONE_TWICE], allows_duplicates=True).held is True
+    assert evaluate_jobs("mail", [ALL_DONE], allows_duplicates=True, has_lost_ledger=True).held is None
 
 
 def test_the_times_of_jobs_count_from_the_end_of_the_faults() -> None:
-    reason = evaluate_jobs("mail", [TWO_NOT_DONE], allows_doubled=False).reason
+    reason = evaluate_jobs("mail", [TWO_NOT_DONE], allows_duplicates=False).reason
 
     assert isinstance(reason, JobsCounted)
     assert reason.not_done == DefectiveJobs(2, JOB_ID, -5, 1)

@@ -530,7 +530,7 @@ CASES: list[tuple[str, str | bytes, str, int, str, str, str | None]] = [
         "a search in iterations",
         HEAD
         + STEP
-        + "      search: {parameter: latencyMs, from: 1, to: 9}\n  steadyState: [{name: a, type: traffic, expect: {errorShareBelow: 0.1}}]\n  maxIterations: 2",
+        + "      bisect: {parameter: latencyMs, from: 1, to: 9}\n  steadyState: [{name: a, type: traffic, expect: {maxErrorRate: 0.1}}]\n  maxIterations: 2",
         "spec.maxIterations",
         10,
         "conflict",
@@ -936,10 +936,10 @@ def test_an_invalid_document_is_refused_with_its_location(
 
 def test_an_assertion_must_name_a_steady_state_probe() -> None:
     spec = "  steadyState: [{name: answers, type: tcp, parameters: {address: 'a:1'}}]\n"
-    (problem,) = problems_of(HEAD + STEP + spec + "  assertions: [{probe: answer, holdsForShare: 0.9}]")
+    (problem,) = problems_of(HEAD + STEP + spec + "  assertions: [{probe: answer, minSuccessRate: 0.9}]")
     assert problem["path"] == "spec.assertions[0].probe"
     assert (problem["code"], problem["choices"]) == ("unknown-reference", ["answers"])
-    (problem,) = problems_of(HEAD + STEP + "  assertions: [{probe: answers, holdsForShare: 0.9}]")
+    (problem,) = problems_of(HEAD + STEP + "  assertions: [{probe: answers, minSuccessRate: 0.9}]")
     assert (problem["code"], problem["choices"]) == ("unknown-reference", [])
 
 

@@ -1,4 +1,4 @@
-"""Tests of the fault parameters that are read without the catalogue, and of their encoding for the proxy process."""
+"""Tests of the fault parameters that are read without the catalog, and of their encoding for the proxy process."""
 
 from __future__ import annotations
 

@@ -107,7 +107,7 @@ def test_every_field_reaches_the_resolved_orchestration() -> None:
                         "parameters": {
                             "proxy": ["payments"],
                             "probability": 1.0,
-                            "nameFault": False,
+                            "addFaultHeader": False,
                             "latencyMs": 7.0,
                             "jitterMs": 0.0,
                             "distribution": "uniform",
@@ -121,7 +121,7 @@ def test_every_field_reaches_the_resolved_orchestration() -> None:
                 "continueOnFailure": True,
                 "retries": 4,
                 "backoffSeconds": 1.0,
-                "disarmedSafetyNets": [],
+                "disabledSafeguards": [],
                 "stage": None,
                 "podRules": [],
                 "pods": [],

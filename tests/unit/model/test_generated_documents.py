@@ -18,7 +18,7 @@ from raftchaos.model.spec.variables import VariableOverrides
 
 EXPRESSION_TEXTS = """
 ms|slow.ms|slow['ms']|ms + 1|ms ~ 's'|ms * 2|list[0]|list[9]|zone == 'eu'|not ms|true|false|none|nobody|1 / 0||{%|
-steps.s0.status == 'failed'|probes.p.bad == 0|list
+steps.s0.status == 'failed'|probes.p.failed == 0|list
 """
 EXPRESSIONS = st.sampled_from(EXPRESSION_TEXTS.split("|"))
 TEMPLATES = st.builds(

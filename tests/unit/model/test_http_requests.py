@@ -55,8 +55,8 @@ def test_an_unsafe_or_inconsistent_plan_is_refused(
 
 def test_a_ledger_does_not_take_its_login_to_another_port() -> None:
     load = {**VALID, "requestsPerSecond": 1, "sequence": [{"path": "/a", "form": {"text": "{record}"}}]}
-    assert parse_model(LoadParameters, {**load, "ledger": {"read": "http://localhost:3000/a"}}, ignore_problem)
-    assert not parse_model(LoadParameters, {**load, "ledger": {"read": "http://localhost:3001/a"}}, ignore_problem)
+    assert parse_model(LoadParameters, {**load, "audit": {"read": "http://localhost:3000/a"}}, ignore_problem)
+    assert not parse_model(LoadParameters, {**load, "audit": {"read": "http://localhost:3001/a"}}, ignore_problem)
 
 
 def test_literal_credentials_are_redacted_and_the_host_is_found() -> None:

@@ -43,7 +43,8 @@ def test_nesting_may_be_recursive_and_conditional() -> None:
     texts = (
         document(
             "a",
-            "{name: first, scenario: connection_refused}, {name: x, orchestration: b, when: 'steps.first.touched > 0'}",
+            "{name: first, scenario: connection_refused}, {name: x, orchestration: b, when: "
+            "'steps.first.affected > 0'}",
         ),
         document("b", "{name: y, orchestration: c}, {name: z, orchestration: c}"),
         document("c", "{name: end, scenario: own}"),

@@ -57,7 +57,7 @@ def problems_of(fault: str, parameters: dict[str, Any]) -> list[tuple[str, str]]
         ("partition", {"direction": "up"}, "direction", "incoming"),
         ("packet_loss", {"percent": 150}, "percent", "100"),
         ("packet_loss", {"percent": 0}, "percent", "0"),
-        ("packet_reject", {"answer": "tcpReset", "protocol": "udp"}, "", "an ICMP message"),
+        ("packet_reject", {"rejectWith": "tcpReset", "protocol": "udp"}, "", "an ICMP message"),
         ("network_bandwidth", {"kilobytesPerSecond": -1}, "kilobytesPerSecond", "1"),
         ("network_delay", {"delayMs": -5}, "delayMs", "0"),
         ("network_delay", {"delayMs": 0}, "", "otherwise nothing would happen"),
@@ -93,10 +93,10 @@ def resolve_partition(parameters: dict[str, Any], safety: str) -> ResolvedOrches
     return experiment
 
 
-def test_a_disarmed_safety_net_is_recorded_in_each_step() -> None:
-    experiment = resolve_partition({"interface": "eth0"}, "{disarm: [selfHarm]}")
+def test_a_disabled_safeguard_is_recorded_in_each_step() -> None:
+    experiment = resolve_partition({"interface": "eth0"}, "{disableSafeguards: [selfHarm]}")
     (step,) = experiment.steps
-    assert step.disarmed_safety_nets == ("selfHarm",)
+    assert step.disabled_safeguards == ("selfHarm",)
     assert unpack(pack(experiment), ResolvedOrchestration) == experiment
     with pytest.raises(InvalidDocument, match="selfHarm"):
-        resolve_partition({"ports": 80}, "{disarm: [everything]}")
+        resolve_partition({"ports": 80}, "{disableSafeguards: [everything]}")

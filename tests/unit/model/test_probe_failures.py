@@ -195,8 +195,7 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     (probe_failures.AlertExpired(), "the alert expired in Alertmanager without being resolved: Prometheus may be down"),
     (
         probe_failures.AmbiguousReadStatus(500),
-        "a confirmed record got status 500, as a missing one does; to count it as lost, set "
-        "ledger.missingStatus to 500",
+        "a confirmed record got status 500, as a missing one does; to count it as lost, set audit.missingStatus to 500",
     ),
     (probe_failures.TooManyOpenRequests(1000), "not sent, because 1000 other requests are waiting for a response"),
     (probe_failures.StoreRequestFailed("WRONGPASS"), "WRONGPASS"),
@@ -227,17 +226,17 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     (probe_failures.RecordsStillAppearing(), "records were still appearing when time ran out"),
     (
         probe_failures.NewestRecordsMissing(4),
-        "ledger.read shows no records after #4: they are lost, or the response is paginated; put "
+        "audit.read shows no records after #4: they are lost, or the response is paginated; put "
         "{record} in the URL to read each record separately",
     ),
     (
         probe_failures.RecordsDisappearing(),
-        "ledger.read shows fewer records each time: they are being lost, or the response is paginated; "
+        "audit.read shows fewer records each time: they are being lost, or the response is paginated; "
         "put {record} in the URL to read each record separately",
     ),
     (
         probe_failures.NoRecordsListed(10),
-        "ledger.read shows none of 10 confirmed records; its response must contain the names of the records",
+        "audit.read shows none of 10 confirmed records; its response must contain the names of the records",
     ),
     (probe_failures.TooManyWrites(1000), "only the first 1000 writes were recorded"),
     (probe_failures.JobRefused("error: full"), 'the producer answered "error: full"'),

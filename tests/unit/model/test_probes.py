@@ -48,7 +48,7 @@ def test_the_shortest_probe_has_all_defaults() -> None:
         "shop",
         "http",
         {**URL, "method": "GET", "verify": True, "keepAlive": False},
-        {"errorShareBelow": 0.05},
+        {"maxErrorRate": 0.05},
         allows_extra_checks=True,
     )
     assert probe.during == tuple(ProbePhase)
@@ -61,36 +61,28 @@ def test_every_field_reaches_the_resolved_probe() -> None:
         "type": "http",
         "parameters": {**URL, "method": "POST", "body": {"a": 1}, "headers": {"X-Test": "1"}, "caFile": "/ca.pem"},
         "expect": {
-            "errorShareBelow": 0.1,
+            "maxErrorRate": 0.1,
             "status": ["2xx", 404],
-            "belowMs": 300.0,
+            "maxLatencyMs": 300.0,
             "body": {"jsonPath": "$.up", "equals": True, "complete": True},
         },
         "during": ["after", "before"],
         "from": {"selector": {"zone": "a"}},
         "intervalSeconds": 0.5,
         "timeoutSeconds": 0.4,
-        "hiccupSeconds": 20,
+        "maxOutageSeconds": 20,
         "failureThreshold": 5,
         "successThreshold": 2,
     }
-    experiment = resolve_probes(fields, recoverWithinSeconds=20)
-    assert experiment.recover_within_seconds == 20
+    experiment = resolve_probes(fields, recoveryTimeoutSeconds=20)
+    assert experiment.recovery_timeout_seconds == 20
     (probe,) = experiment.steady_state
     assert probe.parameters == {**fields["parameters"], "body": '{"a": 1}', "verify": True, "keepAlive": False}
     assert probe.expect == fields["expect"]
     assert probe.during == (ProbePhase.BEFORE, ProbePhase.AFTER)
     assert probe.source_nodes == TargetRule(selector={"zone": "a"})
-    assert (probe.interval_seconds, probe.timeout_seconds, probe.hiccup_seconds) == (0.5, 0.4, 20)
+    assert (probe.interval_seconds, probe.timeout_seconds, probe.max_outage_seconds) == (0.5, 0.4, 20)
     assert (probe.failure_threshold, probe.success_threshold) == (5, 2)
-
-
-def test_hiccup_seconds_is_still_accepted_among_the_traffic_parameters() -> None:
-    fields = {"type": "traffic", "expect": {"errorShareBelow": 0.1}}
-    old = resolve_probes({"name": "shop", **fields, "parameters": {"proxy": "shop", "hiccupSeconds": 12}})
-    new = resolve_probes({"name": "shop", **fields, "parameters": {"proxy": "shop"}, "hiccupSeconds": 12})
-    assert old == new
-    assert new.steady_state[0].hiccup_seconds == 12
 
 
 @pytest.mark.parametrize("name", PROBES)
@@ -111,7 +103,7 @@ SECRET_HEADERS = {"Authorization": {"valueFrom": "shop-token"}}
 HTTP: dict[str, Any] = {"type": "http", "parameters": URL}
 PROMETHEUS: dict[str, Any] = {"type": "prometheus", "parameters": {**URL, "query": "up"}}
 FILE: dict[str, Any] = {"type": "file", "parameters": {"path": "/a"}}
-TRAFFIC: dict[str, Any] = {"type": "traffic", "expect": {"errorShareBelow": 0.1}}
+TRAFFIC: dict[str, Any] = {"type": "traffic", "expect": {"maxErrorRate": 0.1}}
 
 REFUSED: list[tuple[dict[str, Any], str]] = [
     ({"type": "htp"}, 'type: the text "htp", traffic, http, tcp'),
@@ -132,7 +124,7 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({**HTTP, "expect": {"body": {"equals": 1}}}, "expect.body: equals: 1, jsonPath together with equals"),
     ({**HTTP, "expect": {"body": {}}}, "expect.body: an empty mapping, contains, matches or jsonPath"),
     ({**HTTP, "expect": {"body": {"contains": None}}}, "expect.body.contains: nothing (null), a value"),
-    ({**HTTP, "expect": {"belowMs": 2000}}, "expect.belowMs: 2000, but the timeout is 1000 ms"),
+    ({**HTTP, "expect": {"maxLatencyMs": 2000}}, "expect.maxLatencyMs: 2000, but the timeout is 1000 ms"),
     ({**HTTP, "from": "target"}, 'from: the text "target", one, targets, {names'),
     ({**HTTP, "from": {"names": []}}, "from: names, one, targets, {names"),
     ({**HTTP, "during": ["befor"]}, 'during[0]: the text "befor", before, chaos or after; before?'),
@@ -145,7 +137,7 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({"type": "alert", "parameters": {"url": "http://shop/stop#", "names": ["a"]}}, "a url without ? and #"),
     ({**PROMETHEUS, "expect": {"above": 5, "below": 3}}, "no value can satisfy both"),
     ({**PROMETHEUS, "expect": {"above": 5, "equals": 3}}, "either equals or a range"),
-    ({"type": "traffic"}, "expect: an empty mapping, at least one expectation, such as errorShareBelow: 0.01"),
+    ({"type": "traffic"}, "expect: an empty mapping, at least one expectation, such as maxErrorRate: 0.01"),
     ({**TRAFFIC, "parameters": {"proxy": "web", "load": "a"}}, "parameters: load, proxy, only one of proxy, endpoint"),
     ({"type": "alert", "parameters": URL}, "parameters: url, names or labels"),
     ({"type": "tcp", "parameters": {"address": "redis"}}, "HOST:PORT, such as redis.example:6379"),
@@ -209,7 +201,7 @@ def test_a_secret_is_a_file_in_the_folder_of_its_host(name: object) -> None:
         ({"intervalSeconds": 1}, [], False),
         ({"parameters": {**URL, "method": "POST"}}, [], False),
         ({"parameters": {"url": "http://127.0.0.1:8080", "sequence": [{"path": "/a"}]}}, [], False),
-        ({}, [{"proxy": "db", "retryAmplificationBelow": 2}], False),
+        ({}, [{"proxy": "db", "maxRetryAmplification": 2}], False),
     ],
 )
 def test_extra_checks_are_allowed_only_where_more_requests_change_nothing(

@@ -20,6 +20,6 @@ def test_every_counter_is_in_the_json_even_if_it_is_zero() -> None:
         "sentDown": 0,
         "upstreamErrors": 0,
         "tls": 0,
-        "distrusted": 0,
-        "unread": 0,
+        "certificateRejections": 0,
+        "passthroughConnections": 0,
     }

@@ -18,8 +18,8 @@ from raftchaos.records.record import pack, unpack
 from tests.support.probe_results import STATUS_503
 
 FAILURE = describe_failure(STATUS_503)
-WRONG_ANSWERS = observations.WrongAnswers("shop", 20, 7, STATUS_503)
-NO_ANSWER = observations.NoAnswerInTime("shop")
+WRONG_ANSWERS = observations.FailedChecks("shop", 20, 7, STATUS_503)
+NO_ANSWER = observations.NoResponseInTime("shop")
 NO_ANSWER_TEXT = "'shop' got no response in time"
 DB = NameSample.from_names(["db"])
 NODES = NameSample.from_names(["n1", "n2", "n3"])
@@ -60,7 +60,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (NO_ANSWER, NO_ANSWER_TEXT),
     (
-        observations.NoGoodAnswer(observations.WrongAnswers("shop", 4, 4)),
+        observations.NoSuccessfulCheck(observations.FailedChecks("shop", 4, 4)),
         "4 of 4 checks of 'shop' failed; a longer step would show whether the failures last",
     ),
     (observations.SeenTooBriefly("shop", 2400, 20_000), "'shop' was observed healthy for only 2.4 s of 20 s"),
@@ -73,12 +73,12 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "12 more of 100 requests of 'shop' got a 3xx status than before the faults; more traffic would show whether "
         "the faults are the cause",
     ),
-    (observations.AnswersMissing("shop", 5000), "the results of 'shop' are missing for 5 s"),
+    (observations.ResultsMissing("shop", 5000), "the results of 'shop' are missing for 5 s"),
     (
-        observations.AnswersMissing("shop", 5000, WRONG_ANSWERS),
+        observations.ResultsMissing("shop", 5000, WRONG_ANSWERS),
         f"7 of 20 checks of 'shop' failed ({FAILURE}), and results are missing for 5 s",
     ),
-    (observations.TooFewGoodAnswers("shop", 2), "'shop' has passed only 2 checks in a row so far"),
+    (observations.TooFewSuccessfulChecks("shop", 2), "'shop' has passed only 2 checks in a row so far"),
     (observations.NotProbedYet("sh\nop"), "'sh?op' has not run yet"),
     (observations.RequestsHanging("shop", 4), "no request to 'shop' got a response for 4 s"),
     (observations.LatestRequestsFailed("shop"), "the latest requests to 'shop' failed"),
@@ -201,10 +201,10 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (Abridged("stepFailed", ("shop",)), "a reason about 'shop' was too large to store (its code is stepFailed)"),
     (
-        assertions.GoodAnswerShare("shop", 60, 0.5, 0.9),
+        assertions.SuccessRate("shop", 60, 0.5, 0.9),
         "'shop' passed 50 % of 60 checks during the faults, expected at least 90 %",
     ),
-    (assertions.NoAnswersDuringFaults("shop"), "'shop' has no results from the time of the faults"),
+    (assertions.NoResultsDuringFaults("shop"), "'shop' has no results from the time of the faults"),
     (assertions.ProbeRecovered("shop", 2.5, 5), "'shop' recovered 2.5 s after the last fault, expected within 5 s"),
     (
         assertions.ProbeHealthyAtOnce("shop", 5),
@@ -266,12 +266,12 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "of 100 confirmed writes of 'orders', 4 lost (#7-9, … at +2.3 to +3.2 s); of 3 that failed, 1 stored anyway",
     ),
     (
-        assertions.LedgerNotCompared("orders", "n1"),
+        assertions.AuditNotFinished("orders", "n1"),
         f"{UNVERIFIED_WRITES_TEXT}: the task ended before n1 read them back, or its record of them was lost",
     ),
-    (assertions.LedgerComparisonFailed("orders", "n1", STATUS_503), f"{UNVERIFIED_WRITES_TEXT}: {FAILURE} (n1)"),
+    (assertions.AuditReadFailed("orders", "n1", STATUS_503), f"{UNVERIFIED_WRITES_TEXT}: {FAILURE} (n1)"),
     (
-        assertions.LedgerLost("orders"),
+        assertions.AuditStateLost("orders"),
         f"{UNVERIFIED_WRITES_TEXT}: a node that sent them was lost, along with its record of them",
     ),
     (observations.JobsNotReady("mail"), "the jobs of 'mail' cannot be tested: none has been submitted yet"),
@@ -347,7 +347,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "node_drain of the step 'one' could not affect 1 pod that a disruption budget kept in place on n1: "
         "blocked by the disruption budget shop/web",
     ),
-    (execution.FaultTouchedNothing("latency", "one", "idle"), "latency of the step 'one' touched nothing: idle"),
+    (execution.FaultAffectedNothing("latency", "one", "idle"), "latency of the step 'one' affected nothing: idle"),
     (
         execution.DependencyNotUsed("latency", "one", DB, NameSample(("GET /",), 1)),
         "GET / does not use db, so latency of the step 'one' proved nothing",
@@ -427,7 +427,7 @@ def test_the_facts_of_nested_reasons_are_named_and_carry_their_codes() -> None:
     exposure = {"code": "proxyFaultExposure", "fault": "latency", "proxies": {"first": ["db"], "total": 1}}
     assert reason.facts() == {
         "exposures": [exposure | {"durationMs": 10_000}],
-        "observation": {"code": "noAnswerInTime", "probe": "shop"},
+        "observation": {"code": "noResponseInTime", "probe": "shop"},
         "window": None,
     }
     assert (reason.code, reason.probe_names()) == ("duringFaults", ("shop",))

@@ -7,16 +7,34 @@ import pytest
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.loader import load_files, resolve
 
-DOCUMENT = """\
+HEADER = """\
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: old}
 spec:
-  explore: {entry: shop, proxies: [payments]}
 """
+DOCUMENT = HEADER + "  explore: {entry: shop, proxies: [payments]}\n"
 
 
 @pytest.mark.parametrize("steps", ["", "  steps: [{name: slow, scenario: latency}]\n"])
 def test_a_document_with_explore_is_pointed_to_the_scan(steps: str) -> None:
     with pytest.raises(InvalidDocument, match=r"spec\.explore.*removed.*`raftchaos scan`"):
         resolve(load_files([("old.yaml", DOCUMENT + steps)]))
+
+
+@pytest.mark.parametrize(
+    ("fields", "new_name"),
+    [
+        ("recoverWithinSeconds: 5", "recoveryTimeoutSeconds"),
+        ("safety: {disarm: [selfHarm]}", "disableSafeguards"),
+        ("steadyState: [{name: a, type: traffic, expect: {errorShareBelow: 0.1}}]", "maxErrorRate"),
+        ("steadyState: [{name: a, type: traffic, hiccupSeconds: 1}]", "maxOutageSeconds"),
+        ("steadyState: [{name: a, type: traffic, parameters: {hiccupSeconds: 1}}]", "maxOutageSeconds"),
+        ("load: [{name: a, url: 'redis://cache', requestsPerSecond: 1, ledger: {}}]", "audit"),
+        ("steps: [{name: a, scenario: latency, search: {parameter: latencyMs, from: 1, to: 9}}]", "bisect"),
+        ("steps: [{name: a, scenario: http_error, parameters: {nameFault: true}}]", "addFaultHeader"),
+    ],
+)
+def test_an_old_field_is_refused_with_its_new_name(fields: str, new_name: str) -> None:
+    with pytest.raises(InvalidDocument, match=f"found a field that was (renamed|removed), expected {new_name}"):
+        resolve(load_files([("old.yaml", f"{HEADER}  {fields}\n")]))

@@ -11,8 +11,6 @@ import jsonschema
 import pytest
 
 from raftchaos import limits
-from raftchaos.errors import NotFound
-from raftchaos.hints import DidYouMean
 from raftchaos.model.builtin_scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.loader import load_documents, resolve
@@ -20,7 +18,7 @@ from raftchaos.model.schema.json_schema import schema_of
 from raftchaos.model.schema.validator import parse_model_or_raise
 from raftchaos.model.spec.documents import DOCUMENT_KINDS
 from raftchaos.model.state.statuses import CoordinationMode
-from raftchaos.model.templates import TEMPLATES, template
+from raftchaos.model.templates import TEMPLATES
 from tests.support.documents import MINIMAL_DOCUMENT, resolve_experiment
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
@@ -28,12 +26,12 @@ EXAMPLES = Path(__file__).parents[3] / "examples"
 
 @pytest.mark.parametrize("name", TEMPLATES)
 def test_each_template_is_valid_and_matches_its_example_file(name: str) -> None:
-    assert resolve(load_documents(template(name), f"{name}.yaml"))
-    assert (EXAMPLES / f"{name}.yaml").read_text(encoding="utf-8") == template(name)
+    assert resolve(load_documents(TEMPLATES[name], f"{name}.yaml"))
+    assert (EXAMPLES / f"{name}.yaml").read_text(encoding="utf-8") == TEMPLATES[name]
 
 
 def test_the_templates_show_all_modes() -> None:
-    assert {resolve_experiment(template(name)).mode for name in TEMPLATES} == set(CoordinationMode)
+    assert {resolve_experiment(TEMPLATES[name]).mode for name in TEMPLATES} == set(CoordinationMode)
 
 
 def test_every_example_file_is_valid() -> None:
@@ -41,12 +39,6 @@ def test_every_example_file_is_valid() -> None:
     assert files
     for path in files:
         load_documents(path.read_bytes(), path.name)
-
-
-def test_an_unknown_template_names_the_nearest() -> None:
-    with pytest.raises(NotFound) as refusal:
-        template("peer2peer")
-    assert refusal.value.hint == DidYouMean("peer2peer", ("peer-to-peer",))
 
 
 def test_built_in_scenarios_are_valid_and_named_unlike_faults() -> None:

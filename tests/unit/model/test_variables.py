@@ -289,7 +289,7 @@ spec:
 
 def test_a_condition_applies_to_every_expanded_step() -> None:
     """Also, only one of the two branches has to fit into the deadline."""
-    text = CONDITION + "      when: steps.slow.touched > 3 and zone == 'eu-1' and probes['it answers'].bad == 0\n"
+    text = CONDITION + "      when: steps.slow.affected > 3 and zone == 'eu-1' and probes['it answers'].failed == 0\n"
     resolved = resolve_experiment(text)
     assert [(step.name, step.when and (step.when.step_index, step.when.expected_value)) for step in resolved.steps] == [
         ("slow", None),
@@ -306,11 +306,11 @@ def test_a_condition_applies_to_every_expanded_step() -> None:
 @pytest.mark.parametrize(
     ("condition", "found_text", "suggestion"),
     [
-        ("steps.slwo.touched > 3", 'the unknown key "slwo"', None),
-        ("steps.resets.touched > 3", 'the unknown key "resets"', None),
+        ("steps.slwo.affected > 3", 'the unknown key "slwo"', None),
+        ("steps.resets.affected > 3", 'the unknown key "resets"', None),
         ("zone", 'the text "eu-1"', None),
         ("zoen == 'eu-1'", "the unknown name zoen", "zone"),
-        ("probes.answers.bad == 0", 'the unknown key "answers"', None),
+        ("probes.answers.failed == 0", 'the unknown key "answers"', None),
         ("zone ==", "an invalid expression", None),
     ],
 )

@@ -21,7 +21,7 @@ from raftchaos.errors import HostEnvironmentError
 from raftchaos.model.notifiers import SLACK, WEBHOOK, NotifierSettings
 from raftchaos.model.reasons.base import Abridged
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.reasons.observations import NoAnswerInTime
+from raftchaos.model.reasons.observations import NoResponseInTime
 from raftchaos.model.reasons.sentences import describe_explanation
 from raftchaos.model.state.statuses import ReasonCategory
 from raftchaos.notifiers.notifier import DeliveryError, Notifier
@@ -40,9 +40,9 @@ VERDICT = Notice(
 
 
 def test_the_reasons_of_a_verdict_are_worded_on_delivery_and_an_abridged_one_keeps_its_code() -> None:
-    explanation = Explanation.of(ReasonCategory.STEADY_STATE, NoAnswerInTime("shop"), Abridged("stepFailed"))
+    explanation = Explanation.of(ReasonCategory.STEADY_STATE, NoResponseInTime("shop"), Abridged("stepFailed"))
     body = json.loads(webhook_body(CLUSTER, replace(VERDICT, reason="", explanation=explanation)))
-    assert body["reasonCodes"] == ["noAnswerInTime", "stepFailed"]
+    assert body["reasonCodes"] == ["noResponseInTime", "stepFailed"]
     assert body["reason"] == describe_explanation(explanation)
     assert body["text"].endswith(describe_explanation(explanation, plain=True))
 

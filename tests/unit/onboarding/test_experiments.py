@@ -107,13 +107,13 @@ def test_a_proxy_that_the_service_uses_stays_where_it_is() -> None:
 @pytest.mark.parametrize("service", [parse_service_location("http://shop/cart?a=b#c"), Service("::1", 50051, "")])
 def test_the_experiments_are_valid(service: Service) -> None:
     document = starter_experiment(service, HealthCriteria(200, 1500), "node-1", "redis")
-    spec = {"baseUrl": "http://shop", "requests": [{"name": "cart", "path": "/cart", "expect": {"belowMs": 1500}}]}
+    spec = {"baseUrl": "http://shop", "requests": [{"name": "cart", "path": "/cart", "expect": {"maxLatencyMs": 1500}}]}
     application = {"apiVersion": "raftchaos.io/v1", "kind": "Application", "metadata": {"name": "shop"}, "spec": spec}
     application_files = ApplicationFiles(lambda _: json.dumps(application))
     (resolved,) = resolve(load_files([("redis-down", json.dumps(document))], application_files=application_files))
     (probe,) = resolved.steady_state
     assert probe.type == ("http" if service.url else "tcp")
-    assert probe.expect["belowMs"] == 1500
+    assert probe.expect["maxLatencyMs"] == 1500
     assert resolved.steps[0].faults[0].parameters["proxy"] == ["redis"]
 
 

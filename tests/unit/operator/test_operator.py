@@ -131,7 +131,7 @@ class FrozenClock(SystemClock):
 
 
 async def test_a_schedule_is_deleted_without_waiting_for_its_next_sync(monkeypatch: pytest.MonkeyPatch) -> None:
-    stub_client(monkeypatch, status=None, tasks=Tasks((), ""), schedule=SCHEDULE, delete_schedule=None)
+    stub_client(monkeypatch, status=None, tasks=Tasks((), ""), schedule=SCHEDULE, remove_schedule=None)
     status = {"phase": "Scheduled", "observedGeneration": 1}
     server = FakeApiServer({"metadata": METADATA, "spec": {"schedule": "0 2 * * *"}, "status": status})
     async with running_operator(server, FrozenClock()) as experiments:
@@ -155,7 +155,7 @@ async def test_deleting_a_schedule_waits_for_the_task_that_it_has_just_started(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     due = replace(SCHEDULE, suspended=False, firings=(FiringView(1, "slow-web-1"),))
-    stub_client(monkeypatch, schedule=due, suspend_schedule=SCHEDULE, delete_schedule=None)
+    stub_client(monkeypatch, schedule=due, suspend_schedule=SCHEDULE, remove_schedule=None)
     resource = ExperimentResource({"metadata": DELETED, "spec": {"schedule": "0 2 * * *"}})
     schedules = ScheduleReconciler(FakeApiServer({}), Client(["127.0.0.1:1"]), OperatorPolicy())
     assert not await schedules.delete(resource, {}), "these tasks were read before it was suspended"

@@ -34,7 +34,7 @@ async def test_saturation_is_unknown_when_no_file_can_be_opened(
     assert (health.sample.number, health.sample.score) == (1, 100.0)
     score = health.score()
     assert score is not None
-    assert "saturation" in score.unknown
+    assert "saturation" in score.unmeasured_components
 
 
 async def test_errors_during_a_fault_are_explained_by_it(tmp_path: Path) -> None:

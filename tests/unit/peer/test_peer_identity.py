@@ -168,7 +168,7 @@ def test_a_peer_with_other_certificates_than_the_cluster_is_refused_before_admis
     ):
         access = AccessManager(INITIAL_CONTEXT, identity)
         with pytest.raises(Refused, match=f"this cluster {phrase}, and b requests"):
-            access.validate_join(JoinBody(*join_fields, request=request))
+            access.validate_join(JoinBody(*join_fields, csr=request))
 
 
 async def test_a_ca_rotation_times_out_if_the_disk_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -213,13 +213,13 @@ def test_a_join_token_leaves_the_environment_even_if_it_is_not_used(
 
 
 @pytest.mark.parametrize(
-    "wrong", [{"request": "nonsense"}, {"hosts": ("*.example",)}, {"hosts": (" ",)}, {"hosts": ("é",)}]
+    "wrong", [{"csr": "nonsense"}, {"hosts": ("*.example",)}, {"hosts": (" ",)}, {"hosts": ("é",)}]
 )
 def test_a_join_that_cannot_be_signed_is_refused_before_admission(tmp_path: Path, wrong: dict[str, object]) -> None:
     first = founder(tmp_path)
     joiner = peer(tmp_path, "b")
     access = AccessManager(INITIAL_CONTEXT, first)
-    valid_fields: dict[str, object] = {"request": joiner.certificate_request(), "hosts": ("host.example", "10.0.0.1")}
+    valid_fields: dict[str, object] = {"csr": joiner.certificate_request(), "hosts": ("host.example", "10.0.0.1")}
     join_fields = ("b", "b" * 32, "127.0.0.1:1", "127.0.0.1:2")
     key = access.validate_join(JoinBody(*join_fields, **valid_fields))  # type: ignore[arg-type]
     assert key == public_key_digest(joiner.folder.key().public_key())

@@ -21,7 +21,7 @@ from raftchaos.peer.report_store import ReportStore
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, probe
 from tests.support.probe_results import STATUS_503
 
-_ALL_TRAFFIC = ResolvedProbe("few fail", "traffic", {}, {"errorShareBelow": 0.01})
+_ALL_TRAFFIC = ResolvedProbe("few fail", "traffic", {}, {"maxErrorRate": 0.01})
 
 
 class StoreHarness:
@@ -162,7 +162,7 @@ async def test_an_observed_entry_is_kept_apart_from_the_calls_to_a_dependency(tm
     units = {"web": CallUnit.REQUESTS, "db": CallUnit.QUERIES}
     bucket = TrafficBucket(1, counts={"type": {REQUEST: (42, 1)}}, proxies=totals, call_units=units).encode()
     harness.store.on_bucket(bucket)  # The baseline arrives before anybody knows which proxy will be observed.
-    entry_probe = ResolvedProbe("users", "traffic", {"proxy": "web"}, {"errorShareBelow": 0.01})
+    entry_probe = ResolvedProbe("users", "traffic", {"proxy": "web"}, {"maxErrorRate": 0.01})
     harness.driver.accept("t", orchestration(steady_state=(entry_probe,)))
     harness.store.on_bucket(bucket)
     record = await harness.store.read_unfinished("t", harness.driver.now_ms)

@@ -14,7 +14,7 @@ from raftchaos.errors import Forbidden, Halted, Refused, ScanEndCause, ScanEnded
 from raftchaos.model.api.scan_report import AcceptedFinding, CaseStatus
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.model.state.roles import Role
-from raftchaos.model.state.runs import TOUCHED_COUNTER, TRIAL_FAULTS_COUNTER
+from raftchaos.model.state.runs import AFFECTED_COUNTER, TRIAL_FAULTS_COUNTER
 from raftchaos.model.state.statuses import TaskStatus, Verdict
 from raftchaos.report import FORMATS, render_reports
 from raftchaos.scan.cases import Case
@@ -119,7 +119,7 @@ async def test_a_temporary_proxy_joins_the_scan_of_its_owner(client: Client) -> 
     assert task.verdict is Verdict.PASSED
 
 
-async def test_a_canceled_exchange_loses_no_calls(client: Client, web: str) -> None:
+async def test_a_cancelled_exchange_loses_no_calls(client: Client, web: str) -> None:
     async with await client.start_scan(["web"]) as session:
         await get_status(web)
         exchange = asyncio.create_task(session.exchange([]))
@@ -184,7 +184,7 @@ async def test_a_halt_releases_held_calls_and_the_client_learns_why(client: Clie
 async def test_the_client_learns_of_a_cancellation(client: Client, web: str) -> None:
     async with await client.start_scan(["web"]) as session:
         await client.cancel(session.task_id)
-        assert await end_cause(session) is ScanEndCause.CANCELED
+        assert await end_cause(session) is ScanEndCause.CANCELLED
 
 
 async def test_a_scan_without_a_client_ends_while_an_idle_session_renews_its_own(client: Client, web: str) -> None:
@@ -213,12 +213,12 @@ async def test_a_restart_of_the_proxy_process_makes_the_scan_inconclusive(
 
 
 @pytest.mark.parametrize("faults", [[], [HANG]])
-async def test_a_canceled_scan_reports_how_many_faults_it_injected(
+async def test_a_cancelled_scan_reports_how_many_faults_it_injected(
     client: Client, web: str, faults: list[TrialFault]
 ) -> None:
     async with await client.start_scan(["web"], owner="command") as session:
         assert await get_status(web) == 200
         await session.exchange(faults)
     (step,) = (await client.wait(session.task_id, timeout=30)).steps
-    assert {effect[TOUCHED_COUNTER] for effect in step.effects} == {0}
+    assert {effect[AFFECTED_COUNTER] for effect in step.effects} == {0}
     assert sum(effect.get(TRIAL_FAULTS_COUNTER, 0) for effect in step.effects) == len(faults)

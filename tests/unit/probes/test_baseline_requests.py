@@ -101,7 +101,7 @@ async def first_load_result(load: LoadParameters, baseline: ResponseBaseline | N
     """Return the first result with a failure or a shape from a new runner, such as that of a restarted process."""
     tasks_before = asyncio.all_tasks()
     runner = LoadRunner(DirectAccess(ProbePolicy()))
-    audits = {} if load.ledger is None else {KEY: WriteAuditRequest(load, 1, False, 20.0)}
+    audits = {} if load.audit is None else {KEY: WriteAuditRequest(load, 1, False, 20.0)}
     baselines = {} if baseline is None else {KEY: baseline}
     runner.assign(LoadAssignment({KEY: ResolvedLoad("users", load)}, math.inf, audits, baselines))
     load_tasks = asyncio.all_tasks() - tasks_before
@@ -121,7 +121,7 @@ async def first_load_result(load: LoadParameters, baseline: ResponseBaseline | N
 def form_load(application: Application, **audit_options: Any) -> LoadParameters:
     audit = WriteAuditSpec(read=f"{application.url}/order?name={{record}}", settle_seconds=0, **audit_options)
     return LoadParameters(
-        url=f"{application.url}/orders", method="POST", body="{record}", requests_per_second=50, ledger=audit
+        url=f"{application.url}/orders", method="POST", body="{record}", requests_per_second=50, audit=audit
     )
 
 

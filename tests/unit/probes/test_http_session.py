@@ -308,7 +308,7 @@ def ledger(application: LoginApplication) -> LoadParameters:
         url=application.url,
         login=FORM_LOGIN,
         sequence=[{"path": "/home"}, {"path": "/notes", "method": "POST", "form": {"text": "{record}"}}],
-        ledger={"beforeRead": PURCHASE[:1], "read": application.url + "/notes?cart=${cart}", "settleSeconds": 0},
+        audit={"beforeRead": PURCHASE[:1], "read": application.url + "/notes?cart=${cart}", "settleSeconds": 0},
     )
 
 

@@ -234,7 +234,7 @@ async def test_a_slow_response_fails_with_its_duration() -> None:
         await writer.drain()
 
     async with server(slow) as address:
-        failure = await failure_of(probe("http", {"url": f"http://{address}"}, {"belowMs": 20}))
+        failure = await failure_of(probe("http", {"url": f"http://{address}"}, {"maxLatencyMs": 20}))
     assert isinstance(failure, SlowResponse)
     assert failure.elapsed_ms >= failure.limit_ms == 20
 

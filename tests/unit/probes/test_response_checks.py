@@ -214,24 +214,20 @@ def pod(uid: str, restarts: int = 0, *, ready: bool = True) -> dict[str, Any]:
 
 
 def test_pods_that_are_not_ready() -> None:
-    prober = KubernetesProber(
-        KubernetesParameters(), KubernetesExpected(not_ready_at_most=0), DirectAccess(ProbePolicy())
-    )
+    prober = KubernetesProber(KubernetesParameters(), KubernetesExpected(max_not_ready=0), DirectAccess(ProbePolicy()))
     finished = {"metadata": {"uid": "job"}, "status": {"phase": "Succeeded"}}
     assert prober.check_pods([pod("a"), finished]) is None
     assert prober.check_pods([pod("a"), pod("b", ready=False)]) == CountOutOfRange("unreadyPods", 1, maximum=0)
 
 
 def test_a_pod_that_is_being_deleted_is_not_ready() -> None:
-    prober = KubernetesProber(KubernetesParameters(), KubernetesExpected(ready_at_least=1), DirectAccess(ProbePolicy()))
+    prober = KubernetesProber(KubernetesParameters(), KubernetesExpected(min_ready=1), DirectAccess(ProbePolicy()))
     terminating = {**pod("a"), "metadata": {"uid": "a", "deletionTimestamp": "2026-01-01T00:00:00Z"}}
     assert prober.check_pods([terminating]) == CountOutOfRange("readyPods", 0, minimum=1)
 
 
 def test_the_restarts_of_a_native_sidecar_count() -> None:
-    prober = KubernetesProber(
-        KubernetesParameters(), KubernetesExpected(restarts_at_most=0), DirectAccess(ProbePolicy())
-    )
+    prober = KubernetesProber(KubernetesParameters(), KubernetesExpected(max_restarts=0), DirectAccess(ProbePolicy()))
     manifest = pod("a")
     assert prober.check_pods([manifest]) is None
     manifest["status"]["initContainerStatuses"] = [{"restartCount": 2}]
@@ -239,7 +235,7 @@ def test_the_restarts_of_a_native_sidecar_count() -> None:
 
 
 def test_ready_pods_and_their_restarts_since_the_first_check() -> None:
-    expect = KubernetesExpected(ready_at_least=2, restarts_at_most=1)
+    expect = KubernetesExpected(min_ready=2, max_restarts=1)
     prober = KubernetesProber(KubernetesParameters(selector={"app": "web"}), expect, DirectAccess(ProbePolicy()))
     too_few_ready = CountOutOfRange("readyPods", 1, minimum=2)
     assert (

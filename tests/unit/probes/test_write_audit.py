@@ -82,7 +82,7 @@ async def orders(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Orders]:
 def load_of(orders: Orders, read: str, **audit_options: Any) -> LoadParameters:
     audit = WriteAuditSpec(read=orders.url + read, settle_seconds=0, **audit_options)
     return LoadParameters(
-        url=f"{orders.url}/orders", method="POST", body="{record}", requests_per_second=50, ledger=audit
+        url=f"{orders.url}/orders", method="POST", body="{record}", requests_per_second=50, audit=audit
     )
 
 
@@ -125,7 +125,7 @@ async def test_the_last_write_gets_the_full_settle_time(orders: Orders) -> None:
         return slice(6 if now() < read_times[0] + 0.15 else None)
 
     orders.page = page
-    load = replace(load_of(orders, ""), ledger=WriteAuditSpec(read=f"{orders.url}/orders", settle_seconds=0.3))
+    load = replace(load_of(orders, ""), audit=WriteAuditSpec(read=f"{orders.url}/orders", settle_seconds=0.3))
     assert anomaly_ranges(await write_and_verify(load)) == [(), (), (), ()]
 
 
@@ -218,7 +218,7 @@ async def test_a_store_cannot_fill_the_memory_that_all_loads_share(url: str, hea
 
     async with await asyncio.start_server(flood, "127.0.0.1", 0) as server:
         url = url.format("{}:{}".format(*server.sockets[0].getsockname()))
-        load = LoadParameters(url=url, requests_per_second=1, timeout_seconds=60, ledger=WriteAuditSpec())
+        load = LoadParameters(url=url, requests_per_second=1, timeout_seconds=60, audit=WriteAuditSpec())
         _, store = recorder._open_stores(load, "book", DirectAccess(ProbePolicy()), "", ResponseChecker())
         tracemalloc.start()
         try:
@@ -246,7 +246,7 @@ async def test_an_error_without_a_message_does_not_confirm_a_write(url: str, res
 
     async with await asyncio.start_server(respond_and_close, "127.0.0.1", 0) as server:
         url = url.format("{}:{}".format(*server.sockets[0].getsockname()))
-        load = LoadParameters(url=url, requests_per_second=1, verify=False, ledger=WriteAuditSpec(settle_seconds=0))
+        load = LoadParameters(url=url, requests_per_second=1, verify=False, audit=WriteAuditSpec(settle_seconds=0))
         audit_recorder = recorder.WriteAuditRecorder(
             WriteAuditRequest(load, 1, False, 20.0), DirectAccess(ProbePolicy()), lambda: True
         )
@@ -317,12 +317,12 @@ async def test_an_audit_survives_a_pause_of_its_load(orders: Orders) -> None:
 @pytest.mark.parametrize(
     ("load", "expected"),
     [
-        ('url: "redis://cache"', "`ledger: {}` and no method, headers or body, because url names a data store"),
-        ('url: "redis://cache/orders", ledger: {}', "a URL, such as"),
-        ('url: "http://shop/orders", ledger: {read: "http://shop/orders"}', "{record} in url, headers or body"),
-        ('url: "http://shop/{record}", ledger: {}', "ledger.read: the URL"),
-        ('url: "redis://cache", ledger: {read: "postgresql://db/shop"}', "ledger.read with the same protocol as url"),
-        ('address: "cache:6379", ledger: {}', "url together with ledger"),
+        ('url: "redis://cache"', "`audit: {}` and no method, headers or body, because url names a data store"),
+        ('url: "redis://cache/orders", audit: {}', "a URL, such as"),
+        ('url: "http://shop/orders", audit: {read: "http://shop/orders"}', "{record} in url, headers or body"),
+        ('url: "http://shop/{record}", audit: {}', "audit.read: the URL"),
+        ('url: "redis://cache", audit: {read: "postgresql://db/shop"}', "audit.read with the same protocol as url"),
+        ('address: "cache:6379", audit: {}', "url together with audit"),
     ],
 )
 def test_an_invalid_audit_is_refused(load: str, expected: str) -> None:

@@ -117,7 +117,7 @@ def test_a_publish_without_confirms_has_no_reply_to_lose() -> None:
     driver = connect(lose_reply, confirms=False)
     driver.client(publish())
     assert take(driver) == [publish(), b""]
-    assert lose_reply.effect.report() == {"touched": 0, "unmatched": 1}
+    assert lose_reply.effect.report() == {"affected": 0, "unmatched": 1}
 
 
 def test_a_confirm_for_several_publishes_is_split_at_the_lost_one() -> None:
@@ -267,7 +267,7 @@ def test_a_selected_call_fails_without_reaching_the_broker(error: str, reply_cod
 
 
 @pytest.mark.parametrize("broker_cancels_too", [False, True])
-def test_a_consumer_is_canceled_once_after_its_last_delivery(broker_cancels_too: bool) -> None:
+def test_a_consumer_is_cancelled_once_after_its_last_delivery(broker_cancels_too: bool) -> None:
     cancel = encode(Basic.Cancel("worker", nowait=True))
     driver = connect(amqp_error("consumer_cancel"))
     driver.set_faults()

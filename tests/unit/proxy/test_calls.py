@@ -272,7 +272,7 @@ def test_latency_delays_each_call_once(conversation: Conversation) -> None:
         assert driver.sent[DOWNSTREAM] == reply
         driver.sent = [b"", b""]
     effect = latency.effect.report()
-    assert (effect["touched"], effect["delayedMs"]) == (3, 3000)
+    assert (effect["affected"], effect["delayedMs"]) == (3, 3000)
 
 
 @pytest.mark.parametrize("conversation", [HTTP, GRPC, AMQP, REDIS, POSTGRESQL, KAFKA], ids=lambda item: item.protocol)
@@ -386,7 +386,7 @@ def test_no_fault_affects_calls_that_it_does_not_select(kind: str) -> None:
         driver = conversation.connect(unused_fault)
         conversation.call(driver, 0)
         assert driver.sent == [conversation.requests[0], conversation.replies[0]]
-    assert unused_fault.effect.report()["touched"] == 0
+    assert unused_fault.effect.report()["affected"] == 0
 
 
 def test_a_named_call_may_be_hidden_by_tls() -> None:
@@ -427,7 +427,7 @@ def test_half_open_silences_only_connections_that_were_open() -> None:
         driver.set_faults()
     assert [driver.over for driver in (used, idle, new)] == [Reset, None, None]
     assert used.sent == [b"", b""]
-    assert half_open.effect.report()["touched"] == 1
+    assert half_open.effect.report()["affected"] == 1
 
 
 def test_digests_tell_requests_and_idempotency_keys_apart(recorder: CallRecorder) -> None:

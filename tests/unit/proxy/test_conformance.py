@@ -59,13 +59,13 @@ async def test_a_fault_counts_until_it_is_forgotten(subject: Subject) -> None:
     await inject(subject)
     await inject(subject)
     await subject.traffic("r@web")
-    assert (await subject.proxy.effects())["r@web"]["touched"] == 1
+    assert (await subject.proxy.effects())["r@web"]["affected"] == 1
     assert await subject.proxy.types_and_proxies() == {"r@web": ("http_error", "web")}
     for _ in range(2):
-        assert (await subject.proxy.revert("r@web"))["touched"] == 1
+        assert (await subject.proxy.revert("r@web"))["affected"] == 1
     assert await subject.proxy.types_and_proxies() == {}
     await subject.traffic("r@web")
-    assert (await subject.proxy.effects())["r@web"]["touched"] == 1
+    assert (await subject.proxy.effects())["r@web"]["affected"] == 1
     for _ in range(2):
         await subject.proxy.forget("r@web")
     assert await subject.proxy.effects() == {}
@@ -76,8 +76,8 @@ async def test_a_fault_keeps_its_counters_when_it_is_replaced(subject: Subject) 
     await subject.traffic("r@web")
     await subject.proxy.inject(FaultSpec("r@web", "http_abort", "web", {}, 2, boot_time() + 60))
     assert await subject.proxy.types_and_proxies() == {"r@web": ("http_abort", "web")}
-    assert (await subject.proxy.effects())["r@web"]["touched"] == 1
-    assert (await subject.proxy.revert("r@web"))["touched"] == 1
+    assert (await subject.proxy.effects())["r@web"]["affected"] == 1
+    assert (await subject.proxy.revert("r@web"))["affected"] == 1
     assert await subject.proxy.types_and_proxies() == {}
 
 
@@ -92,7 +92,7 @@ async def test_an_expired_lease_or_unknown_proxy_is_refused(subject: Subject) ->
     with pytest.raises(RaftchaosError):
         await inject(subject, proxy="nowhere")
     await subject.traffic("r@web")
-    assert (await subject.proxy.revert("r@web")).get("touched", 0) == 0
+    assert (await subject.proxy.revert("r@web")).get("affected", 0) == 0
 
 
 async def test_an_expired_lease_ends_its_faults(subject: Subject) -> None:
@@ -102,10 +102,10 @@ async def test_an_expired_lease_ends_its_faults(subject: Subject) -> None:
         pass
     subject.proxy.set_lease(boot_time() + 60)
     await subject.traffic("r@web")
-    assert (await subject.proxy.effects())["r@web"]["touched"] == 0
+    assert (await subject.proxy.effects())["r@web"]["affected"] == 0
     await inject(subject, "later@web")
     await subject.traffic("later@web")
-    assert (await subject.proxy.revert("later@web"))["touched"] == 1
+    assert (await subject.proxy.revert("later@web"))["affected"] == 1
 
 
 async def test_removing_a_proxy_is_idempotent(subject: Subject) -> None:

@@ -130,7 +130,7 @@ async def test_connections_survive_when_a_fault_is_replaced(world: ProxyProcessD
     reader, writer = await world.connect("echo")
     writer.write(b"held")
     async with asyncio.timeout(15):
-        while not (await world.process.effects())[run]["touched"]:  # noqa: ASYNC110 - only polling reveals it
+        while not (await world.process.effects())[run]["affected"]:  # noqa: ASYNC110 - only polling reveals it
             await asyncio.sleep(0.01)
     await world.process.inject(FaultSpec(run, "latency", "echo", {"latencyMs": 1, "order": 1}, 2, end))
     assert await asyncio.wait_for(reader.readexactly(4), 15) == b"held"

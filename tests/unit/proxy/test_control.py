@@ -196,7 +196,7 @@ async def test_the_whole_table_can_be_replaced(world: ProxyProcessDriver, socket
         assert (await world.get())[0] == 503
         assert await client.set_faults([retained]) == {}
         assert (await world.get())[0] == 503
-        assert (await client.effects())["a"]["touched"] == 2, "a fault that stays keeps its counters"
+        assert (await client.effects())["a"]["affected"] == 2, "a fault that stays keeps its counters"
         assert "lease ended" in (await client.set_faults([spec("d", lease_end=boot_time() - 1)]))["d"]
         assert (await client.hello()).faults == []
         assert await client.set_faults([spec("a")]) == {"a": "a has already ended and cannot be injected again"}

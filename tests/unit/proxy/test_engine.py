@@ -178,7 +178,7 @@ def test_latency_keeps_order_and_throughput() -> None:
     assert driver.sent[UPSTREAM] == bytes(range(200, 220))
     assert [round(at - 1000, 6) for at, _, _ in driver.times] == [round(0.1 + n / 100, 6) for n in range(20)]
     assert driver.shut[UPSTREAM], "the end comes after the data"
-    assert slow.effect.report() == {"touched": 20, "bursts": 20, "connections": 1, "bytes": 20, "delayedMs": 2000}
+    assert slow.effect.report() == {"affected": 20, "bursts": 20, "connections": 1, "bytes": 20, "delayedMs": 2000}
 
 
 def test_jitter_never_reorders_and_stays_in_its_range() -> None:
@@ -201,7 +201,7 @@ def test_all_of_a_response_gets_the_same_delay_and_counts_once() -> None:
     driver.advance(1)
     assert driver.sent == [GET, OK]
     assert len({at for at, direction, _ in driver.times if direction == DOWNSTREAM}) == 1
-    assert slow.effect.report()["touched"] == slow.effect.report()["requests"] == 1
+    assert slow.effect.report()["affected"] == slow.effect.report()["requests"] == 1
 
 
 def test_a_request_and_its_body_are_forwarded_in_one_write() -> None:
@@ -296,7 +296,7 @@ def test_a_refused_upgrade_stays_http() -> None:
 
 def test_a_stream_that_is_not_http_is_counted_and_left_alone() -> None:
     counters = {
-        b"\x16\x03\x01\x02\x00\x01": "unread_tls",
+        b"\x16\x03\x01\x02\x00\x01": "unreadable_tls",
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n": "skipped_http2",
         b"PING\r\n": "skipped_redis",  # This is an inline command.
         b"GET key\r\n": "skipped_redis",
@@ -308,12 +308,12 @@ def test_a_stream_that_is_not_http_is_counted_and_left_alone() -> None:
         driver.client(first)
         driver.service(b"answer")
         assert driver.sent == [first, b"answer"]
-        assert error.effect.report() == {"touched": 0, counter: 1}
+        assert error.effect.report() == {"affected": 0, counter: 1}
         later = always_503()
         driver.set_faults(error, later)
         driver.client(GET)
         assert driver.sent[UPSTREAM] == first + GET
-        assert later.effect.report() == {"touched": 0, counter: 1}
+        assert later.effect.report() == {"affected": 0, counter: 1}
 
 
 def test_a_service_that_speaks_first_is_not_http() -> None:
@@ -346,7 +346,7 @@ def test_reset_peer_waits_and_affects_open_connections() -> None:
     assert driver.over is None
     driver.advance(0.2)
     assert driver.over is Reset
-    assert reset.effect.report() == {"touched": 1, "connections": 1}
+    assert reset.effect.report() == {"affected": 1, "connections": 1}
 
 
 @pytest.mark.parametrize(

@@ -36,7 +36,7 @@ async def test_latency_adds_the_configured_delay(world: ProxyProcessDriver, dire
     assert (await world.get())[0] == 200
     assert min_seconds <= boot_time() - start < 3 * min_seconds
     effect = await world.process.revert(run)
-    assert effect["touched"] == effect["requests"] == effect["connections"] == 1
+    assert effect["affected"] == effect["requests"] == effect["connections"] == 1
     assert effect["delayedMs"] == round(min_seconds * 1000)
     start = boot_time()
     await world.get()
@@ -55,7 +55,7 @@ async def test_a_delay_on_a_kept_connection_ends_with_its_lease(world: ProxyProc
     writer.write(message)
     assert await asyncio.wait_for(reader.read(1000), 10) == first
     assert boot_time() >= end
-    assert (await world.process.revert(run))["touched"] == 1
+    assert (await world.process.revert(run))["affected"] == 1
 
 
 async def test_latency_keeps_order_and_throughput(world: ProxyProcessDriver) -> None:
@@ -82,7 +82,7 @@ async def test_http_error_affects_the_requests_that_its_seed_selects(world: Prox
     assert [status != 200 for status in statuses] == hit
     assert {500, 503} < set(statuses)
     assert len(world.service.seen) == 200 - sum(hit)
-    assert await world.process.revert(run) == {"touched": sum(hit), "requests": sum(hit), "passed": 200 - sum(hit)}
+    assert await world.process.revert(run) == {"affected": sum(hit), "requests": sum(hit), "passed": 200 - sum(hit)}
 
 
 async def test_a_kept_alive_connection_stays_intact(world: ProxyProcessDriver) -> None:
@@ -95,7 +95,7 @@ async def test_a_kept_alive_connection_stays_intact(world: ProxyProcessDriver) -
         if batch % 4 == 1:
             run = await world.inject("http_error", probability=0.5, seed=batch, body="")
         elif batch % 4 == 3:
-            expected += (await world.process.revert(run))["touched"]
+            expected += (await world.process.revert(run))["affected"]
         mixed = [
             (
                 rng.choice(["GET", "POST", "HEAD", "PUT"]),
@@ -136,7 +136,7 @@ async def test_http_error_reports_no_effect_on_other_protocols(world: ProxyProce
     reader, writer = await world.connect("echo")
     writer.write(b"\x16\x03\x01\x00\x05hello")
     assert await reader.readexactly(10) == b"\x16\x03\x01\x00\x05hello"
-    assert await world.process.revert(run) == {"touched": 0, "unread_tls": 1}
+    assert await world.process.revert(run) == {"affected": 0, "unreadable_tls": 1}
 
 
 async def test_reset_peer(world: ProxyProcessDriver) -> None:
@@ -147,7 +147,7 @@ async def test_reset_peer(world: ProxyProcessDriver) -> None:
     for _ in range(2):
         with pytest.raises(ConnectionResetError):
             await connect_and_read(world)
-    assert (await world.process.revert(run))["touched"] == 3
+    assert (await world.process.revert(run))["affected"] == 3
     reader, writer = await world.connect("echo")
     writer.write(b"x")
     assert await reader.read(1) == b"x"
@@ -171,7 +171,7 @@ async def test_reset_peer_waits_and_affects_its_share_of_connections(world: Prox
     done, _ = await asyncio.wait(outcomes, timeout=2)
     assert [outcome in done for outcome in outcomes] == hit
     assert all(isinstance(outcome.exception(), ConnectionResetError) for outcome in done)
-    assert (await world.process.revert(run))["touched"] == sum(hit)
+    assert (await world.process.revert(run))["affected"] == sum(hit)
     for outcome in outcomes:
         outcome.cancel()
 
@@ -202,8 +202,8 @@ async def test_lease_expiry_ends_all_faults_without_a_message(world: ProxyProces
     assert (await world.get())[0] == 200
     assert boot_time() - start < 5
     effects = await world.process.effects()
-    assert effects[slow]["touched"] == 1
-    assert effects[error]["touched"] == 0
+    assert effects[slow]["affected"] == 1
+    assert effects[error]["affected"] == 0
 
 
 async def test_a_lease_that_has_ended_is_not_extended(world: ProxyProcessDriver) -> None:

@@ -24,7 +24,7 @@ def test_a_status_is_returned_instead_of_calling_the_service() -> None:
     for _ in range(5):
         assert is_intact_echo(grpc.unary(), b"q")
     grpc.driver.set_faults(
-        error := fault("grpc", status="NOT_FOUND", message="50% é", match={"path": "*/Add"}, nameFault=True)
+        error := fault("grpc", status="NOT_FOUND", message="50% é", match={"path": "*/Add"}, addFaultHeader=True)
     )
     for _ in range(3):
         call = grpc.unary(secret="s" * 50)
@@ -32,7 +32,7 @@ def test_a_status_is_returned_instead_of_calling_the_service() -> None:
         assert call.head["grpc-message"] == "50%25 %C3%A9"
         assert call.head["raftchaos-fault"] == "grpc"
         assert is_intact_echo(grpc.unary("/shop.Cart/Get", b"other", secret="s" * 50), b"other")
-    assert error.effect.report() == {"touched": 3, "calls": 3, "unmatched": 3}
+    assert error.effect.report() == {"affected": 3, "calls": 3, "unmatched": 3}
     grpc.driver.set_faults()
     for n in range(5):
         assert is_intact_echo(grpc.unary(secret=f"s{n}"), b"q")
@@ -102,7 +102,7 @@ def test_a_stream_is_aborted_after_a_number_of_messages(direction: str, status: 
         assert at_client.reset == 2
     else:
         assert at_client.trailers["grpc-status"] == ("10" if status == "ABORTED" else "4")
-    assert cut.effect.report() == {"touched": 1, "calls": 1}
+    assert cut.effect.report() == {"affected": 1, "calls": 1}
     grpc.driver.set_faults()
     for _ in range(3):
         assert is_intact_echo(grpc.unary(), b"q")
@@ -110,7 +110,7 @@ def test_a_stream_is_aborted_after_a_number_of_messages(direction: str, status: 
 
 
 def test_messages_are_delayed_without_holding_up_other_calls() -> None:
-    slow = fault("grpc", action="delay", delayMs=500, match={"path": "/slow/*"}, nameFault=True)
+    slow = fault("grpc", action="delay", delayMs=500, match={"path": "/slow/*"}, addFaultHeader=True)
     grpc = GrpcDriver()
     grpc.unary()
     grpc.driver.set_faults(slow)
@@ -125,7 +125,7 @@ def test_messages_are_delayed_without_holding_up_other_calls() -> None:
     assert is_intact_echo(late, b"q")
     assert late.ended
     assert late.head["raftchaos-fault"] == "grpc"
-    assert slow.effect.report() == {"touched": 1, "messages": 1, "delayedMs": 500, "unmatched": 1}
+    assert slow.effect.report() == {"affected": 1, "messages": 1, "delayedMs": 500, "unmatched": 1}
     last = grpc.unary("/slow/Two")
     grpc.driver.set_faults()
     grpc.pump()
@@ -206,15 +206,15 @@ def test_traffic_that_is_not_grpc_is_unaffected() -> None:
     )
     grpc.pump()
     assert grpc.got[1][stream].ended
-    assert error.effect.report() == {"touched": 0, "unmatched": 1}
-    for first, counter in ((b"\x16\x03\x01", "unread_tls"), (b"SSH-2.0\r\n", "skipped_not_http")):
+    assert error.effect.report() == {"affected": 0, "unmatched": 1}
+    for first, counter in ((b"\x16\x03\x01", "unreadable_tls"), (b"SSH-2.0\r\n", "skipped_not_http")):
         other = fault("grpc")
         driver = EngineDriver([other])
         driver.client(first)
-        assert other.effect.report() == {"touched": 0, counter: 1}
+        assert other.effect.report() == {"affected": 0, counter: 1}
     http = fault("http_error")
     grpc.driver.set_faults(http)
-    assert http.effect.report() == {"touched": 0, "skipped_http2": 1}
+    assert http.effect.report() == {"affected": 0, "skipped_http2": 1}
 
 
 def test_the_service_may_speak_first() -> None:
@@ -244,22 +244,22 @@ def test_the_service_may_speak_first() -> None:
     assert error.effect.report()["calls"] == 1
 
 
-@pytest.mark.parametrize("touched", [False, True])
-def test_protocol_violations_are_relayed_unchanged(touched: bool) -> None:
+@pytest.mark.parametrize("affected", [False, True])
+def test_protocol_violations_are_relayed_unchanged(affected: bool) -> None:
     error = fault("grpc", match={"path": "/x/*"})
     grpc = GrpcDriver(error)
-    grpc.unary("/x/y" if touched else "/y")
+    grpc.unary("/x/y" if affected else "/y")
     before = [len(sent) for sent in grpc.driver.sent]
     bad = b"\0\0\1\1\4\0\0\0\x63\xff" + b"rest"  # The header block names an index that is not in the table.
     grpc.driver.client(bad)
-    if touched:
+    if affected:
         assert grpc.driver.over is Reset, "the header tables of the two ends have diverged"
         return
     grpc.driver.client(b"more")
     grpc.driver.service(b"nothing of sense")
     assert grpc.driver.sent[UPSTREAM][before[0] :] == bad + b"more"
     assert grpc.driver.sent[DOWNSTREAM][before[1] :] == b"nothing of sense"
-    assert error.effect.report() == {"touched": 0, "unmatched": 1, "unread_other": 1}
+    assert error.effect.report() == {"affected": 0, "unmatched": 1, "unreadable_other": 1}
 
 
 def test_streams_beyond_the_tracking_limit(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -130,8 +130,8 @@ def test_clients_report_the_injected_certificate_problem(tmp_path: Path, problem
             for output, expected in zip(outputs, CLIENT_ERRORS[problem], strict=False):
                 assert expected in output
             assert "Host:" in outputs[-1], "a client that accepts the certificate reaches the service"
-            await until(lambda: proxy.effect() == {"touched": 4, "connections": 4, "refused": 3})
-            assert proxy.plane.stats()["pay"].distrusted == 0
+            await until(lambda: proxy.effect() == {"affected": 4, "connections": 4, "refused": 3})
+            assert proxy.plane.stats()["pay"].certificate_rejections == 0
             proxy.plane.revert(["a#0@pay"])
             assert b"200 OK" in await proxy.get()
 
@@ -147,7 +147,7 @@ def test_a_slow_handshake_ends_with_the_fault(tmp_path: Path) -> None:
             assert time.monotonic() - start > 0.3
             proxy.inject(problem="slow", delayMs=60_000)
             pending = asyncio.create_task(proxy.get())
-            await until(lambda: proxy.effect()["touched"] == 2)
+            await until(lambda: proxy.effect()["affected"] == 2)
             proxy.plane.revert(["a#0@pay"])
             assert b"200 OK" in await pending
 
@@ -159,7 +159,7 @@ def test_only_matching_clients_are_affected(tmp_path: Path) -> None:
         async with tls_proxy(tmp_path) as proxy:
             proxy.inject(problem="expired", match={"clientAddress": ["192.0.2.1"]})
             assert b"200 OK" in await proxy.get()
-            assert proxy.effect() == {"touched": 0, "unmatched": 1}
+            assert proxy.effect() == {"affected": 0, "unmatched": 1}
 
     run_in_proxy_loop(check())
 
@@ -172,9 +172,9 @@ def test_a_client_that_pins_the_real_certificate_counts_as_distrusting(tmp_path:
             assert "public key" in await proxy.run_client(
                 "curl", "-sS", "-4", "--cacert", str(proxy.trusted), *pinned, url
             )
-            await until(lambda: proxy.plane.stats()["pay"].distrusted == 1)
+            await until(lambda: proxy.plane.stats()["pay"].certificate_rejections == 1)
             assert b"200 OK" in await proxy.get()
-            assert proxy.plane.stats()["pay"].distrusted == 1
+            assert proxy.plane.stats()["pay"].certificate_rejections == 1
 
     run_in_proxy_loop(check())
 
@@ -190,12 +190,12 @@ def test_only_a_client_that_pins_the_key_is_passed_through(tmp_path: Path) -> No
             assert "503" in await proxy.run_client(*curl)
             for _ in range(3):  # The pinning client looks like the one that has just trusted the proxy.
                 await until(lambda: proxy.plane.stats()["pay"].active == 0)
-                assert "unread_pinned" not in proxy.effect()
+                assert "pinned_certificate" not in proxy.effect()
                 assert "public key" in await proxy.run_client(*pinning_curl)
-            await until(lambda: proxy.effect().get("unread_pinned") == 1)
+            await until(lambda: proxy.effect().get("pinned_certificate") == 1)
             assert "200 OK" in await proxy.run_client(*pinning_curl)
             assert b" 503 " in await proxy.get()
-            assert proxy.effect()["unread_pinned"] == 2
+            assert proxy.effect()["pinned_certificate"] == 2
 
     run_in_proxy_loop(check())
 
@@ -209,10 +209,10 @@ def test_a_fault_counts_an_earlier_passed_through_connection(tmp_path: Path) -> 
             )
             with pytest.raises(ssl.SSLCertVerificationError):
                 await connect()
-            await until(lambda: proxy.plane.stats()["pay"].distrusted == 1)
+            await until(lambda: proxy.plane.stats()["pay"].certificate_rejections == 1)
             reader, writer = await connect()
             proxy.inject("latency", latencyMs=1)
-            assert proxy.effect()["unread_pinned"] == 1
+            assert proxy.effect()["pinned_certificate"] == 1
             await proxy.plane.remove_proxy("pay")
             assert await asyncio.wait_for(reader.read(), 10) == b""
             writer.close()
@@ -234,7 +234,7 @@ def test_a_pool_that_closes_unused_connections_stays_in_the_experiment(tmp_path:
                 (await connect())[1].close()
                 await until(lambda: proxy.plane.stats()["pay"].active == 1)
             assert b"200 OK" in await proxy.get()
-            assert proxy.plane.stats()["pay"].unread == 0
+            assert proxy.plane.stats()["pay"].passthrough_connections == 0
             used.close()
 
     run_in_proxy_loop(check())

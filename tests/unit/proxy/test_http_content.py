@@ -60,7 +60,7 @@ def test_the_decoded_body_is_truncated(name: str, offsets: list[int], kept_bytes
     driver = EngineDriver([truncation])
     _, headers, body, rest = parse_response(receive(driver, COMPRESSED_RESPONSES[name], offsets))
     assert (headers, body, rest) == ({"transfer-encoding": "chunked"}, BODY[:kept_bytes], b"")
-    assert truncation.effect.report()["touched"] == (kept_bytes < len(BODY))
+    assert truncation.effect.report()["affected"] == (kept_bytes < len(BODY))
     assert parse_response(exchange(driver))[2] == BODY[:kept_bytes]
 
 
@@ -89,7 +89,7 @@ def test_the_events_of_a_compressed_stream_are_counted(ending: str) -> None:
     driver = EngineDriver([abort])
     body = exchange(driver, reply=COMPRESSED_STREAM).partition(b"\r\n\r\n")[2]
     assert b"".join(body.split(b"\r\n")[1::2]) == b"".join(EVENTS[:3])
-    assert abort.effect.report() == {"touched": 1, "responses": 1}
+    assert abort.effect.report() == {"affected": 1, "responses": 1}
 
 
 @pytest.mark.parametrize("parameters", [{}, {"match": {"method": "GET"}}])
@@ -135,7 +135,7 @@ def test_only_decodable_codings_are_offered_if_the_content_matters(
 def test_a_body_that_cannot_be_decoded_passes_as_a_miss(sent: bytes, reply: bytes) -> None:
     truncation = fault("http_modify", keepBytes=5)
     assert exchange(EngineDriver([truncation]), sent, reply) == reply
-    assert truncation.effect.report() == {"touched": 0, MissCause.CONTENT_CODING: 1}
+    assert truncation.effect.report() == {"affected": 0, MissCause.CONTENT_CODING: 1}
 
 
 def test_an_invalid_or_excessive_body_resets_the_connection_as_a_miss() -> None:
@@ -144,7 +144,7 @@ def test_an_invalid_or_excessive_body_resets_the_connection_as_a_miss() -> None:
         driver = EngineDriver([truncation])
         assert not exchange(driver, reply=response(body, GZIP)).partition(b"\r\n\r\n")[2]
         assert driver.over is Reset
-        assert truncation.effect.report() == {"touched": 0, MissCause.CONTENT_CODING: 1}
+        assert truncation.effect.report() == {"affected": 0, MissCause.CONTENT_CODING: 1}
 
 
 @pytest.mark.parametrize("kept_bytes", [5, 200_000])
@@ -190,7 +190,7 @@ def test_a_stream_ends_with_one_error_event(reply: bytes, offsets: list[int], ev
     events, _, error = body.partition(b"event: error\ndata: ")
     assert (status, events, rest, driver.over) == (200, b"".join(EVENTS[:event_count]), b"", None)
     assert json.loads(error)["error"]["type"] == "overloaded_error"
-    assert abort.effect.report() == {"touched": 1, "responses": 1}
+    assert abort.effect.report() == {"affected": 1, "responses": 1}
 
 
 @pytest.mark.parametrize(
@@ -292,4 +292,4 @@ def test_the_media_types_of_json_lines_are_recognized(subtype: str) -> None:
 def test_json_lines_get_no_server_sent_error_event() -> None:
     abort = fault("http_abort", afterBytes=0, afterEvents=1, ending="error", provider="openai")
     exchange(EngineDriver([abort]), reply=chunked_response(JSON_CONTENT, NDJSON))
-    assert abort.effect.report() == {"touched": 0, "unmatched": 1}
+    assert abort.effect.report() == {"affected": 0, "unmatched": 1}

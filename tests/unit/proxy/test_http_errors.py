@@ -20,15 +20,15 @@ def statuses(driver: EngineDriver, count: int, sent: bytes = GET) -> list[int]:
 
 
 def test_sequential_fails_the_first_requests_of_each_client() -> None:
-    error = fault("http_error", pattern="sequential", errorsInRow=2)
+    error = fault("http_error", pattern="sequential", consecutiveErrors=2)
     assert statuses(EngineDriver([error]), 4) == [503, 503, 200, 200]
     assert statuses(EngineDriver([error]), 2) == [200, 200], "the same client on another connection"
     assert statuses(EngineDriver([error], address="192.0.2.2"), 3) == [503, 503, 200]
-    assert error.effect.report() == {"touched": 4, "requests": 4, "passed": 5}
+    assert error.effect.report() == {"affected": 4, "requests": 4, "passed": 5}
 
 
 def test_sequential_counts_per_header_and_repeats() -> None:
-    error = fault("http_error", pattern="sequential", errorsInRow=1, passesInRow=2, per="header:X-User")
+    error = fault("http_error", pattern="sequential", consecutiveErrors=1, consecutivePasses=2, per="header:X-User")
     driver = EngineDriver([error])
     ann = request("GET", "/", X_User="ann")
     bob = request("GET", "/", X_User="bob")
@@ -37,7 +37,7 @@ def test_sequential_counts_per_header_and_repeats() -> None:
 
 
 def test_burst_gives_consecutive_errors() -> None:
-    error = fault("http_error", seed=3, pattern="burst", errorsInRow=5, probability=0.05)
+    error = fault("http_error", seed=3, pattern="burst", consecutiveErrors=5, probability=0.05)
     failed = [status != 200 for status in statuses(EngineDriver([error]), 1000)]
     burst_lengths = [len(list(group)) for hit, group in itertools.groupby(failed) if hit]
     assert all(length % 5 == 0 for length in burst_lengths[:-1])
@@ -63,7 +63,7 @@ def test_an_error_may_come_late() -> None:
     assert driver.sent == [b"", b""]
     driver.advance(0.2)
     assert parse_response(driver.sent[DOWNSTREAM])[::3] == (504, b"")
-    assert late_error.effect.report() == {"touched": 1, "requests": 1}
+    assert late_error.effect.report() == {"affected": 1, "requests": 1}
 
 
 def test_requests_behind_one_that_is_held_wait_for_it() -> None:
@@ -125,7 +125,7 @@ def test_rate_limit_is_a_token_bucket() -> None:
     driver.advance(100)
     assert statuses(driver, 4) == [200, 200, 200, 429]
     assert statuses(EngineDriver([limit], now=driver.now, address="192.0.2.9"), 1) == [200]
-    assert limit.effect.report() == {"touched": 5, "requests": 5, "passed": 8}
+    assert limit.effect.report() == {"affected": 5, "requests": 5, "passed": 8}
 
 
 def test_rate_limit_per_route() -> None:
@@ -139,14 +139,14 @@ def test_rate_limit_per_route() -> None:
 
 
 def test_the_status_of_a_response_is_changed() -> None:
-    error = fault("http_modify", match={"status": "2xx"}, statusCode=500, body="no", nameFault=True)
+    error = fault("http_modify", match={"status": "2xx"}, statusCode=500, body="no", addFaultHeader=True)
     driver = EngineDriver([error])
     status, headers, body, rest = parse_response(exchange(driver, reply=chunked(BODY)))
     assert (status, body, rest) == (500, b"no", b"")
     assert headers["raftchaos-fault"] == "http_modify"
     assert parse_response(exchange(driver, reply=response(b"gone", status="404 Not Found")))[::2] == (404, b"gone")
     assert driver.sent[UPSTREAM] == GET + GET, "the service has seen both"
-    assert error.effect.report() == {"touched": 1, "responses": 1, "unmatched": 1}
+    assert error.effect.report() == {"affected": 1, "responses": 1, "unmatched": 1}
 
 
 @pytest.mark.parametrize("method", ["DELETE", "HEAD"])
@@ -160,11 +160,11 @@ def test_a_response_without_a_body_may_become_an_error(method: str, reply: str) 
         assert (status, rest) == (500, b"")
         assert body == (b"" if method == "HEAD" else b"no")
         assert method == "HEAD" or headers["content-length"] == "2"
-    assert error.effect.report() == {"touched": 2, "responses": 2}
+    assert error.effect.report() == {"affected": 2, "responses": 2}
 
 
 def test_latency_of_a_route() -> None:
-    slow = fault("latency", latencyMs=100, match={"path": "/slow/*"}, nameFault=True)
+    slow = fault("latency", latencyMs=100, match={"path": "/slow/*"}, addFaultHeader=True)
     driver = EngineDriver([slow])
     fast = exchange(driver, request("GET", "/fast"))
     assert parse_response(fast)[2] == BODY
@@ -175,7 +175,7 @@ def test_latency_of_a_route() -> None:
     _, headers, body, rest = parse_response(driver.sent[DOWNSTREAM][len(fast) :])
     assert (headers["raftchaos-fault"], body) == ("latency", BODY)
     assert parse_response(rest)[2] == BODY
-    effect = {"touched": 1, "requests": 1, "delayedMs": 100, "bytes": len(response()) + 26}
+    effect = {"affected": 1, "requests": 1, "delayedMs": 100, "bytes": len(response()) + 26}
     assert slow.effect.report() == {**effect, "unmatched": 2}
 
 
@@ -185,4 +185,4 @@ def test_latency_of_errors_only() -> None:
     assert exchange(driver)
     assert exchange(driver, reply=response(status="418 Teapot")) == b""
     driver.advance(0.2)
-    assert slow.effect.report()["touched"] == 1
+    assert slow.effect.report()["affected"] == 1

@@ -13,9 +13,9 @@ from tests.support.proxy.process_driver import request
 
 
 def is_affected(traffic_fault: TrafficFault, sent: bytes, address: str = "192.0.2.1") -> bool:
-    before = traffic_fault.effect.report()["touched"]
+    before = traffic_fault.effect.report()["affected"]
     exchange(EngineDriver([traffic_fault], address=address), sent)
-    return traffic_fault.effect.report()["touched"] > before
+    return traffic_fault.effect.report()["affected"] > before
 
 
 @pytest.mark.parametrize(
@@ -64,7 +64,7 @@ def test_a_sample_depends_only_on_the_seed() -> None:
         affected = [is_affected(error, request("GET", "/", Cookie=f"a=b; sid={number}")) for number in range(500)]
         assert not is_affected(error, GET), "a request without the cookie is not sampled"
         report = error.effect.report()
-        assert (report["touched"], report["control"]) == (sum(affected), 501 - sum(affected))
+        assert (report["affected"], report["control"]) == (sum(affected), 501 - sum(affected))
         return affected
 
     assert users(1) == users(1) != users(2)
@@ -113,7 +113,7 @@ def test_a_sample_of_clients_and_of_connections() -> None:
     assert first == again
     assert 30 < sum(first) < 70
     assert reset.effect.report() == {
-        "touched": 2 * sum(first),
+        "affected": 2 * sum(first),
         "connections": 2 * sum(first),
         "control": 200 - 2 * sum(first),
     }

@@ -19,7 +19,10 @@ from tests.support.proxy.process_driver import request
 
 def test_headers_are_set_and_removed() -> None:
     change = fault(
-        "http_modify", setHeaders={"X-New": "1", "Server": "other"}, removeHeaders=["Cache-Control"], nameFault=True
+        "http_modify",
+        setHeaders={"X-New": "1", "Server": "other"},
+        removeHeaders=["Cache-Control"],
+        addFaultHeader=True,
     )
     driver = EngineDriver([change])
     reply = response(BODY, "Server: nginx", "Cache-Control: max-age=1", "cache-control: private", "Via: a")
@@ -32,13 +35,13 @@ def test_headers_are_set_and_removed() -> None:
         "server": "other",
         "raftchaos-fault": "http_modify",
     }
-    assert change.effect.report() == {"touched": 1, "responses": 1}
+    assert change.effect.report() == {"affected": 1, "responses": 1}
 
 
 def test_headers_that_already_match_count_as_unaffected() -> None:
     change = fault("http_modify", setHeaders={"Server": "nginx"}, removeHeaders=["Cookie"])
     exchange(EngineDriver([change]), reply=response(BODY, "Server: nginx"))
-    assert change.effect.report() == {"touched": 0, "passed": 1}
+    assert change.effect.report() == {"affected": 0, "passed": 1}
 
 
 def test_requests_are_changed() -> None:
@@ -58,7 +61,7 @@ def test_a_body_is_replaced() -> None:
         assert (status, body, rest) == (200, b"{}", b"")
         assert headers["content-type"] == "application/json"
         assert "content-encoding" not in headers
-    assert replacement.effect.report() == {"touched": 2, "responses": 2}
+    assert replacement.effect.report() == {"affected": 2, "responses": 2}
     assert parse_response(driver.sent[DOWNSTREAM])[2] == b"{}"
 
 
@@ -68,11 +71,11 @@ def test_a_body_that_is_the_same_is_not_replaced(reply: bytes, parameters: dict[
     same = fault("http_modify", body=BODY.decode(), **parameters)
     assert parse_response(exchange(EngineDriver([same]), reply=reply))[2] == BODY
     changed = bool(parameters) and b"text/html" not in reply
-    assert same.effect.report() == ({"touched": 1, "responses": 1} if changed else {"touched": 0, "passed": 1})
+    assert same.effect.report() == ({"affected": 1, "responses": 1} if changed else {"affected": 0, "passed": 1})
     for body in BODY[:-1], BODY + b"x":
         longer = fault("http_modify", body=body.decode())
         assert parse_response(exchange(EngineDriver([longer]), reply=reply))[2] == body
-        assert longer.effect.report() == {"touched": 1, "responses": 1}
+        assert longer.effect.report() == {"affected": 1, "responses": 1}
 
 
 REPEATED_LENGTH_RESPONSE = response().replace(
@@ -88,7 +91,7 @@ def test_a_response_looks_complete_but_is_short(reply: bytes) -> None:
     assert driver.over is None
     short = fault("http_modify", keepBytes=1000)
     assert parse_response(exchange(EngineDriver([short]), reply=response()))[2] == BODY
-    assert short.effect.report() == {"touched": 0, "passed": 1}
+    assert short.effect.report() == {"affected": 0, "passed": 1}
 
 
 @pytest.mark.parametrize(("ending", "close_command"), [("reset", Reset), ("close", Close)])
@@ -98,14 +101,14 @@ def test_a_response_breaks_off(ending: str, close_command: type) -> None:
     received = exchange(driver)
     assert received == response()[: -len(BODY) + 50]
     assert driver.over is close_command
-    assert broken.effect.report() == {"touched": 1, "responses": 1}
+    assert broken.effect.report() == {"affected": 1, "responses": 1}
     chunks = EngineDriver([fault("http_abort", afterBytes=50, ending=ending)])
     exchange(chunks, reply=chunked(BODY))
     assert chunks.over is close_command
     assert not chunks.sent[DOWNSTREAM].endswith(b"0\r\n\r\n")
     too_late = fault("http_abort", afterBytes=len(BODY), ending=ending)
     assert exchange(EngineDriver([too_late])) == response()
-    assert too_late.effect.report() == {"touched": 0, "passed": 1}
+    assert too_late.effect.report() == {"affected": 0, "passed": 1}
 
 
 EVENTS = [b"data: %d\n\n" % number for number in range(9)]
@@ -135,7 +138,7 @@ def test_a_stream_ends_after_some_events(ending: str, close_command: type | None
     assert ending == "stall" or received == b"".join(EVENTS[:3]) + EVENTS[3][:4]
     assert driver.over is close_command
     assert driver.sent[DOWNSTREAM].endswith(b"0\r\n\r\n") == (ending == "complete")
-    assert abort.effect.report() == {"touched": 1, "responses": 1}
+    assert abort.effect.report() == {"affected": 1, "responses": 1}
     if ending == "stall":
         driver.set_faults()
         assert driver.sent[DOWNSTREAM] == STREAM
@@ -155,13 +158,13 @@ def test_each_event_of_a_stream_is_late(size: int) -> None:
         assert driver.sent[DOWNSTREAM] == head + b"".join(chunks[:count])
         driver.advance(0.1)
     assert driver.sent[DOWNSTREAM] == reply
-    assert slow.effect.report()["touched"] == 1
+    assert slow.effect.report()["affected"] == 1
 
 
 def test_a_response_that_is_not_an_event_stream_passes() -> None:
     abort = fault("http_abort", afterEvents=1)
     assert exchange(EngineDriver([abort]), reply=response(b"a\n\nb\n\n")) == response(b"a\n\nb\n\n")
-    assert abort.effect.report() == {"touched": 0, "unmatched": 1}
+    assert abort.effect.report() == {"affected": 0, "unmatched": 1}
 
 
 def test_an_error_has_headers() -> None:
@@ -179,7 +182,7 @@ def test_a_body_is_damaged_but_still_http(reply: bytes) -> None:
     assert rest == b""
     assert body[0] != BODY[0], "at least one byte"
     assert 10 < changed_bytes < 60
-    assert damage.effect.report() == {"touched": 1, "responses": 1}
+    assert damage.effect.report() == {"affected": 1, "responses": 1}
 
 
 def test_a_request_is_damaged() -> None:

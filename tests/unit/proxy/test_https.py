@@ -175,7 +175,7 @@ def test_a_client_with_tls_names_the_service_itself_or_refuses_the_certificate(t
                 assert (await get_over_tls(proxy, str(tmp_path / "tls.crt"))).startswith(b"HTTP/1.1 " + status)
             with pytest.raises(ssl.SSLCertVerificationError):
                 await get_over_tls(proxy, None)
-            await until(lambda: proxy.plane.stats()["pay"].distrusted == 1)
+            await until(lambda: proxy.plane.stats()["pay"].certificate_rejections == 1)
             effect = proxy.plane.revert(["a#0@pay"])["a#0@pay"]
             assert Coverage.from_effect(effect).could_not_be_affected == (Miss(MissCause.CERTIFICATE_REJECTED, 1),)
 

@@ -189,7 +189,7 @@ def test_unparsable_requests_pass_and_are_counted() -> None:
     for offset in range(0, len(requests), 2**18):
         connection.driver.client(requests[offset : offset + 2**18])
     assert connection.driver.sent[UPSTREAM] == requests
-    assert kafka_fault.effect.report() == {"touched": 0, "unfollowed_kafka": 2}
+    assert kafka_fault.effect.report() == {"affected": 0, "unparsed_kafka": 2}
 
 
 @pytest.mark.parametrize("kind", ["Produce", "Fetch"])

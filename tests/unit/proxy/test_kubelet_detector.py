@@ -45,7 +45,7 @@ def test_no_fault_affects_a_probe(kind: str) -> None:
     driver.set_faults(injected, pod_fault("http_error", probability=1))
     driver.eof(DOWNSTREAM)
     assert (driver.shut[DOWNSTREAM], driver.over) == (True, None)
-    assert injected.effect.report()["touched"] == 0
+    assert injected.effect.report()["affected"] == 0
     driver.catch_up()
     assert driver.stats.requests == 0, "a probe does not count as client traffic"
 

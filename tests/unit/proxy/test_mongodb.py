@@ -50,7 +50,7 @@ def test_a_monitor_sees_a_secondary_from_the_first_refusal_until_the_fault_ends(
     monitor = connect(step_down)
     monitor.client(STREAM_REQUEST)
     monitor.advance(1)
-    assert (monitor.sent[DOWNSTREAM], step_down.effect.report()["touched"]) == (b"", 0)
+    assert (monitor.sent[DOWNSTREAM], step_down.effect.report()["affected"]) == (b"", 0)
     connect(step_down).client(message(INSERT))
     monitor.advance(0.1)
     monitor.service(reply(PRIMARY, flags=2))
@@ -120,7 +120,7 @@ def test_what_cannot_be_parsed_is_relayed_and_reported(cause: MissCause) -> None
         driver.client(request[start : start + (1 << 20)])
         assert start - len(driver.sent[UPSTREAM]) <= limits.MAX_REWRITE_BYTES
     assert driver.sent[UPSTREAM] == request
-    assert refusal.effect.report() == {"touched": 0, cause: 1}
+    assert refusal.effect.report() == {"affected": 0, cause: 1}
 
 
 @st.composite

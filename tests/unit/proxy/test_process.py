@@ -34,7 +34,7 @@ async def test_a_lost_process_is_replaced_with_its_ports_and_faults(
 ) -> None:
     run = await world.inject("http_error")
     assert (await world.get())[0] == 503
-    before = (await world.process.effects())[run]["touched"]
+    before = (await world.process.effects())[run]["affected"]
     old_pid = world.process.pid
     await world.lose_process(signal_number)
     # The port is still open, so the connection waits for the next process.
@@ -44,7 +44,7 @@ async def test_a_lost_process_is_replaced_with_its_ports_and_faults(
     writer.write(request("GET", "/"))
     assert (await read_response(reader))[0] == 503
     assert world.process.restarts == 1
-    assert (await world.process.revert(run))["touched"] == before + 1
+    assert (await world.process.revert(run))["affected"] == before + 1
     assert (await world.get())[0] == 200
 
 
@@ -130,7 +130,7 @@ async def test_a_new_main_process_adopts_the_running_proxy(socket_path: Path, tm
             await second.add_proxy(ProxySpec(name, spec.listen, spec.upstream), sockets[name])
         writer.write(request("GET", "/"))
         assert (await read_response(reader))[0] == 200
-        assert (await second.effects())[run]["touched"] == 1
+        assert (await second.effects())[run]["affected"] == 1
         os.kill(pid, signal.SIGKILL)
         await until(lambda: not second.ready)
         await until(lambda: second.ready)
@@ -183,7 +183,7 @@ async def test_a_frozen_main_process_does_not_block_the_proxy(world: ProxyProces
             await asyncio.sleep(0.02)
         effect = await asyncio.to_thread(revert, world.process.socket_path, "r")
         assert isinstance(effect, dict)
-        assert effect["touched"] >= 1
+        assert effect["affected"] >= 1
     finally:
         child.kill()
         await child.wait()

@@ -114,7 +114,7 @@ def test_a_blocked_client_gets_its_error_only_when_the_server_has_closed() -> No
     driver.eof(DOWNSTREAM)
     assert driver.sent[DOWNSTREAM].startswith(b"-UNBLOCKED")
     assert driver.over is Close
-    assert demotion.effect.report() == {"touched": 1, "commands": 1}
+    assert demotion.effect.report() == {"affected": 1, "commands": 1}
 
 
 def test_a_job_that_is_on_its_way_to_a_blocked_client_is_delivered() -> None:

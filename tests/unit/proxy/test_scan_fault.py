@@ -94,7 +94,7 @@ async def test_a_trial_fault_is_active_between_two_exchanges(scanned: ScannedPla
     assert reply.trace.affected == {"down": 1}
     assert await scanned.get() == 200
     assert scanned.exchange().trace.affected == {}
-    assert scanned.plane.fault_table.effect(f"{RUN}@web")["touched"] == 1
+    assert scanned.plane.fault_table.effect(f"{RUN}@web")["affected"] == 1
 
 
 async def test_a_fault_that_stays_keeps_its_call_until_it_is_reverted(scanned: ScannedPlane) -> None:

@@ -94,7 +94,7 @@ def test_a_connection_without_tls_does_not_match() -> None:
         driver.client(first_bytes)
         assert driver.sent[UPSTREAM] == first_bytes
         assert driver.engine.is_passive, "it is relayed as if there was no fault"
-    assert refused.effect.report() == {"touched": 0, "unmatched": 2}
+    assert refused.effect.report() == {"affected": 0, "unmatched": 2}
 
 
 def test_the_handshake_itself_is_late_and_a_new_connection_is_refused() -> None:

@@ -144,6 +144,6 @@ def test_an_encrypted_connection_is_reported_as_a_shortfall(fault_first: bool) -
     plain.service(READY_FOR_QUERY)
     plain.client(postgresql_message(b"Q", b"delete from orders\0"))
     effect = postgresql_fault.effect.report()
-    assert effect["touched"] == 1
+    assert effect["affected"] == 1
     assert shortfall("postgresql_error", effect) == TargetPartlyMissed((Miss(MissCause.TLS, 1),))
     assert not shortfall("redis_error", redis_fault.effect.report())

@@ -144,8 +144,8 @@ def test_fault_effects_are_counted_by_fault_and_type() -> None:
     aggregator = TrafficAggregator()
     aggregator.register_fault("r", "rate_limit")
     aggregator.register_fault("s", "bandwidth")
-    aggregator.close_second(1, {"r": {"touched": 5}, "s": {"touched": 100, "connections": 1}})
-    bucket = aggregator.close_second(2, {"r": {"touched": 8}, "s": {"touched": 900, "connections": 3}})
+    aggregator.close_second(1, {"r": {"affected": 5}, "s": {"affected": 100, "connections": 1}})
+    bucket = aggregator.close_second(2, {"r": {"affected": 8}, "s": {"affected": 900, "connections": 3}})
     assert bucket.counts["fault"] == {"rate_limit": (3, 0), "bandwidth": (2, 0)}
     assert bucket.counts["type"] == {"rate_limited": (3, 0), "shaped": (2, 0)}
 

@@ -150,7 +150,7 @@ def test_requests_after_any_unambiguous_request_are_affected(size: int) -> None:
         driver.client(ORDERS)
         assert driver.sent[UPSTREAM] == shape, name
         assert driver.sent[DOWNSTREAM].count(b"HTTP/1.1 503") == 2, name
-        assert error.effect.report()["touched"] == 2, name
+        assert error.effect.report()["affected"] == 2, name
 
 
 @pytest.mark.parametrize(
@@ -189,7 +189,7 @@ def test_a_request_that_ends_its_lines_with_line_feeds_is_answered() -> None:
     driver.service(OK)
     driver.client(ORDERS)
     assert driver.sent == [health, OK + driver.sent[DOWNSTREAM][len(OK) :]]
-    assert error.effect.report()["touched"] == 1
+    assert error.effect.report()["affected"] == 1
 
 
 def test_nonstandard_messages_are_left_unchanged_and_counted() -> None:
@@ -200,7 +200,7 @@ def test_nonstandard_messages_are_left_unchanged_and_counted() -> None:
         driver.client(sent[UPSTREAM])
         driver.service(sent[DOWNSTREAM])
         assert driver.sent[side] == sent[side]
-        assert change.effect.report() == {"touched": 0, "unchanged": 1}
+        assert change.effect.report() == {"affected": 0, "ambiguous_head": 1}
 
 
 @pytest.mark.parametrize("is_active", [True, False])
@@ -212,7 +212,7 @@ def test_what_comes_after_a_refused_expectation_may_be_a_body_or_a_request(is_ac
     driver.set_faults(error)
     driver.client(b"GET /o" + ORDERS)
     assert driver.sent[UPSTREAM].endswith(b"GET /o" + ORDERS)
-    assert error.effect.report()["unfollowed_size"] == 1
+    assert error.effect.report()["ambiguous_length"] == 1
 
 
 PROXY_HEADERS = {
@@ -250,11 +250,11 @@ def test_unparsed_requests_are_counted_with_the_reason() -> None:
     for _ in range(3):
         driver.client(ORDERS)
         driver.service(OK)
-    assert error.effect.report() == {"touched": 0, "unfollowed_size": 4}
+    assert error.effect.report() == {"affected": 0, "ambiguous_length": 4}
     later = fault("http_error")
     driver.set_faults(later)
     driver.client(ORDERS)
-    assert later.effect.report() == {"touched": 0, "unfollowed_size": 1}
+    assert later.effect.report() == {"affected": 0, "ambiguous_length": 1}
 
 
 def test_a_run_keeps_each_reason() -> None:

@@ -84,7 +84,7 @@ def test_messages_are_dropped_whole(before: bool) -> None:
     assert [payload for opcode, payload in received if opcode == CONTINUED] == [b"!" * 300] * len(firsts)
     assert sum(opcode == PING for opcode, _ in received) == 40, "control frames are no messages"
     assert parse_frames(driver.sent[UPSTREAM]) == [(TEXT, b"hello")] * 40
-    assert drop.effect.report() == {"touched": 40 - len(firsts), "messages": 40 - len(firsts), "passed": len(firsts)}
+    assert drop.effect.report() == {"affected": 40 - len(firsts), "messages": 40 - len(firsts), "passed": len(firsts)}
 
 
 def test_compression_is_removed_from_the_upgrade_request() -> None:
@@ -99,7 +99,7 @@ def test_compressed_messages_are_not_dropped_as_later_ones_need_them() -> None:
     driver = upgraded_connection(drop, before=False)
     driver.service(frame(b"x", rsv=0x40))
     assert parse_frames(driver.sent[DOWNSTREAM]) == [(TEXT, b"x")]
-    assert drop.effect.report() == {"touched": 0, "skipped_deflate": 1}
+    assert drop.effect.report() == {"affected": 0, "skipped_deflate": 1}
 
 
 def test_messages_are_delayed_in_order() -> None:
@@ -111,7 +111,7 @@ def test_messages_are_delayed_in_order() -> None:
     assert undelayed == list(range(len(undelayed)))
     driver.advance(0.6)
     assert [int(payload) for _, payload in parse_frames(driver.sent[DOWNSTREAM])] == list(range(20))
-    assert slow.effect.report()["touched"] > 3
+    assert slow.effect.report()["affected"] > 3
 
 
 def test_message_payloads_are_corrupted() -> None:
@@ -133,7 +133,7 @@ def test_a_fault_that_changes_nothing_reports_no_effect(idle: dict[str, object])
     driver = upgraded_connection(same)
     driver.service(frame(b""))
     assert parse_frames(driver.sent[DOWNSTREAM]) == [(TEXT, b"")]
-    assert same.effect.report() == {"touched": 0, "passed": 1}
+    assert same.effect.report() == {"affected": 0, "passed": 1}
 
 
 def test_both_ends_get_the_close_code() -> None:
@@ -158,7 +158,7 @@ def test_only_matching_connections_are_affected() -> None:
     error = fault("http_error")
     late = upgraded_connection(error, before=False)
     late.client(frame(b"x", masked=True))
-    assert error.effect.report() == {"touched": 0, "skipped_websock": 1}
+    assert error.effect.report() == {"affected": 0, "skipped_websocket": 1}
 
 
 def test_data_sent_right_after_the_upgrade_request_is_not_lost() -> None:
@@ -200,4 +200,4 @@ def test_toggling_a_fault_leaves_complete_frames(messages, offsets, seed) -> Non
     received = parse_frames(driver.sent[DOWNSTREAM])
     numbers = [json.loads(payload)[0] for _, payload in received]
     assert numbers == sorted(set(numbers))
-    assert len(numbers) + drop.effect.report()["touched"] == len(messages)
+    assert len(numbers) + drop.effect.report()["affected"] == len(messages)

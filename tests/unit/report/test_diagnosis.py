@@ -51,9 +51,9 @@ def diagnoses_of(report: TaskReport) -> list[Diagnosis]:
         (status(503), diagnoses.NoFallback(*SUBJECT, 503)),
         (status(401), diagnoses.WrongStatus(*SUBJECT, "401", None)),
         (status(302, "/login"), diagnoses.WrongStatus(*SUBJECT, "302", "/login")),
-        (Check(MISSING_TEXT), diagnoses.IncompleteAnswer(*SUBJECT, MISSING_TEXT)),
+        (Check(MISSING_TEXT), diagnoses.IncompleteResponse(*SUBJECT, MISSING_TEXT)),
         (Check(failures.RedirectChanged(302, "/login", ("/home",))), diagnoses.WrongStatus(*SUBJECT, "302", "/login")),
-        (Check(CUT_OFF), diagnoses.IncompleteAnswer(*SUBJECT, CUT_OFF)),
+        (Check(CUT_OFF), diagnoses.IncompleteResponse(*SUBJECT, CUT_OFF)),
         (REFUSED, diagnoses.ProcessExited(*SUBJECT, came_back=True)),
     ],
 )
@@ -70,7 +70,7 @@ def test_a_diagnosis_names_the_request_of_a_sequence_that_failed() -> None:
 
 
 def test_observed_traffic_counts_a_changed_status_as_the_verdict_does() -> None:
-    probe = ResolvedProbe("users", "traffic", {"proxy": "web"}, {"errorShareBelow": 0.01})
+    probe = ResolvedProbe("users", "traffic", {"proxy": "web"}, {"maxErrorRate": 0.01})
     experiment = experiment_reports.task("entry", (probe,)).orchestration
     healthy = [ProbeSample(1000 * second, ((100, 0),)) for second in range(2, 60)]
     rejected = [ProbeSample(1000 * second, ((100, 0),), statuses=StatusCounts(0, 100)) for second in range(62, 72)]

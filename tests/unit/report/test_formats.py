@@ -57,7 +57,7 @@ def test_no_text_is_markup() -> None:
 def test_a_run_shows_how_long_its_target_was_down(form: str) -> None:
     report = experiment_reports.passed_report()
     first, *others = report.task.steps
-    killed = replace(first, runs=(replace(first.runs[0], effects=({"touched": 1, "away_ms": 4200},)),))
+    killed = replace(first, runs=(replace(first.runs[0], effects=({"affected": 1, "away_ms": 4200},)),))
     text = render_reports(replace(report, task=replace(report.task, steps=(killed, *others))), form=form)
     assert "1 (down for 4.2\N{NO-BREAK SPACE}s)" in text.replace("\\", "")
 
@@ -97,9 +97,9 @@ def test_junit_is_red_unless_the_task_has_passed(make_report: Callable[[], TaskR
 
 def test_each_format_shows_the_outcome_of_each_assertion() -> None:
     report = experiment_reports.report_with_assertions(good=True, unmet=False, unseen=None)
-    good, unmet, unseen = (assertion.told for assertion in report.task.service.assertions)
+    good, unmet, unseen = (assertion.message for assertion in report.task.service.assertions)
     assert report.task.reason_category is ReasonCategory.ASSERTION
-    assert report.sentence == f"an assertion does not hold: {unmet}"
+    assert report.summary == f"an assertion does not hold: {unmet}"
     assert "Check the service's logs for the times" in advice_for(report)[0].text
     (suite,) = JUnitXml.fromstring(render_reports(report, form="junit").encode())
     results = {case.name: [type(result) for result in case.result] for case in suite if "assertions" in case.classname}

@@ -53,8 +53,8 @@ def test_a_probe_is_bad_unknown_or_as_expected() -> None:
         ProbeState.UNKNOWN,
     ]
     assert http.states[0] is None
-    assert (http.bad, http.unknown) == (2, 1)
-    assert [(problem.node, problem.failure) for problem in http.told] == [
+    assert (http.failed, http.not_run) == (2, 1)
+    assert [(problem.node, problem.failure) for problem in http.failures] == [
         ("node-3", UnexpectedStatus(502, ("200",))),
         ("node-3", RESOLVER_DOWN),
     ]
@@ -68,14 +68,14 @@ def test_the_time_to_detect_begins_with_the_fault() -> None:
 def test_nodes_without_a_record_are_named() -> None:
     report = experiment_reports.failed_report()
     assert [node.name for node in report.nodes] == ["node-1", "node-3"]
-    assert [(node.name, node.reason) for node in report.missing] == [("node-2", "it did not answer within 8 s")]
+    assert [(node.name, node.reason) for node in report.missing_nodes] == [("node-2", "it did not answer within 8 s")]
 
 
 def test_without_any_record_the_report_has_what_the_cluster_keeps() -> None:
     report = experiment_reports.report_without_records()
     assert report.task.verdict == "passed"
     assert report.experiment is None
-    assert {node.name for node in report.missing} == {"node-1", "node-2"}
+    assert {node.name for node in report.missing_nodes} == {"node-1", "node-2"}
 
 
 def test_a_report_has_no_secrets() -> None:
@@ -140,16 +140,16 @@ def test_a_live_report_shows_the_current_failure_rate() -> None:
 def test_a_late_request_counts_once_when_it_ends() -> None:
     traffic = _merged_traffic(*((3, 0, float(age)) for age in range(20)), (4, 1, 0.0))
     assert (traffic.phases["faults"].requests, traffic.phases["faults"].failed) == (64, 1)
-    assert (traffic.hung, traffic.phases["faults"].hung_seconds) == ((), 0)
+    assert (traffic.stalled_intervals, traffic.phases["faults"].stalled_seconds) == ((), 0)
 
 
 def test_a_service_that_hangs_shows_though_no_request_ends() -> None:
     healthy = (3, 0, 0.0)
     idle = (0, 0, 2.0)
     traffic = _merged_traffic(healthy, idle, healthy, *((0, 0, float(age)) for age in range(1, 9)), healthy)
-    assert [index - BASELINE_SECONDS for index in traffic.hung] == list(range(3, 11))
+    assert [index - BASELINE_SECONDS for index in traffic.stalled_intervals] == list(range(3, 11))
     faults = traffic.phases["faults"]
-    assert (faults.failed, faults.hung_seconds) == (0, 8)
+    assert (faults.failed, faults.stalled_seconds) == (0, 8)
 
 
 def test_a_long_task_has_longer_spans_and_its_last_hours() -> None:

@@ -24,8 +24,8 @@ from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.model.api.faults import ActiveFault, ObservedFault
 from raftchaos.model.state.events import Event, EventType
 from raftchaos.model.state.runs import RunId
-from raftchaos.telemetry.catalogue import METRICS, max_series
-from raftchaos.telemetry.catalogue.metric import DynamicLabel
+from raftchaos.telemetry.catalog import METRICS, max_series
+from raftchaos.telemetry.catalog.metric import DynamicLabel
 from raftchaos.telemetry.counts import PeerCounters
 from raftchaos.telemetry.exposition import MetricsExporter
 from raftchaos.telemetry.live_events import LiveEvents
@@ -71,7 +71,7 @@ def metrics(source: FakeMetricsSource, counts: PeerCounters) -> MetricsExporter:
     return MetricsExporter(source, FixedClock(), counts)
 
 
-def test_every_metric_of_the_catalogue_is_exported_and_no_other(metrics: MetricsExporter) -> None:
+def test_every_metric_of_the_catalog_is_exported_and_no_other(metrics: MetricsExporter) -> None:
     families = {
         family.name + ("_total" if family.type == "counter" else ""): family
         for family in text_string_to_metric_families(metrics.text())
@@ -121,8 +121,8 @@ def test_the_metrics_of_the_peer_and_of_raft(source: FakeMetricsSource, metrics:
     assert samples[key("raftchaos_raft_quorum")] == 1
     assert samples[key("raftchaos_raft_voters_reachable")] == 2
     assert samples[key("raftchaos_raft_quorum_margin")] == 0
-    assert samples[key("raftchaos_raft_link", node="node-1", peer="node-2")] == 1
-    assert samples[key("raftchaos_raft_link", node="node-1", peer="node-3")] == 0
+    assert samples[key("raftchaos_raft_peer_connected", node="node-1", peer="node-2")] == 1
+    assert samples[key("raftchaos_raft_peer_connected", node="node-1", peer="node-3")] == 0
     assert samples[key("raftchaos_raft_applied_index")] == 8
     assert samples[key("raftchaos_raft_apply_lag_entries")] == 1
     assert samples[key("raftchaos_raft_log_entries")] == 7
@@ -212,7 +212,7 @@ def test_histograms_add_up(metrics: MetricsExporter, counts: PeerCounters) -> No
     assert samples[key("raftchaos_raft_commit_seconds_bucket", le="+Inf")] == 5
     assert samples[key("raftchaos_raft_commit_seconds_count")] == 5
     assert samples[key("raftchaos_raft_commit_seconds_sum")] == pytest.approx(99.704)
-    assert samples[key("raftchaos_event_loop_late_seconds_count")] == 1
+    assert samples[key("raftchaos_event_loop_lag_seconds_count")] == 1
 
 
 def test_peer_counters_implement_every_method_of_the_meter() -> None:
@@ -226,9 +226,9 @@ def test_the_lease_is_as_old_as_the_ping_that_renewed_it(source: FakeMetricsSour
 
 
 def test_only_a_leader_reports_lagging_members(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
-    assert not [name for name, _ in scrape(metrics) if name == "raftchaos_raft_member_behind_entries"]
+    assert not [name for name, _ in scrape(metrics) if name == "raftchaos_raft_member_lag_entries"]
     source.members_behind = {"node-2": 3}
-    assert scrape(metrics)[key("raftchaos_raft_member_behind_entries", node="node-2")] == 3
+    assert scrape(metrics)[key("raftchaos_raft_member_lag_entries", node="node-2")] == 3
 
 
 def test_peers_hash_their_state_at_the_same_index(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
@@ -265,7 +265,7 @@ def test_wanted_and_observed_faults_are_both_exported(source: FakeMetricsSource,
         1,
     )
     samples = scrape(metrics)
-    assert samples[key("raftchaos_wanted_faults", fault="latency")] == 2
+    assert samples[key("raftchaos_desired_faults", fault="latency")] == 2
     assert samples[key("raftchaos_observed_faults", fault="latency")] == 1
     assert samples[key("raftchaos_observed_faults", fault="packet_loss")] == 1
     assert samples[key("raftchaos_fault_mismatches", kind="missing")] == 1

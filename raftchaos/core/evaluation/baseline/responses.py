@@ -123,7 +123,7 @@ def _derive_timeout(probe: ResolvedProbe, slowest_ms: tuple[int, ...]) -> float:
     """Return a probe's timeout in seconds, given its longest response times before the first fault."""
     # The very longest is left out if there are two, because it is often that of a cold cache.
     usual_seconds = min(slowest_ms) / 1000
-    latency_limit_seconds: float = (probe.expect.get("belowMs") or 0) / 1000
+    latency_limit_seconds: float = (probe.expect.get("maxLatencyMs") or 0) / 1000
     seconds = round(_TIMEOUT_FACTOR * usual_seconds + _TIMEOUT_MARGIN_SECONDS, 1)
     return min(max(seconds, latency_limit_seconds), MAX_DERIVED_TIMEOUT_SECONDS)
 

@@ -26,7 +26,7 @@ from raftchaos.core.evaluation.causes.confinement import confining_namespaces, c
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.model.faults.proxy import ALL_PROXY_FAULTS, PROXY_FAULTS, SCAN
-from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFETY_NET
+from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFEGUARD
 from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.steady_state import (
     Confounder,
@@ -37,9 +37,9 @@ from raftchaos.model.reasons.steady_state import (
 )
 from raftchaos.model.state.nodes import NodeIncident
 from raftchaos.model.state.runs import (
+    AFFECTED_COUNTER,
     NOT_READY_MS_COUNTER,
     RESTARTS_COUNTER,
-    TOUCHED_COUNTER,
     TRIAL_FAULTS_COUNTER,
     Effect,
     Run,
@@ -98,7 +98,7 @@ def find_kubelet_probes_hit(task: Task, runs: Iterable[Run]) -> KubeletProbesHit
         has_tls_probes = any(probe.tls for pod in step.pods_on(run.node) for probe in pod.probes)
         hits_probes = (
             has_tls_probes
-            and KUBELET_PROBES_SAFETY_NET not in step.disarmed_safety_nets
+            and KUBELET_PROBES_SAFEGUARD not in step.disabled_safeguards
             and any(fault.type in PROXY_FAULTS for fault in step.faults)
         )
         if hits_probes and run.effects:
@@ -195,12 +195,12 @@ class _FinishedTaskFields(Struct, rename="camel"):
 
     @property
     def is_scan_without_faults(self) -> bool:
-        """Whether the task is a scan that was canceled before its first fault. Missing counters do not prove that."""
+        """Whether the task is a scan that was cancelled before its first fault. Missing counters do not prove that."""
         effects = [effect for step in self.steps if SCAN in step.faults for effect in step.effects]
         return (
             self.status is TaskStatus.CANCELLED
             and bool(effects)
-            and all(effect.get(TOUCHED_COUNTER) == 0 and TRIAL_FAULTS_COUNTER not in effect for effect in effects)
+            and all(effect.get(AFFECTED_COUNTER) == 0 and TRIAL_FAULTS_COUNTER not in effect for effect in effects)
         )
 
     @property

@@ -229,7 +229,7 @@ def _timeout_ms(task: Task, probe: ResolvedProbe) -> float:
 def _latency_limit_ms(probe: ResolvedProbe) -> float:
     """Return the response time at which a request misses the probe's objective, or infinity if there is none."""
     limits = probe.expect.get("latency") or probe.expect
-    return float(limits.get("belowMs") or inf)
+    return float(limits.get("maxLatencyMs") or inf)
 
 
 def _timing(measurement: Measurement, probe: ResolvedProbe, timeout_ms: float) -> _Timing:

@@ -43,7 +43,7 @@ class Stressor(Protocol):
         ...
 
     def effect(self) -> dict[str, int]:
-        """Return the counters so far. The counter `touched` is zero if the stressor has consumed nothing."""
+        """Return the counters so far. The counter `affected` is zero if the stressor has consumed nothing."""
         ...
 
 

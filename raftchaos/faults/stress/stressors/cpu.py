@@ -46,11 +46,11 @@ class CpuStressor(SubprocessStressor):
     def effect(self) -> dict[str, int]:
         """Return the counters of CPU time.
 
-        `asked` is the requested time and `reached` is the consumed time, both in milliseconds. `touched` is the
+        `requested` is the requested time and `reached` is the consumed time, both in milliseconds. `affected` is the
         consumed time in seconds, rounded up.
         """
         consumed_ms = process_tree.descendants_cpu_ms()
-        return {"asked": self._requested_cpu_ms, "reached": consumed_ms, "touched": (consumed_ms + 999) // 1000}
+        return {"requested": self._requested_cpu_ms, "reached": consumed_ms, "affected": (consumed_ms + 999) // 1000}
 
     def _burn(self) -> None:
         """Alternate forever between spinning and sleeping, to use the requested fraction of one CPU."""

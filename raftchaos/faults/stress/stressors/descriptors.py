@@ -54,5 +54,5 @@ class DescriptorStressor:
             os.close(self._fds.pop())
 
     def effect(self) -> dict[str, int]:
-        """Return the requested number of open files (`asked`) and the peak number (`reached` and `touched`)."""
-        return {"asked": self._count, "reached": self._peak_count, "touched": self._peak_count}
+        """Return the requested number of open files (`requested`) and the peak number (`reached` and `affected`)."""
+        return {"requested": self._count, "reached": self._peak_count, "affected": self._peak_count}

@@ -42,9 +42,9 @@ class DiskIoStressor(SubprocessStressor):
         )
 
     def effect(self) -> dict[str, int]:
-        """Return the bytes that the processes have read from and written to the disk. `touched` is their sum."""
+        """Return the bytes that the processes have read from and written to the disk. `affected` is their sum."""
         read, written = process_tree.total_disk_bytes()
-        return {"read_bytes": read, "written_bytes": written, "touched": read + written}
+        return {"read_bytes": read, "written_bytes": written, "affected": read + written}
 
     def _write_and_read_forever(self, worker_index: int) -> None:
         block = os.urandom(_BLOCK_BYTES)

@@ -90,10 +90,10 @@ class DiskSpaceStressor:
     def effect(self) -> dict[str, int]:
         """Return the stressor's counters, in bytes.
 
-        `asked` is the target size, capped at the space that could be filled at the start. `reached` and `touched` both
-        hold the most space that the file has occupied.
+        `requested` is the target size, capped at the space that could be filled at the start. `reached` and `affected`
+        both hold the most space that the file has occupied.
         """
-        return {"asked": self._achievable_bytes, "reached": self._peak_bytes, "touched": self._peak_bytes}
+        return {"requested": self._achievable_bytes, "reached": self._peak_bytes, "affected": self._peak_bytes}
 
     def _shrink(self, size: int) -> None:
         os.ftruncate(self._fd, size)

@@ -129,8 +129,8 @@ class FaketimeStressor:
             time.sleep(_POLL_INTERVAL_SECONDS)
 
     def effect(self) -> dict[str, int]:
-        """Return the counters `touched` and `processes`. Both hold how many processes have seen the shifted clock."""
-        return {"touched": len(self._affected_pids), "processes": len(self._affected_pids)}
+        """Return the counters `affected` and `processes`. Both hold how many processes have seen the shifted clock."""
+        return {"affected": len(self._affected_pids), "processes": len(self._affected_pids)}
 
     def _environment(self) -> dict[str, str]:
         """Return the environment variables that load and configure libfaketime.

@@ -25,13 +25,13 @@ class MemoryStressor:
     """A stressor that allocates memory in chunks.
 
     The parameter `bytes` is the amount to allocate, and `floor` is the amount that must remain available. The parameter
-    `asked` is the amount that reports show as the goal. `effect` returns it unchanged, and it does not influence the
-    allocation.
+    `requested` is the amount that reports show as the goal. `effect` returns it unchanged, and it does not influence
+    the allocation.
     """
 
     def __init__(self, parameters: Mapping[str, Any]) -> None:
         self._target_bytes = int(parameters["bytes"])
-        self._goal_bytes = int(parameters["asked"])
+        self._goal_bytes = int(parameters["requested"])
         self._floor_bytes = int(parameters["floor"])
         self._chunks: list[mmap.mmap] = []
         self._held_bytes = 0
@@ -66,8 +66,8 @@ class MemoryStressor:
             self._release_chunk()
 
     def effect(self) -> dict[str, int]:
-        """Return the goal (`asked`) and the peak amount of memory (`reached` and `touched`), in bytes."""
-        return {"asked": self._goal_bytes, "reached": self._peak_bytes, "touched": self._peak_bytes}
+        """Return the goal (`requested`) and the peak amount of memory (`reached` and `affected`), in bytes."""
+        return {"requested": self._goal_bytes, "reached": self._peak_bytes, "affected": self._peak_bytes}
 
     def _allocate_chunk(self, size: int) -> None:
         chunk = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)

@@ -1,7 +1,7 @@
 """The `disk_fill` fault: a file system on the node runs low on space.
 
 A safety check named `selfHarm` protects the root file system, and those on which the *peer* (the raftchaos process on
-the node) keeps its data and logs. An experiment can *disarm* that check, that is, switch it off.
+the node) keeps its data and logs. An experiment can disable that check.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ FAULT = FaultType(
     type="disk_fill",
     kind="continuous",
     parameters=DiskFillParameters,
-    summary="a file system is almost filled; to fill the root file system or the peer's own, disarm selfHarm",
+    summary="a file system is almost filled; to fill the root file system or the peer's own, disable selfHarm",
     symptom="overloaded",
     revert_seconds=1.5,
     activity_phrase="while filling the disk",

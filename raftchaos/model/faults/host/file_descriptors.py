@@ -20,7 +20,7 @@ class FileDescriptorsParameters(ProcessSelection):
     open.
     """
 
-    leave: Annotated[
+    leave_free: Annotated[
         int,
         Meta(ge=0, le=_MAX_DESCRIPTORS),
         "Number of additional files that each selected process may open, enforced through its soft limit; default 0.",

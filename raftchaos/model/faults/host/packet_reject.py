@@ -12,7 +12,7 @@ from raftchaos.model.schema.violations import FieldConflict, Violation
 class PacketRejectParameters(NetworkParameters):
     """Rejects packets. The sender gets an immediate error, as from a closed port or a firewall."""
 
-    answer: Annotated[
+    reject_with: Annotated[
         Literal["tcpReset", "portUnreachable", "hostUnreachable", "adminProhibited"],
         "The error that the sender gets: tcpReset (the default; TCP only), or one of the ICMP messages "
         "portUnreachable, hostUnreachable and adminProhibited. On this node, TCP senders notice an ICMP message only "
@@ -24,7 +24,7 @@ class PacketRejectParameters(NetworkParameters):
     ] = "both"
 
     def validate(self) -> Violation | None:
-        if self.answer == "tcpReset" and self.protocol not in (None, "tcp"):
+        if self.reject_with == "tcpReset" and self.protocol not in (None, "tcp"):
             return FieldConflict("an ICMP message such as portUnreachable, since tcpReset applies only to TCP")
         return super().validate()
 

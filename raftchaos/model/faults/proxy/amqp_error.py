@@ -22,7 +22,7 @@ class AmqpErrorParameters(ConnectionFaultParameters):
         AmqpErrorName,
         "connection_close (the default): 320 CONNECTION_FORCED, as when the broker shuts down; channel_close: channels "
         "with consumers get 406 PRECONDITION_FAILED, as after a consumer timeout, and a selected call that names a "
-        "queue or an exchange gets 404 NOT_FOUND; consumer_cancel: consumers are canceled, as when their queue is "
+        "queue or an exchange gets 404 NOT_FOUND; consumer_cancel: consumers are cancelled, as when their queue is "
         "deleted; blocked: a connection that publishes is not read until the fault ends, as during a memory alarm; "
         "nack: publishes are dropped, as by a full queue, and only channels with publisher confirms are told.",
     ] = "connection_close"

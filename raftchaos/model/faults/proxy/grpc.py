@@ -107,7 +107,7 @@ class GrpcParameters(ProxyParameters):
         "Which messages are counted or delayed: downstream (from the service, the default), upstream (from the "
         "client), or both.",
     ] = "downstream"
-    name_fault: Annotated[
+    add_fault_header: Annotated[
         bool, "Whether to add the response metadata raftchaos-fault, which names the fault; default false."
     ] = False
 

@@ -60,13 +60,14 @@ class HttpErrorParameters(RequestFaultParameters):
     pattern: Annotated[
         Literal["random", "burst", "sequential"],
         "Which requests fail. random (the default): each request fails with the given probability; burst: with that "
-        "probability, a request starts a burst of errorsInRow errors; sequential: the first errorsInRow requests of "
+        "probability, a request starts a burst of consecutiveErrors errors; sequential: the first "
+        "consecutiveErrors requests of "
         "each client fail, and later ones pass.",
     ] = "random"
-    errors_in_row: Annotated[
+    consecutive_errors: Annotated[
         Count, "Number of consecutive errors when `pattern` is burst or sequential; default 3."
     ] = 3
-    passes_in_row: Annotated[
+    consecutive_passes: Annotated[
         Count | None,
         "Number of requests that pass before the errors begin again when `pattern` is sequential; if omitted, the "
         "errors do not repeat.",
@@ -91,8 +92,8 @@ class HttpErrorParameters(RequestFaultParameters):
             return ExclusiveFields(("statusCode", "statusCodes"))
         if self.provider is not None and (self.body is not None or self.content_type is not None):
             return FieldConflict("either provider or a custom body and contentType, not both")
-        if self.passes_in_row is not None and self.pattern != "sequential":
-            return FieldConflict("passesInRow only with pattern: sequential")
+        if self.consecutive_passes is not None and self.pattern != "sequential":
+            return FieldConflict("consecutivePasses only with pattern: sequential")
         return None
 
     @classmethod

@@ -101,7 +101,7 @@ class Channel:
     """The publishes, or None if the channel is not in confirm mode."""
     requests: deque[Request] = field(default_factory=lambda: deque(maxlen=limits.MAX_OPEN_CALLS))
     consumer_tags: set[str] = field(default_factory=set)
-    canceled_tags: dict[str, bool] = field(default_factory=dict)
+    cancelled_tags: dict[str, bool] = field(default_factory=dict)
     """The consumers that a fault has asked the broker to cancel, each with whether the client has yet to be told."""
     forced_close: ForcedClose | None = None
 

@@ -476,7 +476,7 @@ class AmqpFilter(ProtocolFilter):
         channel = self._session.change_channel(number)
         for tag in sorted(channel.consumer_tags):
             self._session.remove_consumer(channel, tag)
-            channel.canceled_tags[tag] = True
+            channel.cancelled_tags[tag] = True
             self._to_broker.insert(number, Basic.Cancel(tag))
 
     def _continues_error(self, fragment: Fragment, method_class: type[Method], channel: Channel, now: float) -> bool:
@@ -495,12 +495,12 @@ class AmqpFilter(ProtocolFilter):
             reply = commands.Channel.CloseOk() if forced_close.error is None else forced_close.error
             self._to_client.insert(number, reply, call)
             return True
-        if channel.canceled_tags and (method_class is Basic.Cancel or method_class is Basic.CancelOk):
+        if channel.cancelled_tags and (method_class is Basic.Cancel or method_class is Basic.CancelOk):
             tag = str(fragment.decode(method_class)["consumer_tag"])
-            if tag in channel.canceled_tags and method_class is Basic.Cancel:
-                channel.canceled_tags[tag] = False
-            elif tag in channel.canceled_tags:
-                if channel.canceled_tags.pop(tag):
+            if tag in channel.cancelled_tags and method_class is Basic.Cancel:
+                channel.cancelled_tags[tag] = False
+            elif tag in channel.cancelled_tags:
+                if channel.cancelled_tags.pop(tag):
                     self._to_client.insert(number, Basic.Cancel(tag, nowait=True))
                 return True
         return False

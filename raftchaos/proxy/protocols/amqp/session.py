@@ -65,7 +65,7 @@ class Session:
         """Whether a fault has left client and broker with different views of a channel."""
         return any(
             channel.forced_close is not None
-            or channel.canceled_tags
+            or channel.cancelled_tags
             or (channel.confirms is not None and channel.confirms.is_renumbering)
             for channel in self._changed_channels.values()
         )

@@ -46,7 +46,7 @@ HEAD: Final = "head"
 BODY: Final = "body"
 RAW: Final = "raw"
 _VERSION_PREFIX: Final = b"HTTP/1."
-UNPARSED_OTHER_COUNTER: Final = "unfollowed_other"
+UNPARSED_OTHER_COUNTER: Final = "unparsed_http"
 """The name of the counter for requests that are not parsed because they follow non-HTTP data."""
 _LAST_CHUNK: Final = b"0\r\n\r\n"
 

@@ -98,19 +98,19 @@ class HttpParseError(ValueError):
 class AmbiguousLengthError(HttpParseError):
     """Two parsers could disagree about the length of the message."""
 
-    counter = "unfollowed_size"
+    counter = "ambiguous_length"
 
 
 class AmbiguousLineEndingError(HttpParseError):
     """Two parsers could disagree about where the lines of the message end."""
 
-    counter = "unfollowed_lines"
+    counter = "ambiguous_line_breaks"
 
 
 class HeadTooLongError(HttpParseError):
     """The head exceeds the buffer limit."""
 
-    counter = "unfollowed_long"
+    counter = "head_too_long"
 
 
 class RequestHead(Struct, frozen=True):

@@ -27,7 +27,7 @@ from raftchaos.proxy.protocols.http1.content_coding import (
 from raftchaos.proxy.protocols.http1.parser import Body, ChunkedBody, RequestHead, ResponseHead
 
 FAULT_NAME_HEADER = b"Raftchaos-Fault"
-"""The response header that names the injected fault. It is added if the fault's parameter `nameFault` is set."""
+"""The response header that names the injected fault. It is added if the fault's parameter `addFaultHeader` is set."""
 _LAST_CHUNK = b"0\r\n\r\n"
 _PARTIAL_CONTENT: Final = 206
 _BODY_SPECIFIC_HEADERS: Final = (

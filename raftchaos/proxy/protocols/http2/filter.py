@@ -158,7 +158,7 @@ class Http2Filter(ProtocolFilter):
             return
         if status:
             self._calls.complete(stream.call, self._now, status=status)
-        if not stream.canceled_by_client:
+        if not stream.cancelled_by_client:
             self.stats.current_second.record_request(stream.head, status, self._now - stream.started_at)
             # `sampled` says whether the stream is in the share of clients that a fault selects. It is None if no fault
             # that selects such a share has seen the stream.

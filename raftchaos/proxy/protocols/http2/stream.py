@@ -121,7 +121,7 @@ class Http2Stream:
     __slots__ = (
         "action",
         "call",
-        "canceled_by_client",
+        "cancelled_by_client",
         "closed",
         "delay_queues",
         "head",
@@ -159,7 +159,7 @@ class Http2Stream:
         """The time at which the client finished sending, or `NEVER`."""
         self.status = 0
         """The HTTP status or its equivalent for gRPC, or 0 while there is none."""
-        self.canceled_by_client = False
+        self.cancelled_by_client = False
         """Whether the client reset the stream after the response began. Streaming calls often end that way."""
         self.response_header_blocks = 0
         """The number of header blocks received from the server."""
@@ -193,7 +193,7 @@ class Http2Stream:
         """Handle an RST_STREAM frame. Unless the response was already complete, this clears the status."""
         if not self.closed[DOWNSTREAM]:
             self.status = 0
-            self.canceled_by_client = by_client and self.response_header_blocks > 0
+            self.cancelled_by_client = by_client and self.response_header_blocks > 0
 
     @property
     def is_grpc(self) -> bool:

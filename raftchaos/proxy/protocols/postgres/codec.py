@@ -214,7 +214,7 @@ def encode_execute(portal: bytes) -> bytes:
 def encode_named_execution(name: bytes, sql: bytes) -> bytes:
     """Return Close, Parse, Bind, Execute and two more Close messages, which run a statement and leave nothing of it.
 
-    The first Close removes what an earlier execution has left if it was canceled.
+    The first Close removes what an earlier execution has left if it was cancelled.
     """
     close_statement = encode_message(b"C", b"S" + name + b"\0")
     parse = encode_message(b"P", name + b"\0" + sql + b"\0" + bytes(2))

@@ -143,8 +143,8 @@ def _headers_without(headers: Headers, pending_names: set[str]) -> Headers:
 
 
 def _without_latency_limit(step: SequenceRequest) -> SequenceRequest:
-    """Remove `belowMs`. A scan delays calls on purpose, and judges the duration of a request itself."""
-    return step if step.expect is None else replace(step, expect=replace(step.expect, below_ms=None))
+    """Remove `maxLatencyMs`. A scan delays calls on purpose, and judges the duration of a request itself."""
+    return step if step.expect is None else replace(step, expect=replace(step.expect, max_latency_ms=None))
 
 
 def without_duplicates(requests: Iterable[DeclaredRequest]) -> list[DeclaredRequest]:

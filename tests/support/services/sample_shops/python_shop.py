@@ -75,7 +75,7 @@ class Shop:
                 try:
                     yield connection
                 except TimeoutError:
-                    connection.terminate()  # The pool would otherwise wait until the query has been canceled.
+                    connection.terminate()  # The pool would otherwise wait until the query has been cancelled.
                     raise
         except DATABASE_ERRORS:
             await self.pool.expire_connections()

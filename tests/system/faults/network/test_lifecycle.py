@@ -30,18 +30,18 @@ async def test_faults_compose_and_are_reverted_independently(hosts: TwoHosts, ma
     await partition.revert()
     assert await connects(hosts)
     assert (await measure_network(hosts, "connect", host=SERVER_IPV6, port=PORT))["said"] == "ConnectionRefusedError"
-    assert (await reject.revert())["touched"] == 1
+    assert (await reject.revert())["affected"] == 1
 
 
 async def test_a_pulse_counts_each_time(hosts: TwoHosts, make: FaultFactory) -> None:
     fault = make("partition", hosts=SERVER_IPV4)
     await fault.inject()
     await measure_network(hosts, "datagrams", host=SERVER_IPV4, port=PORT, count=3)
-    assert (await fault.revert())["touched"] == 3
+    assert (await fault.revert())["affected"] == 3
     await fault.again()
     await measure_network(hosts, "datagrams", host=SERVER_IPV4, port=PORT, count=2)
-    assert (await fault.revert())["touched"] == 2
-    assert (await fault.revert())["touched"] == 2, "idempotent"
+    assert (await fault.revert())["affected"] == 2
+    assert (await fault.revert())["affected"] == 2, "idempotent"
 
 
 @pytest.mark.parametrize("name", ["partition", "network_bandwidth"])
@@ -50,9 +50,9 @@ async def test_the_reaper_reverts_a_fault_from_its_undo_plan(hosts: TwoHosts, ma
     fault = make(name, hosts=SERVER_IPV4, interface="wire")
     await fault.inject()
     await measure_network(hosts, "connect", host=SERVER_IPV4, port=PORT)
-    assert fault.reap()["touched"] > 0
+    assert fault.reap()["affected"] > 0
     assert hosts.look() == before
-    assert fault.reap()["touched"] == 0, "idempotent"
+    assert fault.reap()["affected"] == 0, "idempotent"
 
 
 @pytest.mark.parametrize("name", ["partition", "network_bandwidth"])
@@ -76,13 +76,13 @@ async def test_a_fault_whose_target_is_gone_can_be_reverted(tmp_path: Path, host
     fault = FaultDriver(name, {**namespace, "hosts": TwoHosts.HERE[0], "interface": "wire"}, tmp_path)
     await fault.inject()
     hosts.run("ip", "link", "del", "wire")
-    assert "touched" in await fault.revert()
+    assert "affected" in await fault.revert()
     assert hosts.nft(hosts.there) == ""
     partition = FaultDriver("partition", {**namespace, "hosts": SERVER_IPV4}, tmp_path)
     await partition.inject()
     hosts.close()
-    assert partition.reap() == {"touched": 0}
-    assert (await partition.revert())["touched"] == 0
+    assert partition.reap() == {"affected": 0}
+    assert (await partition.revert())["affected"] == 0
 
 
 async def test_an_interface_that_was_renamed_meanwhile_loses_its_queue(hosts: TwoHosts, make: FaultFactory) -> None:
@@ -151,13 +151,13 @@ async def test_a_fault_on_all_traffic_requires_disarming_self_harm(hosts: TwoHos
     parameters = {"namespace": {"name": hosts.here}, "interface": "wire"}
     with pytest.raises(Refused, match="neither a host nor a port") as refused:
         FaultDriver("partition", parameters, tmp_path).resolve()
-    assert "safety: {disarm: [selfHarm]}" in refused.value.hint
+    assert "safety: {disableSafeguards: [selfHarm]}" in refused.value.hint
     before = hosts.look()
-    disarmed = FaultDriver("partition", parameters, tmp_path, node=NodeContext("here", (), ("selfHarm",)))
-    await disarmed.inject()
+    unguarded = FaultDriver("partition", parameters, tmp_path, node=NodeContext("here", (), ("selfHarm",)))
+    await unguarded.inject()
     assert not await connects(hosts)
     assert not await connects(hosts, SERVER_IPV6)
-    await disarmed.revert()
+    await unguarded.revert()
     assert hosts.look() == before
 
 

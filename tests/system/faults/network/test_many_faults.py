@@ -124,8 +124,8 @@ async def test_each_of_many_faults_reports_its_own_effect(hosts: TwoHosts, make:
     await measure_network(hosts, "datagrams", host=SERVER_IPV4, port=PORT + 1, count=3)
     plans = [UndoRecord(str(number), 0, "continuous", tuple(fault.plan)) for number, fault in enumerate(faults)]
     with UndoPass() as undo_pass:
-        touched = [effects[0]["touched"] for _, effects, _ in undo_pass.undo_all(plans)]
-    assert touched == [0, 3, 0]
+        affected = [effects[0]["affected"] for _, effects, _ in undo_pass.undo_all(plans)]
+    assert affected == [0, 3, 0]
 
 
 async def test_faults_are_installed_in_batches_and_an_invalid_one_harms_no_other(hosts: TwoHosts) -> None:

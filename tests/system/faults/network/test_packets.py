@@ -26,9 +26,9 @@ async def test_a_partition_is_silent_counted_and_ends(hosts: TwoHosts, make: Fau
     assert await fault.seen() == list(fault.targets)
     lost = await measure_network(hosts, "datagrams", host=host, port=PORT, count=20)
     assert lost == {"sent": 20, "back": 0, "errors": []}, "the sender gets no error"
-    assert await fault.effects() | {"bytes": 0} == {"touched": 20, "packets_out": 20, "packets_in": 0, "bytes": 0}
+    assert await fault.effects() | {"bytes": 0} == {"affected": 20, "packets_out": 20, "packets_in": 0, "bytes": 0}
     assert (await measure_network(hosts, "connect", host=host, port=PORT))["said"] == "TimeoutError"
-    assert (await fault.revert())["touched"] >= 21
+    assert (await fault.revert())["affected"] >= 21
     assert await connects(hosts, host)
     assert await fault.seen() == []
 
@@ -89,7 +89,7 @@ async def test_the_counts_of_a_cancelled_revert_are_kept(hosts: TwoHosts, make: 
     reverting.cancel()
     with pytest.raises(asyncio.CancelledError):
         await reverting
-    assert (await fault.revert())["touched"] >= 1
+    assert (await fault.revert())["affected"] >= 1
 
 
 async def test_the_kernel_ends_a_fault_when_its_lease_expires(hosts: TwoHosts, make: FaultFactory) -> None:
@@ -166,7 +166,7 @@ async def test_the_loss_rate_is_as_configured(hosts: TwoHosts, make: FaultFactor
     effect = await fault.effects()
     assert measurement["errors"] == []
     assert 0.25 < 1 - measurement["back"] / 2000 < 0.35
-    assert effect["touched"] == 2000 - measurement["back"]
+    assert effect["affected"] == 2000 - measurement["back"]
     assert effect["passed"] == measurement["back"]
 
 
@@ -189,14 +189,14 @@ async def test_a_reset_refuses_at_once(hosts: TwoHosts, make: FaultFactory) -> N
     measurement = await measure_network(hosts, "connect", host=SERVER_IPV4, port=PORT)
     assert measurement["said"] == "ConnectionRefusedError"
     assert measurement["seconds"] < 0.3
-    assert (await fault.revert())["touched"] == 1
+    assert (await fault.revert())["affected"] == 1
 
 
 @pytest.mark.parametrize(
     ("answer", "expected"), [("portUnreachable", "ConnectionRefusedError"), ("hostUnreachable", "OSError")]
 )
 async def test_a_rejection_with_icmp(hosts: TwoHosts, make: FaultFactory, answer: str, expected: str) -> None:
-    fault = make("packet_reject", hosts=[SERVER_IPV4, SERVER_IPV6], answer=answer, direction="outgoing")
+    fault = make("packet_reject", hosts=[SERVER_IPV4, SERVER_IPV6], rejectWith=answer, direction="outgoing")
     await fault.inject()
     for host in (SERVER_IPV4, SERVER_IPV6):
         measurement = await measure_network(hosts, "connect", host=host, port=PORT, timeout=3.0)
@@ -221,7 +221,7 @@ async def test_names_cannot_be_looked_up(hosts: TwoHosts, make: FaultFactory) ->
     await silent.inject()
     assert await measure_network(hosts, "ask_dns", server=SERVER_IPV4, name="a.test") == {"error": "TimeoutError"}
     assert await connects(hosts)
-    assert (await silent.revert())["touched"] == 1
+    assert (await silent.revert())["affected"] == 1
     refused = make("dns_failure", mode="refused", servers=SERVER_IPV4)
     await refused.inject()
     assert await measure_network(hosts, "ask_dns", server=SERVER_IPV4, name="a.test") == {"error": "PermissionError"}
@@ -229,4 +229,4 @@ async def test_names_cannot_be_looked_up(hosts: TwoHosts, make: FaultFactory) ->
         "error": "ConnectionRefusedError"
     }
     assert (await measure_network(hosts, "ask_dns", server=SERVER_IPV6, name="a.test"))["code"] == 0, "another server"
-    assert (await refused.revert())["touched"] == 2
+    assert (await refused.revert())["affected"] == 2

@@ -81,7 +81,9 @@ class PodEnvironment:
         self.namespace = netns.named_namespace(hosts.here)
         self.volume = outbound_redirect.certificate_volume(POD)
         self.volume.mkdir(parents=True)
-        result = CliRunner().invoke(command.trust, [PAY, MAIL, "--volume", str(self.volume), "--ca", str(provider)])
+        result = CliRunner().invoke(
+            command.trust, [PAY, MAIL, "--volume", str(self.volume), "--ca-file", str(provider)]
+        )
         assert result.exit_code == 0, result.exception
         # Loading the certificates can take a second, which is as long as the proxy waits for a handshake to begin.
         self.context = ssl.create_default_context(cafile=self.volume / "trusted" / "ca-certificates.crt")
@@ -174,7 +176,7 @@ async def test_only_calls_to_the_host_fail(world: PodEnvironment) -> None:
     await mail.inject()
     pooled = world.connect(MAIL)
     assert ({get_status(pooled) for _ in range(3)}, world.request(), world.request(OTHER)) == ({200, 429}, 503, 200)
-    assert (await pay.revert())["touched"] == 3
+    assert (await pay.revert())["affected"] == 3
     assert (get_status(pooled), world.request(pinned=True)) == (429, 200)
 
 
@@ -195,7 +197,7 @@ async def test_a_pool_loses_its_idle_connections_and_no_call(world: PodEnvironme
     response = asyncio.create_task(asyncio.to_thread(lambda: opened_during_fault[0].getresponse().status))
     effect = await fault.revert()
     assert (await response, [is_closed(connection) for connection in opened_during_fault]) == (200, [True, True])
-    assert (effect["closed_before"], {"escaped", "cut_at_end"} & effect.keys()) == (2, set())
+    assert (effect["closed_before"], {"not_redirected", "cut_at_end"} & effect.keys()) == (2, set())
 
 
 async def test_the_run_reports_connections_that_escape_the_fault(world: PodEnvironment) -> None:
@@ -224,7 +226,7 @@ async def test_a_pod_that_pins_the_certificate_reaches_its_provider_and_the_run_
     with pytest.raises(ssl.SSLCertVerificationError):
         world.request(pinned=True)
     async with asyncio.timeout(10):
-        while not (await fault.effects()).get("unread_pinned"):  # noqa: ASYNC110 - another process counts it
+        while not (await fault.effects()).get("pinned_certificate"):  # noqa: ASYNC110 - another process counts it
             await asyncio.sleep(0.02)
     assert [world.request(pinned=True) for _ in range(3)] == [200] * 3
     coverage = Coverage.from_effect(await fault.revert())
@@ -287,5 +289,5 @@ async def test_the_lease_and_the_undo_plan_end_a_fault_without_the_main_process(
     assert not netns.call_in(world.namespace, lambda: nftables.renew(step["table"], [step["name"]], 0.001))
     wait_until(lambda: "expires" not in world.hosts.nft(), 10, "the lease has ended for the kernel")
     assert (get_status(pooled), world.request(pinned=True)) == (200, 200)
-    assert fault.reap()["touched"] == 1
+    assert fault.reap()["affected"] == 1
     assert (is_closed(pooled), world.hosts.look(), list(world.host.data_dir.glob("faults/*"))) == (True, before, [])

@@ -34,7 +34,7 @@ async def test_outgoing_traffic_is_limited_to_the_configured_rate(hosts: TwoHost
     assert 400_000 * 0.8 < rate < 400_000 * 1.02, "headers count, too"
     assert (await fault.effects())["bytes"] > 900_000
     assert await measure_network(hosts, "push", host=SERVER_IPV6, port=PORT, seconds=0.5) > 1_000_000, "another host"
-    assert (await fault.revert())["touched"] > 0
+    assert (await fault.revert())["affected"] > 0
 
 
 @pytest.mark.timing
@@ -53,7 +53,7 @@ async def test_a_limit_above_the_traffic_touches_nothing(hosts: TwoHosts, make: 
     assert await connects(hosts)
     effect = await fault.revert()
     assert effect["bytes"] > 0
-    assert effect["touched"] == 0
+    assert effect["affected"] == 0
 
 
 @pytest.mark.timing

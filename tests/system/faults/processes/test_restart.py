@@ -47,7 +47,7 @@ async def test_a_restart_by_a_command_is_detected_from_the_processes(stage: Targ
     assert fault.resolve() == ("command:restart-it",)
     await fault.inject()
     assert child.wait(5) == -signal.SIGTERM
-    assert await fault.revert() == {"restarted": 1, "touched": 1}
+    assert await fault.revert() == {"restarted": 1, "affected": 1}
     await forget_and_reap(fault)
 
 
@@ -72,7 +72,7 @@ async def test_a_command_that_does_nothing_has_touched_nothing(stage: TargetProc
         fault = FaultDriver("process_restart", parameters, tmp_path, plugins=tmp_path)
         if name == "idle":
             await fault.inject()
-            assert await fault.revert() == {"restarted": 0, "touched": 0}
+            assert await fault.revert() == {"restarted": 0, "affected": 0}
         else:
             with pytest.raises(InjectionFailed, match="exit code 3"):
                 await fault.inject()
@@ -120,7 +120,7 @@ async def test_a_unit_is_restarted(unit: str, tmp_path: Path) -> None:
     await fault.inject()
     while (await fault.effects())["restarted"] == 0:  # noqa: ASYNC110 - the timeout of the test bounds it
         await asyncio.sleep(0.1)
-    assert await fault.revert() == {"restarted": 1, "touched": 1}
+    assert await fault.revert() == {"restarted": 1, "affected": 1}
     await forget_and_reap(fault)
     assert main_pid(unit) not in (before, "0")
     with pytest.raises(NotFound, match="has no unit"):

@@ -177,4 +177,4 @@ async def test_the_processes_of_a_container(container: Containerd, tmp_path: Pat
     kill = FaultDriver("process_kill", selector, tmp_path)
     await kill.inject()
     await until(lambda: not container.running())
-    assert (await kill.revert())["touched"] == 1
+    assert (await kill.revert())["affected"] == 1

@@ -25,7 +25,7 @@ async def test_every_selected_process_is_killed_and_no_other(stage: TargetProces
     await fault.inject()
     assert [child.wait(5) for child in victims] == [-signal.SIGKILL] * 2
     assert other.poll() is None
-    assert await fault.revert() == {"signalled": 2, "touched": 2}
+    assert await fault.revert() == {"signalled": 2, "affected": 2}
     assert fault.plan == []
 
 
@@ -49,7 +49,7 @@ async def test_a_process_that_reuses_the_pid_is_not_killed(stage: TargetProcesse
     fault.fault._start_ticks["task/1/0/here/1#0", target_name(second)] = 1  # type: ignore[attr-defined]
     fault.targets = (target_name(second),)
     await fault.again()
-    assert await fault.revert() == {"signalled": 0, "touched": 0}
+    assert await fault.revert() == {"signalled": 0, "affected": 0}
     assert second.poll() is None
     assert first.poll() is None
 
@@ -75,7 +75,7 @@ async def test_a_count_selects_processes_by_the_seed(stage: TargetProcesses, tmp
     await fault.inject(seed=1)
     await until(lambda: any(child.poll() is not None for child in children))
     assert sum(child.poll() is None for child in children) == 3
-    assert (await fault.revert())["touched"] == 1
+    assert (await fault.revert())["affected"] == 1
 
 
 # ---- pause
@@ -89,10 +89,10 @@ async def test_a_paused_process_stops_and_resumes(stage: TargetProcesses, tmp_pa
     assert process_state(child) == "T"
     assert process_state(other) in "RS"
     assert await fault.seen() == [target_name(child)]
-    assert (await fault.effects())["touched"] == 1
+    assert (await fault.effects())["affected"] == 1
     effect = await fault.revert()
     assert process_state(child) in "RS"
-    assert (effect["signalled"], effect["touched"]) == (1, 1)
+    assert (effect["signalled"], effect["affected"]) == (1, 1)
     assert await fault.seen() == []
     await fault.again()  # the next pulse
     assert process_state(child) == "T"
@@ -116,13 +116,13 @@ async def test_the_reaper_resumes_a_paused_process(stage: TargetProcesses, tmp_p
     child = stage.start()
     fault = FaultDriver("process_pause", {"commandLine": stage.pattern}, tmp_path)
     await fault.inject()
-    assert fault.reap() == {"signalled": 1, "touched": 1}
+    assert fault.reap() == {"signalled": 1, "affected": 1}
     assert process_state(child) in "RS"
-    assert fault.reap() == {"touched": 0}
+    assert fault.reap() == {"affected": 0}
     child.kill()
     child.wait()
-    assert fault.reap() == {"touched": 0}
-    assert (await fault.revert())["touched"] == 1  # The process was paused nevertheless.
+    assert fault.reap() == {"affected": 0}
+    assert (await fault.revert())["affected"] == 1  # The process was paused nevertheless.
 
 
 async def test_an_already_paused_process_is_refused(stage: TargetProcesses, tmp_path: Path) -> None:

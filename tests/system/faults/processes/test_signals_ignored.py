@@ -34,7 +34,7 @@ def start_process(*command: str) -> subprocess.Popen[bytes]:
 
 
 @pytest.mark.parametrize(
-    ("does", "name", "touched"),
+    ("does", "name", "affected"),
     [
         (IGNORES, "SIGTERM", 0),
         (BLOCKS, "SIGTERM", 0),
@@ -44,15 +44,15 @@ def start_process(*command: str) -> subprocess.Popen[bytes]:
         (IGNORES, "SIGKILL", 1),
     ],
 )
-async def test_only_a_signal_with_an_effect_counts(does: str, name: str, touched: int, tmp_path: Path) -> None:
+async def test_only_a_signal_with_an_effect_counts(does: str, name: str, affected: int, tmp_path: Path) -> None:
     marker = f"{tmp_path}-victim"
     process = start_process(sys.executable, "-c", SLEEPER_SCRIPT, marker, does)
     try:
         fault = FaultDriver("process_kill", {"commandLine": f"*{marker}*", "signal": name}, tmp_path)
         await fault.inject()
         effect = await fault.revert()
-        assert effect["touched"] == touched
-        assert effect.get("ignored", 0) == 1 - touched
+        assert effect["affected"] == affected
+        assert effect.get("signal_ignored", 0) == 1 - affected
     finally:
         process.kill()
         process.communicate()
@@ -69,10 +69,10 @@ async def test_the_first_process_of_a_container_has_no_default_actions(tmp_path:
     try:
         (first,) = psutil.Process(process.pid).children()
         (tmp_path / "pid").write_text(str(first.pid))
-        for name, touched in (("SIGTERM", 0), ("SIGKILL", 1)):
+        for name, affected in (("SIGTERM", 0), ("SIGKILL", 1)):
             fault = FaultDriver("process_kill", {"pidFile": str(tmp_path / "pid"), "signal": name}, tmp_path)
             await fault.inject()
-            assert (await fault.revert())["touched"] == touched
+            assert (await fault.revert())["affected"] == affected
     finally:
         process.send_signal(signal.SIGKILL)
         process.communicate()

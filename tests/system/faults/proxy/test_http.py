@@ -22,11 +22,11 @@ from tests.support.proxy.process_driver import ProxyProcessDriver, read_response
 
 
 async def test_the_first_requests_of_a_client_fail(world: ProxyProcessDriver) -> None:
-    run = await inject(world, "http_error", "web", pattern="sequential", errorsInRow=2)
+    run = await inject(world, "http_error", "web", pattern="sequential", consecutiveErrors=2)
     streams = await world.connect()
     assert [await get(streams) for _ in range(5)] == [503, 503, 200, 200, 200]
     assert len(world.service.seen) == 3
-    assert (await world.process.revert(run))["touched"] == 2
+    assert (await world.process.revert(run))["affected"] == 2
 
 
 @pytest.mark.timing
@@ -38,7 +38,7 @@ async def test_a_delayed_error(world: ProxyProcessDriver) -> None:
     assert 0.6 <= time.monotonic() - begin < 0.6 + SLACK_SECONDS
     assert await get(streams, "/other") == 200
     assert [received.line for received in world.service.seen] == ["GET /other HTTP/1.1"]
-    assert (await world.process.revert(run))["touched"] == 1
+    assert (await world.process.revert(run))["affected"] == 1
 
 
 @pytest.mark.parametrize("ending", ["reset", "close"])
@@ -49,7 +49,7 @@ async def test_http_abort(world: ProxyProcessDriver, ending: str) -> None:
     assert (await reader.readuntil(b"\r\n\r\n")).startswith(b"HTTP/1.1 200")
     assert await reader.readexactly(3) == b"GET"
     assert await wait_for_close(reader) == {"reset": "reset", "close": "closed"}[ending]
-    assert (await world.process.revert(run))["touched"] == 1
+    assert (await world.process.revert(run))["affected"] == 1
 
 
 @pytest.mark.parametrize("target", ["/", "/chunked"])
@@ -70,7 +70,7 @@ async def test_bodies_are_changed_and_the_connection_lives_on(world: ProxyProces
             assert body[0] != original[0]
         else:
             assert body == expected
-        assert (await world.process.revert(run))["touched"] == 1
+        assert (await world.process.revert(run))["affected"] == 1
     streams[1].write(request("GET", target))
     assert (await read_response(streams[0]))[1] == original
     assert world.service.connections == 1
@@ -82,7 +82,7 @@ async def test_headers(world: ProxyProcessDriver) -> None:
     await get(await world.connect(), X_Mine="2", X_Kept="3")
     headers = world.service.seen[-1].headers
     assert (headers["x-injected"], headers["x-kept"], "x-mine" in headers) == ("1", "3", False)
-    assert (await world.process.revert(run))["touched"] == 1
+    assert (await world.process.revert(run))["affected"] == 1
 
 
 @pytest.mark.timing
@@ -96,7 +96,7 @@ async def test_rate_limit(world: ProxyProcessDriver) -> None:
     passed = statuses.count(200)
     assert 15 <= passed <= 20 * elapsed + 3
     assert set(statuses) == {200, 429}
-    assert (await world.process.revert(run))["touched"] == statuses.count(429)
+    assert (await world.process.revert(run))["affected"] == statuses.count(429)
 
 
 async def test_the_same_users_are_in_the_sample_at_every_proxy(world: ProxyProcessDriver) -> None:
@@ -109,7 +109,7 @@ async def test_the_same_users_are_in_the_sample_at_every_proxy(world: ProxyProce
         streams = await world.connect()
         samples.append([await is_affected(streams, user) for user in range(100)])
         effect = await world.process.revert(run)
-        assert (effect["touched"], effect["control"]) == (sum(samples[-1]), 100 - sum(samples[-1]))
+        assert (effect["affected"], effect["control"]) == (sum(samples[-1]), 100 - sum(samples[-1]))
     assert samples[0] == samples[1]
     assert 8 < sum(samples[0]) < 35
 
@@ -175,13 +175,13 @@ async def test_websocket_messages_are_dropped_delayed_and_damaged(
                 received.append(int(await websocket.receive_str(timeout=0.5)))
         effect = await world.process.revert(drop)
         assert received == sorted(set(received))
-        assert 50 - len(received) == effect["touched"] > 5
+        assert 50 - len(received) == effect["affected"] > 5
         slow = await inject(world, "websocket", "app", action="delay", delayMs=400)
         begin = time.monotonic()
         await websocket.send_str("late")
         assert await websocket.receive_str(timeout=5) == "late"
         assert 0.4 <= time.monotonic() - begin < 0.4 + SLACK_SECONDS
-        assert (await world.process.revert(slow))["touched"] == 1
+        assert (await world.process.revert(slow))["affected"] == 1
         await inject(world, "websocket", "app", action="corrupt", direction="upstream")
         await websocket.send_str("hello")
         assert (await websocket.receive(timeout=5)).data != "hello"
@@ -208,7 +208,7 @@ async def test_a_stream_of_events_ends_early_or_stalls(
             assert await response.content.readexactly(len(first_events)) == first_events
             with pytest.raises(TimeoutError):
                 await asyncio.wait_for(response.content.readany(), 1)
-            assert (await world.process.revert(run))["touched"] == 1
+            assert (await world.process.revert(run))["affected"] == 1
             assert await response.content.read() == b"".join(b"data: %d\n\n" % number for number in range(2, 9))
 
 
@@ -225,4 +225,4 @@ async def test_both_ends_of_a_websocket_get_the_close_code(
         assert time.monotonic() < deadline
         await asyncio.sleep(0.02)
     assert app[0][CLOSE_CODES] == [1012]
-    assert (await world.process.revert(run))["touched"] == 1
+    assert (await world.process.revert(run))["affected"] == 1

@@ -37,7 +37,7 @@ async def test_latency_as_the_client_sees_it(world: ProxyProcessDriver, millisec
     effect = await world.process.revert(run)
     assert min(times) >= milliseconds
     assert statistics.median(times) < milliseconds + 5
-    assert (effect["touched"], effect["delayedMs"]) == (60, 60 * milliseconds)
+    assert (effect["affected"], effect["delayedMs"]) == (60, 60 * milliseconds)
     assert await echo_seconds(world) < milliseconds / 1000 + SLACK_SECONDS
 
 
@@ -82,7 +82,7 @@ async def test_slow_close(world: ProxyProcessDriver) -> None:
     writer.write_eof()
     assert await reader.read() == b"\x00"
     assert 0.7 <= time.monotonic() - begin < 0.7 + SLACK_SECONDS
-    assert (await world.process.revert(run))["touched"] == 1
+    assert (await world.process.revert(run))["affected"] == 1
 
 
 async def test_a_blackhole_holds_data_and_delivers_it_after_the_revert(world: ProxyProcessDriver) -> None:
@@ -93,7 +93,7 @@ async def test_a_blackhole_holds_data_and_delivers_it_after_the_revert(world: Pr
         await asyncio.wait_for(reader.read(1), 0.4)
     effect = await world.process.revert(run)
     assert await reader.readexactly(5000) == DATA[:5000]
-    assert (effect["touched"], effect["bytes"]) == (1, 5000)
+    assert (effect["affected"], effect["bytes"]) == (1, 5000)
 
 
 async def test_a_blackhole_closes_the_connection_after_its_timeout(world: ProxyProcessDriver) -> None:
@@ -147,10 +147,10 @@ async def test_corrupt(world: ProxyProcessDriver, mode: str) -> None:
     effect = await world.process.revert(run)
     if mode == "truncation":
         assert len(received) + effect["bytes"] == len(DATA) + 1
-        assert effect["touched"] > 0
+        assert effect["affected"] > 0
     else:
-        assert sum(a != b for a, b in zip(received, b"\x00" + DATA, strict=True)) == effect["touched"]
-        assert 200 < effect["touched"] < 700
+        assert sum(a != b for a, b in zip(received, b"\x00" + DATA, strict=True)) == effect["affected"]
+        assert 200 < effect["affected"] < 700
 
 
 async def idle_connection_outcome(world: ProxyProcessDriver) -> str:
@@ -177,7 +177,7 @@ async def test_connection_refused_closes_the_port_after_the_first_client_and_kee
     writer.write(b"\x00")
     assert await reader.read(1) == b"\x00"
     assert (await world.get())[0] == 200, "the other proxy listens"
-    assert await world.process.revert(run) == {"touched": 1, "connections": 1, "already_open": 1}
+    assert await world.process.revert(run) == {"affected": 1, "connections": 1, "already_open": 1}
     assert world.ports["echo"] in listening_ports()
     assert await echo_seconds(world) < SLACK_SECONDS
 
@@ -188,11 +188,11 @@ async def test_connection_refused_touches_nothing_without_a_client(world: ProxyP
     assert await reader.read(1) == b"\x00"
     first = await inject(world, "connection_refused")
     second = await inject(world, "connection_refused")
-    assert (await world.process.revert(first))["touched"] == 0
+    assert (await world.process.revert(first))["affected"] == 0
     assert await idle_connection_outcome(world) == "reset"
     third = await inject(world, "connection_refused")
-    assert (await world.process.revert(second))["touched"] == 1
-    assert (await world.process.revert(third))["touched"] == 0, "a client that another fault refused does not count"
+    assert (await world.process.revert(second))["affected"] == 1
+    assert (await world.process.revert(third))["affected"] == 0, "a client that another fault refused does not count"
     writer.write(b"\x00")
     assert await reader.read(1) == b"\x00"
     assert await echo_seconds(world) < SLACK_SECONDS
@@ -228,4 +228,4 @@ async def test_connection_limit(world: ProxyProcessDriver) -> None:
             assert await wait_for_close(reader) == "reset"
     held[0][1].close()
     await eventually(lambda: echo_seconds(world))
-    assert (await world.process.revert(run))["touched"] >= 2
+    assert (await world.process.revert(run))["affected"] >= 2

@@ -125,7 +125,7 @@ import json
 from raftchaos.faults.stress import headroom
 from raftchaos.faults.stress.stressors.memory import MemoryStressor
 room = 60 << 20
-load = MemoryStressor({"bytes": 1 << 30, "asked": room, "floor": headroom.available_memory() - room})
+load = MemoryStressor({"bytes": 1 << 30, "requested": room, "floor": headroom.available_memory() - room})
 load.start()
 while not load.work():
     pass
@@ -136,7 +136,7 @@ print(json.dumps(load.effect()))
 def test_a_small_amount_of_free_memory_is_filled_too(limited: CgroupFactory) -> None:
     effect = run_in_cgroup(limited("memory"), sys.executable, "-c", FILL_MEMORY_SCRIPT)
     assert not shortfall("memory_pressure", effect), effect
-    assert effect["reached"] <= effect["asked"]
+    assert effect["reached"] <= effect["requested"]
 
 
 RESOLVE_WORKERS_SCRIPT = """

@@ -70,24 +70,24 @@ async def test_a_process_can_open_no_more_files(make: StressorFaultFactory, open
     await fault.inject()
     assert opener.try_open() == str(errno.EMFILE)
     assert await fault.seen() == [f"process:{pid}"]
-    assert await fault.revert() == {"limited": 1, "touched": 1}
+    assert await fault.revert() == {"limited": 1, "affected": 1}
     assert opener.try_open() == "open"
     await fault.again()
     assert opener.try_open() == str(errno.EMFILE)
-    assert fault.reap() == {"limited": 1, "touched": 1}
+    assert fault.reap() == {"limited": 1, "affected": 1}
     assert read_proc_file(pid, "limits") == before
     opener.close()
-    assert fault.reap() == {"touched": 0}
+    assert fault.reap() == {"affected": 0}
 
 
 async def test_a_limit_that_is_never_reached_touches_nothing(make: StressorFaultFactory, opener: Opener) -> None:
-    fault = make("file_descriptors", commandLine=f"*{opener.script}", leave=100)
+    fault = make("file_descriptors", commandLine=f"*{opener.script}", leaveFree=100)
     fault.resolve()
     await fault.inject()
     assert opener.try_open() == "open"
-    assert await fault.revert() == {"limited": 1, "touched": 0}
+    assert await fault.revert() == {"limited": 1, "affected": 0}
     await fault.again()
-    assert fault.reap() == {"limited": 1, "touched": 0}
+    assert fault.reap() == {"limited": 1, "affected": 0}
 
 
 @pytest.mark.root
@@ -218,4 +218,4 @@ async def test_descriptors_of_the_host_are_held(make: StressorFaultFactory) -> N
     assert fault.resolve() == ("descriptors",)
     await fault.inject()
     await until(lambda: any(process.num_fds() >= 500 for process in stressor_process_tree(fault)))
-    assert await fault.revert() == {"asked": 500, "reached": 500, "touched": 500}
+    assert await fault.revert() == {"requested": 500, "reached": 500, "affected": 500}

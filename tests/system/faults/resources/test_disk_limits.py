@@ -48,19 +48,19 @@ def ext4(folder: Path, *options: str) -> str:
     return str(image)
 
 
-async def test_the_disk_of_the_host_or_the_peer_is_filled_only_if_self_harm_is_disarmed(tmp_path: Path) -> None:
+async def test_the_disk_of_the_host_or_the_peer_is_filled_only_if_self_harm_is_disabled(tmp_path: Path) -> None:
     fault = FaultDriver("disk_fill", {"path": str(tmp_path)}, tmp_path)
     with pytest.raises(Refused, match=r"would take 1 GiB of .* which holds .*this peer's data") as refused:
         fault.resolve()
-    assert f"disarm: [{SELF_HARM}]" in refused.value.hint
-    disarmed = FaultDriver(
+    assert f"disableSafeguards: [{SELF_HARM}]" in refused.value.hint
+    unguarded = FaultDriver(
         "disk_fill",
         {"path": str(tmp_path), "bytes": 8 * MEBIBYTE},
         tmp_path,
         node=NodeContext("here", (), (SELF_HARM,)),
     )
-    await disarmed.inject()
-    assert (await disarmed.revert())["reached"] >= 8 * MEBIBYTE
+    await unguarded.inject()
+    assert (await unguarded.revert())["reached"] >= 8 * MEBIBYTE
 
 
 @pytest.mark.root

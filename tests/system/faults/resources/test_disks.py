@@ -32,7 +32,7 @@ async def test_a_disk_is_filled_up_to_its_reserve(small_disk: Path, make: Stress
     taken = before - free_bytes(small_disk)
     effect = await fault.revert()
     assert abs(effect["reached"] - taken) < 2 * MEBIBYTE
-    assert effect["touched"] > 0
+    assert effect["affected"] > 0
     assert abs(free_bytes(small_disk) - before) < MEBIBYTE
     assert sorted(os.listdir(small_disk)) == names
 
@@ -94,7 +94,7 @@ async def test_a_disk_is_kept_busy(make: StressorFaultFactory, by: str, tmp_path
     measured = written()
     effect = await fault.revert()
     assert effect["written_bytes"] > measured * 0.7
-    assert effect["touched"] >= effect["written_bytes"]
+    assert effect["affected"] >= effect["written_bytes"]
     assert not list(folder.iterdir())
 
 
@@ -120,7 +120,7 @@ async def test_writes_are_throttled(
     assert await fault.seen() == [target]
     effect = await fault.revert()
     assert effect["written_bytes"] >= 3 * MEBIBYTE
-    assert effect["touched"] > 0
+    assert effect["affected"] > 0
     assert (group / "io.max").read_text() == before
     process.seconds()  # Finish the write that was throttled.
     assert process.seconds() < throttled_seconds / 2

@@ -65,7 +65,7 @@ async def test_cpu_time_is_burnt_and_counted(make: StressorFaultFactory, by: str
     effect = await fault.revert()
     assert all_exited(processes)
     assert measured * 1000 * 0.7 < effect["reached"] < measured * 1000 * 1.5 + 500
-    assert effect["touched"] >= 1
+    assert effect["affected"] >= 1
     assert await fault.seen() == []
 
 
@@ -132,7 +132,7 @@ async def test_the_reaper_ends_a_stressor_by_its_plan_and_counts_the_same(make: 
     effect = fault.reap()
     assert all_exited(processes)
     assert abs(effect["reached"] / 1000 - measured) < 0.5 + measured / 2
-    assert fault.reap()["touched"] == 0  # nothing is left to do
+    assert fault.reap()["affected"] == 0  # nothing is left to do
 
 
 MAIN_SCRIPT = """
@@ -196,7 +196,7 @@ async def test_memory_is_held_and_given_back(make: StressorFaultFactory) -> None
     assert holder.memory_info().rss < 270 * MEBIBYTE
     assert read_proc_file(holder.pid, "oom_score_adj") == "1000\n"
     effect = await fault.revert()
-    assert effect == dict.fromkeys(("asked", "reached", "touched"), 210 * MEBIBYTE)
+    assert effect == dict.fromkeys(("requested", "reached", "affected"), 210 * MEBIBYTE)
     assert all_exited([holder])
 
 
@@ -244,7 +244,7 @@ async def test_a_stressor_has_its_own_cgroup(
     assert members == {process.pid for process in stressor_process_tree(fault)}
     # This simulates a worker that has lost the stressor's token.
     (group / "cgroup.procs").write_text(str(stranger.pid))
-    assert fault.reap()["touched"] > 0
+    assert fault.reap()["affected"] > 0
     assert stranger.wait(5) == -signal.SIGKILL
     await until(lambda: not group.exists())
 

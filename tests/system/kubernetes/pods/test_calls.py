@@ -87,7 +87,7 @@ def test_a_pod_sees_its_provider_fail(shop: PodShop, pods: PodCluster) -> None:
     step["parameters"] = {"calls": HOST, "statusCode": 503}
 
     def preview(**impersonation: object) -> str:
-        body = {"document": pod_experiment([step], **CHECKOUT), "mandate": impersonation}
+        body = {"document": pod_experiment([step], **CHECKOUT), "impersonation": impersonation}
         return json.dumps(shop.peer("POST", "/api/v1/tasks/preview", body))
 
     try:
@@ -106,7 +106,7 @@ def test_a_pod_sees_its_provider_fail(shop: PodShop, pods: PodCluster) -> None:
         target = f"proxy:{pod['metadata']['name']}.{NAMESPACE}:{HOST}"
         assert ([fault["target"] for fault in listed["faults"]], listed["silent"]) == ([target], {})
         (effect,) = shop.end(task)["steps"][0]["effects"]
-        assert (effect["touched"] > 0, effect["closed_before"], "escaped" in effect) == (True, 1, False)
+        assert (effect["affected"] > 0, effect["closed_before"], "not_redirected" in effect) == (True, 1, False)
         assert shop.ask(pod)[0] == 200
         assert not shop.run(pod, "/usr/sbin/nft", "list", "tables")
     finally:

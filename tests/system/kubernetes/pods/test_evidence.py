@@ -78,7 +78,7 @@ def test_a_pod_that_is_being_deleted_does_not_count_as_ready(
         "name": "one is ready",
         "type": "kubernetes",
         "parameters": {"namespace": NAMESPACE, "selector": selector},
-        "expect": {"readyAtLeast": 1},
+        "expect": {"minReady": 1},
         "during": ["chaos"],
         "timeoutSeconds": 10,
     }

@@ -30,7 +30,7 @@ def test_a_pod_answers_with_errors_and_knows_nothing_of_it(shop: PodShop) -> Non
     during = [(name, shop.connected(pod)) for name, pod in shop.pods("web").items()]
     final_view = shop.end(task)
     assert {shop.ask(pod) for pod in shop.pods("web").values()} == {(200, f"{name}\n") for name in shop.pods("web")}
-    assert all(effect["touched"] for effect in final_view["steps"][0]["effects"])
+    assert all(effect["affected"] for effect in final_view["steps"][0]["effects"])
     for name, connection in (*before, *during):  # Connections that were already open keep working.
         connection.request("GET", "/index.html")
         assert connection.getresponse().read().decode() == f"{name}\n"
@@ -50,7 +50,7 @@ def test_a_dry_run_shows_the_pods(shop: PodShop) -> None:
 
 def test_a_user_without_rights_in_a_namespace_reaches_no_pod_there(shop: PodShop) -> None:
     def preview(**impersonation: object) -> Json:
-        body = {"document": pod_experiment([step("partition")]), "mandate": impersonation}
+        body = {"document": pod_experiment([step("partition")]), "impersonation": impersonation}
         response: Json = shop.peer("POST", "/api/v1/tasks/preview", body)
         return response
 
@@ -67,7 +67,7 @@ def test_one_pod_does_not_answer_while_the_fault_is_on(shop: PodShop, scenario: 
     assert shop.served("web") == {name: f"{NAMESPACE}/{name}" != chosen for name in shop.pods("web")}
     final_view = shop.end(task)
     shop.wait_served("web", 2)
-    assert final_view["steps"][0]["effects"][0]["touched"] > 0
+    assert final_view["steps"][0]["effects"][0]["affected"] > 0
 
 
 def test_pods_are_chosen_by_their_name_and_by_their_node(shop: PodShop, pods: PodCluster) -> None:
@@ -104,7 +104,7 @@ def test_a_run_completes_if_its_pod_is_deleted_during_the_fault(shop: PodShop, p
     shop.served("web")
     pods.kubectl("-n", NAMESPACE, "delete", "pod", chosen.partition("/")[2], "--grace-period=0", "--force")
     final_view = shop.wait_ended(task)
-    assert (final_view["status"], final_view["steps"][0]["effects"][0]["touched"] > 0) == ("completed", True), (
+    assert (final_view["status"], final_view["steps"][0]["effects"][0]["affected"] > 0) == ("completed", True), (
         final_view
     )
     shop.wait_served("web", 2)
@@ -124,7 +124,7 @@ def test_the_replacement_of_a_deleted_pod_gets_its_fault(shop: PodShop, pods: Po
     assert shop.served("web")[chosen.partition("/")[2]] is False
     wait_until(lambda: [*shop.served("web").values()].count(True) == 1, 60, "the others answer", 0.3)
     final_view = shop.end(task)
-    assert final_view["steps"][0]["effects"][0]["touched"] > 0
+    assert final_view["steps"][0]["effects"][0]["affected"] > 0
     shop.wait_served("web", 2)
 
 
@@ -179,7 +179,7 @@ def test_a_stressor_burns_the_cpu_time_of_a_pod(shop: PodShop, small_pod: Json) 
     task = shop.begin(step("cpu_load"), targetPods={"selector": {"app": "small"}})
     wait_until(lambda: throttled() > before + 5, 30, "the pod has used up its time", 0.2)
     final_view = shop.end(task)
-    assert final_view["steps"][0]["effects"][0]["touched"] > 0
+    assert final_view["steps"][0]["effects"][0]["affected"] > 0
 
 
 def test_a_stressor_holds_the_memory_of_a_pod(shop: PodShop, small_pod: Json) -> None:
@@ -210,7 +210,7 @@ def test_a_stressor_fills_the_volume_of_a_pod(shop: PodShop) -> None:
     fill = step("disk_fill", path="/tmp", bytes=64 * MEBI)
     with pytest.raises(ApiError, match="which holds /"):  # The volume is on the node's own disk.
         shop.submit(fill)
-    task = shop.begin(fill, safety={"disarm": ["selfHarm"]}, targetPods={"selector": {"app": "web"}})
+    task = shop.begin(fill, safety={"disableSafeguards": ["selfHarm"]}, targetPods={"selector": {"app": "web"}})
     wait_until(lambda: filled() >= before + 63, 30, "the volume is filled", 0.2)
     shop.end(task)
     assert filled() < before + 32
@@ -218,7 +218,7 @@ def test_a_stressor_fills_the_volume_of_a_pod(shop: PodShop) -> None:
 
 def test_the_ready_scenario_deletes_one_pod(shop: PodShop, pods: PodCluster) -> None:
     before = set(shop.pods("web"))
-    run = "raftchaos scenario show pod-deleted | raftchaos run - -o json"
+    run = "raftchaos template pod-deleted | raftchaos run - -o json"
     (task,) = json.loads(pods.kubectl("-n", "raftchaos", "exec", "raftchaos-0", "--", "sh", "-c", run))["tasks"]
     wait_until(lambda: before - set(shop.pods("web")), 60, "a pod is deleted", 0.3)
     final_view = shop.end(task["id"])
@@ -229,7 +229,7 @@ def test_the_ready_scenario_deletes_one_pod(shop: PodShop, pods: PodCluster) -> 
 def test_a_deleted_pod_is_replaced(shop: PodShop) -> None:
     before = set(shop.pods("web"))
     final_view = shop.wait_ended(shop.submit(step("pod_kill", graceSeconds=0)))
-    assert (final_view["status"], final_view["steps"][0]["effects"][0]["touched"]) == ("completed", 1)
+    assert (final_view["status"], final_view["steps"][0]["effects"][0]["affected"]) == ("completed", 1)
     shop.wait_served("web", 2)
     assert len(before & set(shop.pods("web"))) == 1
 
@@ -252,7 +252,7 @@ def test_a_pod_fails_and_runs_again(shop: PodShop) -> None:
     task = shop.submit(step("pod_failure"))
     chosen = shop.wait_on(task)
     wait_until(lambda: shop.served("web") == {name: f"{NAMESPACE}/{name}" != chosen for name in names}, 30, "one fails")
-    assert shop.end(task)["steps"][0]["effects"][0]["touched"] == 1
+    assert shop.end(task)["steps"][0]["effects"][0]["affected"] == 1
     shop.wait_served("web", 2)
     assert set(shop.pods("web")) == names
 

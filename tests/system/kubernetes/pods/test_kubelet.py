@@ -75,7 +75,7 @@ def test_a_client_with_the_address_of_the_kubelet_is_affected(shop: PodShop, pay
     task = shop.begin(step, targetServices=[{"name": payments, "percent": 100}])
     assert list(shop.served(payments).values()) == [False, False], "they do not answer within 2 s"
     effect = shop.end(task)["steps"][0]["effects"][0]
-    assert effect["touched"] >= 2
+    assert effect["affected"] >= 2
     assert "not_ready_ms" not in effect, effect
 
 
@@ -92,4 +92,4 @@ def test_grpc_probes_are_spared(shop: PodShop, pods: PodCluster, cleanup: ExitSt
     final_view = shop.wait_ended(shop.submit(step, targetPods={"selector": {"app": "store"}, "port": 8080}))
 
     (effect,) = final_view["steps"][0]["effects"]
-    assert (final_view["status"], effect["touched"], "not_ready_ms" in effect) == ("completed", 0, False), final_view
+    assert (final_view["status"], effect["affected"], "not_ready_ms" in effect) == ("completed", 0, False), final_view

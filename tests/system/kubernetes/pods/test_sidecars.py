@@ -50,7 +50,7 @@ def test_a_killed_sidecar_counts_as_a_restart(shop: PodShop, pod: Json) -> None:
         "name": "no restarts",
         "type": "kubernetes",
         "parameters": {"namespace": NAMESPACE, "selector": SELECTOR},
-        "expect": {"readyAtLeast": 0, "restartsAtMost": 0},
+        "expect": {"minReady": 0, "maxRestarts": 0},
         "during": ["chaos"],
         "failureThreshold": 1,
         "intervalSeconds": 1,

@@ -10,7 +10,7 @@
         scenario: latency
         durationSeconds: 15
         parameters: {proxy: payments}
-        search: {parameter: latencyMs, from: 300, to: 5000}
+        bisect: {parameter: latencyMs, from: 300, to: 5000}
   wrong: 1
   outage: 15
   right: [passed]
@@ -21,13 +21,13 @@
   run: [shop 8080 --needs http://127.0.0.1:18000/]
   experiment:
     steadyState:
-      - {name: checkout, type: http, parameters: {url: "http://127.0.0.1:8080/"}, expect: {belowMs: 2000}, timeoutSeconds: 3}
+      - {name: checkout, type: http, parameters: {url: "http://127.0.0.1:8080/"}, expect: {maxLatencyMs: 2000}, timeoutSeconds: 3}
     steps:
       - name: slower payments
         scenario: latency
         durationSeconds: 20
         parameters: {proxy: payments}
-        search: {parameter: latencyMs, from: 2500, to: 4500}
+        bisect: {parameter: latencyMs, from: 2500, to: 4500}
   wrong: 1
   outage: 40
   right: [failed]
@@ -38,13 +38,13 @@
   run: [shop 8080 --needs http://127.0.0.1:18000/]
   experiment:
     steadyState:
-      - {name: checkout, type: http, parameters: {url: "http://127.0.0.1:8080/"}, expect: {belowMs: 2000}, timeoutSeconds: 3}
+      - {name: checkout, type: http, parameters: {url: "http://127.0.0.1:8080/"}, expect: {maxLatencyMs: 2000}, timeoutSeconds: 3}
     steps:
       - name: slower payments
         scenario: latency
         durationSeconds: 8
         parameters: {proxy: payments}
-        search: {parameter: latencyMs, from: 2500, to: 4500}
+        bisect: {parameter: latencyMs, from: 2500, to: 4500}
   wrong: 1
   outage: 16
   right: [refused, failed, inconclusive] # 8 s are more than nothing; it survives none of this
@@ -60,7 +60,7 @@
         scenario: latency
         durationSeconds: 12
         parameters: {proxy: redis}
-        search: {parameter: latencyMs, from: 100, to: 1000}
+        bisect: {parameter: latencyMs, from: 100, to: 1000}
   wrong: 0
   right: [passed]
   tells: ["survives latencyMs up to 1000"]
@@ -70,13 +70,13 @@
   run: [shop 8080 --needs http://127.0.0.1:18000/ --timeout 1 --fallback 15]
   experiment:
     load: [{name: buyers, url: "http://127.0.0.1:8080/", requestsPerSecond: 5}]
-    steadyState: [{name: served, type: traffic, parameters: {load: buyers}, expect: {errorShareBelow: 0.1}}]
+    steadyState: [{name: served, type: traffic, parameters: {load: buyers}, expect: {maxErrorRate: 0.1}}]
     steps:
       - name: slower payments
         scenario: latency
         durationSeconds: 40
         parameters: {proxy: payments}
-        search: {parameter: latencyMs, from: 30000, to: 60000}
+        bisect: {parameter: latencyMs, from: 30000, to: 60000}
   wrong: 1
   outage: 65
   right: [failed]
@@ -94,7 +94,7 @@
         scenario: latency
         durationSeconds: 12
         parameters: {proxy: payments}
-        search: {parameter: latencyMs, from: 100, to: 60000}
+        bisect: {parameter: latencyMs, from: 100, to: 60000}
   meanwhile: raftchaos node drain node-2
   wrong: 0
   right: [inconclusive]

@@ -81,7 +81,7 @@
   run: [shop 8080 --needs http://127.0.0.1:18000/ --fallback --crashes 300]
   experiment:
     maxIterations: 3
-    recoverWithinSeconds: 15
+    recoveryTimeoutSeconds: 15
     steadyState: [{name: shop, type: http, parameters: {url: "http://127.0.0.1:8080/home"}, timeoutSeconds: 3}]
     load: [{name: buyers, url: "http://127.0.0.1:8080/", requestsPerSecond: 8}]
     steps: [{name: errors, scenario: http_error, durationSeconds: 15, parameters: {proxy: payments}}]

@@ -7,7 +7,7 @@
     - while :; do redis-cli -p 16379 blpop mails 15; done
     - redis-cli -p 16379 -r -1 -i 0.3 ping
   experiment:
-    steadyState: [{name: few fail, type: traffic, parameters: {proxy: redis}, expect: {errorShareBelow: 0.05}}]
+    steadyState: [{name: few fail, type: traffic, parameters: {proxy: redis}, expect: {maxErrorRate: 0.05}}]
     steps: [{name: slow, scenario: latency, durationSeconds: 20, parameters: {proxy: redis, latencyMs: 5}}]
   customers: null
   wrong: 0
@@ -22,7 +22,7 @@
     - shop 8080
   proxies: {messages: 8000, shop: 8080}
   experiment:
-    steadyState: [{name: few fail, type: traffic, expect: {errorShareBelow: 0.05}}]
+    steadyState: [{name: few fail, type: traffic, expect: {maxErrorRate: 0.05}}]
     steps: [{name: slow, scenario: latency, durationSeconds: 30, parameters: {latencyMs: 5}}]
   wrong: 0
   right: [passed]
@@ -32,7 +32,7 @@
   run: [shop 8080 --needs http://127.0.0.1:18000/ --connections 0]
   experiment:
     load: [{name: customers, url: "http://127.0.0.1:8080/", requestsPerSecond: 0.2, timeoutSeconds: 10}]
-    steadyState: [{name: served, type: traffic, parameters: {load: customers}, expect: {errorShareBelow: 0.05}}]
+    steadyState: [{name: served, type: traffic, parameters: {load: customers}, expect: {maxErrorRate: 0.05}}]
     steps:
       - {name: harmless, scenario: latency, durationSeconds: 30, parameters: {latencyMs: 5}}
       - {name: gone, scenario: connection_refused, durationSeconds: 25}
@@ -46,7 +46,7 @@
   run: [shop 8080 --needs http://127.0.0.1:18000/]
   experiment:
     load: [{name: buyers, url: "http://127.0.0.1:8080/", requestsPerSecond: 10}]
-    steadyState: [{name: served, type: traffic, parameters: {load: buyers}, expect: {errorShareBelow: 0.05}}]
+    steadyState: [{name: served, type: traffic, parameters: {load: buyers}, expect: {maxErrorRate: 0.05}}]
     steps: [{name: errors, scenario: http_error, durationSeconds: 20, parameters: {proxy: payments, probability: 0.3}}]
   wrong: 0.3
   right: [failed]
@@ -57,7 +57,7 @@
   run: [shop 8080 --needs http://127.0.0.1:18000/]
   experiment:
     load: [{name: buyers, url: "http://127.0.0.1:8080/", requestsPerSecond: 10}]
-    steadyState: [{name: served, type: traffic, parameters: {load: buyers}, expect: {errorShareBelow: 0.2}}]
+    steadyState: [{name: served, type: traffic, parameters: {load: buyers}, expect: {maxErrorRate: 0.2}}]
     steps: [{name: errors, scenario: http_error, durationSeconds: 15, parameters: {proxy: payments, probability: 0.03}}]
   wrong: 0.05
   right: [passed]
@@ -67,9 +67,9 @@
   run: [shop 8080 --needs http://127.0.0.1:18000/ --retries 4 --fallback]
   experiment:
     load: [{name: buyers, url: "http://127.0.0.1:8080/", requestsPerSecond: 10}]
-    steadyState: [{name: served, type: traffic, parameters: {load: buyers}, expect: {errorShareBelow: 0.05}}]
+    steadyState: [{name: served, type: traffic, parameters: {load: buyers}, expect: {maxErrorRate: 0.05}}]
     steps: [{name: errors, scenario: http_error, durationSeconds: 15, parameters: {proxy: payments}}]
-    assertions: [{proxy: payments, retryAmplificationBelow: 2}]
+    assertions: [{proxy: payments, maxRetryAmplification: 2}]
   wrong: 0
   right: [failed]
 
@@ -90,7 +90,7 @@
     server { listen 127.0.0.1:8080; location / { proxy_pass http://shops; proxy_next_upstream error timeout; } }
   experiment:
     load: [{name: buyers, url: "http://127.0.0.1:8080/", requestsPerSecond: 10}]
-    steadyState: [{name: served, type: traffic, parameters: {load: buyers}, expect: {errorShareBelow: 0.05}}]
+    steadyState: [{name: served, type: traffic, parameters: {load: buyers}, expect: {maxErrorRate: 0.05}}]
     steps: [{name: first down, scenario: connection_refused, durationSeconds: 12, parameters: {proxy: first}}]
   wrong: 0
   right: [passed]
@@ -103,7 +103,7 @@
     server { listen 127.0.0.1:8080; location / { proxy_pass http://shops; proxy_next_upstream error timeout; } }
   experiment:
     load: [{name: buyers, url: "http://127.0.0.1:8080/", requestsPerSecond: 10}]
-    steadyState: [{name: served, type: traffic, parameters: {load: buyers}, expect: {errorShareBelow: 0.05}}]
+    steadyState: [{name: served, type: traffic, parameters: {load: buyers}, expect: {maxErrorRate: 0.05}}]
     steps: [{name: both down, scenario: connection_refused, durationSeconds: 15}]
   wrong: 1
   outage: 15

@@ -5,7 +5,7 @@
   run: [shop 8080 --needs redis://127.0.0.1:16379 --timeout 2]
   experiment:
     steadyState:
-      - {name: cart, type: http, parameters: {url: "http://127.0.0.1:8080/"}, expect: {belowMs: 1500}, timeoutSeconds: 3}
+      - {name: cart, type: http, parameters: {url: "http://127.0.0.1:8080/"}, expect: {maxLatencyMs: 1500}, timeoutSeconds: 3}
     steps: [{name: slow, scenario: latency, durationSeconds: 12, parameters: {proxy: redis, latencyMs: 200}}]
   wrong: 0
   right: [passed]
@@ -53,7 +53,7 @@
   run: [shop 8080 --needs http://127.0.0.1:18000/]
   experiment:
     steadyState:
-      - {name: checkout, type: http, parameters: {url: "http://127.0.0.1:8080/"}, expect: {belowMs: 2000}, timeoutSeconds: 6}
+      - {name: checkout, type: http, parameters: {url: "http://127.0.0.1:8080/"}, expect: {maxLatencyMs: 2000}, timeoutSeconds: 6}
     steps: [{name: slow payments, scenario: latency, durationSeconds: 20, parameters: {proxy: payments, latencyMs: 3000}}]
   wrong: 1
   outage: 20
@@ -152,7 +152,7 @@
     steadyState: [{name: checkout, type: http, parameters: {url: "http://127.0.0.1:8080/"}, timeoutSeconds: 3}]
     load: [{name: buyers, url: "http://127.0.0.1:8080/", requestsPerSecond: 10}]
     steps: [{name: errors, scenario: http_error, durationSeconds: 18, parameters: {proxy: payments}}]
-    assertions: [{proxy: payments, breakerOpensWithinSeconds: 10}]
+    assertions: [{proxy: payments, maxBreakerTripSeconds: 10}]
   wrong: 1
   outage: 0.5
   right: [passed]
@@ -181,7 +181,7 @@
   proxies: {shop: 8080}
   experiment:
     steadyState:
-      - {name: page, type: http, parameters: {url: "http://127.0.0.1:18080/"}, expect: {belowMs: 2000}, timeoutSeconds: 5}
+      - {name: page, type: http, parameters: {url: "http://127.0.0.1:18080/"}, expect: {maxLatencyMs: 2000}, timeoutSeconds: 5}
     steps: [{name: thin, scenario: bandwidth, durationSeconds: 20, parameters: {proxy: shop, kilobytesPerSecond: 20}}]
   customers: null
   wrong: 0
@@ -192,7 +192,7 @@
   proxies: {shop: 8080}
   experiment:
     steadyState:
-      - {name: page, type: http, parameters: {url: "http://127.0.0.1:18080/"}, expect: {belowMs: 2000}, timeoutSeconds: 5}
+      - {name: page, type: http, parameters: {url: "http://127.0.0.1:18080/"}, expect: {maxLatencyMs: 2000}, timeoutSeconds: 5}
     steps: [{name: thin, scenario: bandwidth, durationSeconds: 12, parameters: {proxy: shop, kilobytesPerSecond: 20}}]
   customers: null
   wrong: 0

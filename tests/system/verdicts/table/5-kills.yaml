@@ -21,7 +21,7 @@
 - name: the shop is killed and never back
   run: [shop 8080]
   experiment:
-    recoverWithinSeconds: 15
+    recoveryTimeoutSeconds: 15
     steadyState: [{name: shop, type: http, parameters: {url: "http://127.0.0.1:8080/"}, timeoutSeconds: 3}]
     steps: [{name: kill, scenario: process_kill, durationSeconds: 15, parameters: {port: 8080}}]
   wrong: 1
@@ -41,7 +41,7 @@
   run: ["while :; do shop 8080; sleep 8; done"]
   experiment:
     steadyState:
-      - {name: shop, type: http, parameters: {url: "http://127.0.0.1:8080/"}, timeoutSeconds: 3, hiccupSeconds: 20}
+      - {name: shop, type: http, parameters: {url: "http://127.0.0.1:8080/"}, timeoutSeconds: 3, maxOutageSeconds: 20}
     steps: [{name: kill, scenario: process_kill, durationSeconds: 30, parameters: {port: 8080}}]
   wrong: 1
   outage: 8
@@ -76,7 +76,7 @@
     upstream shops { random; server 127.0.0.1:8081 max_fails=0; server 127.0.0.1:8082 max_fails=0; }
     server { listen 127.0.0.1:8080; location / { proxy_pass http://shops; proxy_next_upstream off; } }
   experiment:
-    recoverWithinSeconds: 15
+    recoveryTimeoutSeconds: 15
     steadyState: [{name: shop, type: http, parameters: {url: "http://127.0.0.1:8080/"}, intervalSeconds: 0.5, timeoutSeconds: 3}]
     steps: [{name: kill, scenario: process_kill, durationSeconds: 15, parameters: {port: 8082}}]
   wrong: 0.5
@@ -114,7 +114,7 @@
   servers: [payments]
   run: [shop 8080 --needs http://127.0.0.1:18000/ --crashes 5]
   experiment:
-    recoverWithinSeconds: 15
+    recoveryTimeoutSeconds: 15
     steadyState: [{name: shop, type: http, parameters: {url: "http://127.0.0.1:8080/home"}, timeoutSeconds: 3}]
     steps: [{name: errors, scenario: http_error, durationSeconds: 12, parameters: {proxy: payments}}]
   wrong: 1
@@ -127,7 +127,7 @@
   experiment:
     load: [{name: buyers, url: "http://127.0.0.1:8080/", requestsPerSecond: 10}]
     steps: [{name: errors, scenario: http_error, durationSeconds: 15, parameters: {proxy: payments}}]
-    assertions: [{proxy: payments, breakerOpensWithinSeconds: 10}]
+    assertions: [{proxy: payments, maxBreakerTripSeconds: 10}]
   wrong: 1
   outage: 20
   right: [failed, inconclusive, observed] # nobody said what must be true of the shop; it is dead

@@ -64,7 +64,7 @@
   servers: [payments]
   experiment:
     load: [{name: shoppers, url: "http://127.0.0.1:8080/", requestsPerSecond: 10}]
-    steadyState: [{name: fast, type: traffic, parameters: {load: shoppers}, expect: {latency: {belowMs: 200}}}]
+    steadyState: [{name: fast, type: traffic, parameters: {load: shoppers}, expect: {latency: {maxLatencyMs: 200}}}]
     steps: [{name: slow, scenario: latency, durationSeconds: 10, parameters: {proxy: payments}}]
   wrong: 1
   outage: 10
@@ -90,7 +90,7 @@
     upstream shops { random; server 127.0.0.1:8081; server 127.0.0.1:8082; }
     server { listen 127.0.0.1:8080; location / { proxy_pass http://shops; } }
   experiment:
-    recoverWithinSeconds: 25
+    recoveryTimeoutSeconds: 25
     steadyState: [{name: cart, type: http, parameters: {url: "http://127.0.0.1:8080/"}, intervalSeconds: 0.5, timeoutSeconds: 3}]
     steps: [{name: redis down, scenario: reset_peer, durationSeconds: 12, parameters: {proxy: redis}}]
   wrong: 0.5
@@ -100,7 +100,7 @@
   servers: [redis]
   run: [shop 8080 --needs redis://127.0.0.1:16379 --timeout 2 --fallback 14 --never-reconnects]
   experiment:
-    recoverWithinSeconds: 20
+    recoveryTimeoutSeconds: 20
     steadyState: [{name: cart, type: http, parameters: {url: "http://127.0.0.1:8080/"}, timeoutSeconds: 3}]
     steps: [{name: redis down, scenario: reset_peer, durationSeconds: 12, parameters: {proxy: redis}}]
   wrong: 1
@@ -111,7 +111,7 @@
   run: [shop 8080]
   proxies: {shop: 8080}
   experiment:
-    recoverWithinSeconds: 20
+    recoveryTimeoutSeconds: 20
     steadyState: [{name: shop, type: http, parameters: {url: "http://127.0.0.1:18080/"}, timeoutSeconds: 30}]
     steps: [{name: silent, scenario: blackhole, durationSeconds: 15, parameters: {proxy: shop}}]
   customers: null

@@ -2,7 +2,7 @@
 # --plugins folder of the peer; it should connect to your service by TLS, again and again.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
-metadata: {name: certificate-about-to-end}
+metadata: {name: certificate-expiry}
 spec:
   variables:                        # --set NAME=VALUE
     prometheus: "http://prometheus:9090"
@@ -21,4 +21,4 @@ spec:
       durationSeconds: 300
       parameters: {command: ["{{ program }}"], offsetSeconds: 1814400}
   assertions:
-    - {probe: pager, detectsWithinSeconds: 300}
+    - {probe: pager, maxDetectionSeconds: 300}

@@ -12,7 +12,7 @@ from raftchaos.core.stats.health import COMPONENT_SCALES, TOTAL
 from raftchaos.model.api.analytics import AnomalyType, NoInsightReason
 from raftchaos.model.recorded_metrics import FORECAST_METRICS
 from raftchaos.model.state.events import EventType
-from raftchaos.telemetry.catalogue.metric import OTHER, Metric
+from raftchaos.telemetry.catalog.metric import OTHER, Metric
 
 EVENT_VALUES: Final = (*(str(event) for event in EventType), OTHER)
 """The values of the `type` label of the event counter."""

@@ -1,11 +1,11 @@
 # Another program on the same node takes CPU time and the disk, as on an oversubscribed cloud host.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
-metadata: {name: noisy-neighbour}
+metadata: {name: noisy-neighbor}
 spec:
   variables:                        # --set NAME=VALUE
     url: "http://shop.example/"           # your service
-  description: Is the service fast enough beside a noisy neighbour?
+  description: Is the service fast enough beside a noisy neighbor?
   targetNodes: {count: 1}
   steadyState:
     - name: the service answers in time

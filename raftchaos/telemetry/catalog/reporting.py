@@ -10,35 +10,35 @@ from typing import Final
 
 from raftchaos import limits
 from raftchaos.model.notifiers import NOTIFIER_TYPES
-from raftchaos.telemetry.catalogue.metric import Metric
+from raftchaos.telemetry.catalog.metric import Metric
 
 SENT: Final = "sent"
 FAILED: Final = "failed"
 
 METRICS: Final = (
     Metric(
-        "raftchaos_notice_attempts_total",
+        "raftchaos_notification_attempts_total",
         "counter",
         "attempts",
         "Attempts by this peer, as the leader, to deliver a notice to a receiver",
         {"notifier": NOTIFIER_TYPES, "result": (SENT, FAILED)},
     ),
     Metric(
-        "raftchaos_notices_waiting",
+        "raftchaos_notifications_pending",
         "gauge",
         "notices",
         f"Notices not yet confirmed by every receiver; {limits.MAX_PENDING_NOTICES} at most",
         cluster_wide=True,
     ),
     Metric(
-        "raftchaos_notices_dropped_total",
+        "raftchaos_notifications_dropped_total",
         "counter",
         "notices",
         "Notices that were dropped in favor of newer ones before reaching every receiver",
         cluster_wide=True,
     ),
     Metric(
-        "raftchaos_audit_lost_total",
+        "raftchaos_audit_lines_lost_total",
         "counter",
         "lines",
         "Lines of the audit trail that this peer lost because its disk failed or was too slow",

@@ -1,11 +1,11 @@
-"""`raftchaos.explore`: a scan for the weak spots of a function, the minimal sets of faults under which it fails.
+"""`raftchaos.scan`: a scan for the weak spots of a function, the minimal sets of faults under which it fails.
 
 The function is a workload of the scan's engine. `raftchaos.scan.planning.minimal_sets` chooses the sets of faults, and
 the trace shows which proxies each call of the function has *reached*. The function is assumed to be deterministic, so
 inconsistent outcomes are an error. In results and messages, "held" means that the function passed under a set.
 
 The scan must be renewed even while the function blocks, so `_Search` runs on an event loop in another thread. The
-function may depend on the test's thread or task, so `Exploration` calls it there whenever the search asks for that.
+function may depend on the test's thread or task, so `FunctionScan` calls it there whenever the search asks for that.
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ from raftchaos.scan.workloads.base import Workload
 from raftchaos.testing.captured_command import CapturedCommand
 from raftchaos.testing.injection import (
     TRANSITION_TIMEOUT_SECONDS,
+    NoEffectWarning,
     Proxy,
     ProxyFault,
-    UntouchedFault,
     background_loop,
     run_on,
 )
@@ -67,7 +67,7 @@ _TEST_ENDINGS: Final = (pytest.exit.Exception, pytest.xfail.Exception)
 """The exceptions among `_FAILURES` that must end the test instead of counting as a failure of the function."""
 
 
-class ExplorationFailed(AssertionError):
+class ScanFailed(AssertionError):
     """The function cannot be explored.
 
     It fails even when no fault is active, is flaky, does not recover, or uses no proxy.
@@ -81,7 +81,7 @@ class WeakSpots(list[FaultSet]):
         super().__init__()
         self.errors: dict[FaultSet, BaseException] = {}
         """The exception that the function raised under each weak spot."""
-        self.held: list[FaultSet] = []
+        self.passed: list[FaultSet] = []
         """The sets of faults under which the function passed."""
 
     def lines(self) -> list[str]:
@@ -90,14 +90,14 @@ class WeakSpots(list[FaultSet]):
 
     def __repr__(self) -> str:
         if not self:
-            return f"<no weak spot, {len(self.held)} held>"
+            return f"<no weak spot, {len(self.passed)} held>"
         noun = "weak spots" if len(self) > 1 else "weak spot"
         return f"<{len(self)} {noun}: {'; '.join(map(_format_fault_set, self))}>"
 
 
 @dataclass(frozen=True)
-class ExplorationSettings:
-    """The arguments of `raftchaos.testing.chaos.Chaos.explore`, which documents them."""
+class FunctionScanSettings:
+    """The arguments of `raftchaos.testing.chaos.Chaos.scan`, which documents them."""
 
     proxies: Sequence[Proxy]
     commands: Sequence[CapturedCommand]
@@ -108,10 +108,10 @@ class ExplorationSettings:
     recovery_seconds: float
 
 
-class Exploration:
+class FunctionScan:
     """Runs one search in the background, and calls the function on its behalf."""
 
-    def __init__(self, member: Member, settings: ExplorationSettings) -> None:
+    def __init__(self, member: Member, settings: FunctionScanSettings) -> None:
         self._search = _Search(member, settings, self._request_call)
         self._task: asyncio.Task[None] | None = None
         self._is_call_due: asyncio.Queue[bool] = asyncio.Queue()
@@ -125,7 +125,7 @@ class Exploration:
             try:
                 asyncio.get_running_loop()
             except RuntimeError:
-                raise TypeError("the function is async, so `explore` must be awaited in an async test") from None
+                raise TypeError("the function is async, so `scan` must be awaited in an async test") from None
             return self._run_async(call)
         with background_loop() as loop:
             try:
@@ -150,14 +150,14 @@ class Exploration:
         assert self._task is not None, "the search was started"
         self._task.result()
         for message in self._search.warnings:
-            warnings.warn(message, UntouchedFault, stacklevel=4)
+            warnings.warn(message, NoEffectWarning, stacklevel=4)
         return self._search.weak_spots
 
     # ---- The methods that run on the background loop
 
     async def _start(self) -> bool:
         """Start the search, and return whether it wants a call."""
-        self._task = asyncio.create_task(self._search.explore())
+        self._task = asyncio.create_task(self._search.scan())
         self._task.add_done_callback(lambda _: self._is_call_due.put_nowait(False))
         return await self._is_call_due.get()
 
@@ -274,7 +274,7 @@ class _Search(Workload[BaseCheck, _FaultSetTrial, _FaultSetHistory]):
     """The workload of a function. Each set of faults is a site. Proxies have the names that the peer knows."""
 
     def __init__(
-        self, member: Member, settings: ExplorationSettings, call: Callable[[], Awaitable[BaseException | None]]
+        self, member: Member, settings: FunctionScanSettings, call: Callable[[], Awaitable[BaseException | None]]
     ) -> None:
         self.weak_spots = WeakSpots()
         self.warnings: list[str] = []
@@ -294,7 +294,7 @@ class _Search(Workload[BaseCheck, _FaultSetTrial, _FaultSetHistory]):
         self._refusal: RaftchaosError | None = None
         self._add_proxies([*settings.proxies, *(proxy for command in settings.commands for proxy in command.proxies)])
 
-    async def explore(self) -> None:
+    async def scan(self) -> None:
         """Fill `weak_spots` and `warnings`. However this ends, no fault stays active."""
         if not self._settings.commands:
             self._check_known_faults()
@@ -308,7 +308,7 @@ class _Search(Workload[BaseCheck, _FaultSetTrial, _FaultSetHistory]):
                 owner = command.proxy_owner
                 temporary_names = {proxy.name for proxy in await client.proxies() if proxy.temporary}
                 names -= temporary_names & {proxy.name for proxy in command.proxies}
-            task_name = f"{self._member.task_id_prefix}explore"
+            task_name = f"{self._member.task_id_prefix}scan"
             session = await client.start_scan(sorted(names), task_name, _DEADLINE_SECONDS, owner=owner)
             try:
                 async with session:
@@ -390,7 +390,7 @@ class _Search(Workload[BaseCheck, _FaultSetTrial, _FaultSetHistory]):
             call = await self._run_trial(())
             if call.error is not None:
                 problem = "fails" if call_number == 1 else f"is flaky: call {call_number} failed"
-                raise self._exploration_error(
+                raise self._scan_error(
                     f"the function {problem} without any fault: {_format_error(call.error)}; fix that first"
                 ) from call.error
             reached_per_call.append(call.reached_proxies)
@@ -409,11 +409,11 @@ class _Search(Workload[BaseCheck, _FaultSetTrial, _FaultSetHistory]):
             self.weak_spots.errors[faults] = call.error
         elif call.ineffective_faults:
             self.warnings.append(
-                f"{_format_fault_set(call.ineffective_faults)} touched nothing, so {_format_fault_set(faults)} was "
+                f"{_format_fault_set(call.ineffective_faults)} affected nothing, so {_format_fault_set(faults)} was "
                 "not tried: a cache may have answered, or the fault is for a different protocol"
             )
         else:
-            self.weak_spots.held.append(faults)
+            self.weak_spots.passed.append(faults)
         return call
 
     async def _confirm(self, faults: FaultSet, first_error: BaseException) -> None:
@@ -427,7 +427,7 @@ class _Search(Workload[BaseCheck, _FaultSetTrial, _FaultSetHistory]):
             contradiction = "passed under the same faults"
             if error is not None:
                 contradiction = f"failed under {_format_fault_set(fault_set)}, which had held"
-            raise self._exploration_error(
+            raise self._scan_error(
                 f"the function is flaky: it failed under {_format_fault_set(faults)} ({_format_error(first_error)}), "
                 f"then {contradiction}; let each call begin in the same state, or name this set in `known`"
             ) from error or first_error
@@ -475,10 +475,10 @@ class _Search(Workload[BaseCheck, _FaultSetTrial, _FaultSetHistory]):
             if now() >= deadline and call_count >= _REPETITIONS:
                 unreached_labels = ", ".join(label for name, label in self._labels.items() if name in unreached_proxies)
                 symptom = f"fails ({_format_error(call.error)})" if call.error else f"does not use {unreached_labels}"
-                raise self._exploration_error(
+                raise self._scan_error(
                     f"the function has not recovered {timeout:g} s after {_format_fault_set(faults)} was reverted: "
                     f"it still {symptom}; "
-                    "let it reconnect, reset its circuit breakers and caches, or raise recover_within_seconds"
+                    "let it reconnect, reset its circuit breakers and caches, or raise recovery_timeout_seconds"
                 ) from call.error
             await asyncio.sleep(_RECOVERY_POLL_SECONDS)
 
@@ -488,15 +488,15 @@ class _Search(Workload[BaseCheck, _FaultSetTrial, _FaultSetHistory]):
             return proxy.http_error(status_code=503)
         return proxy.reset_peer()
 
-    def _no_proxy_error(self) -> ExplorationFailed:
+    def _no_proxy_error(self) -> ScanFailed:
         listing = ", ".join(f"{self._labels[name]} ({proxy.address})" for name, proxy in self._proxies.items())
-        return self._exploration_error(
+        return self._scan_error(
             f"the function reached no proxy that has a fault to try (proxies: {listing or 'none is open'}); "
             "let your program connect to the address of a proxy"
         )
 
-    def _exploration_error(self, message: str) -> ExplorationFailed:
-        return ExplorationFailed("\n".join([message, *(f"found before: {line}" for line in self.weak_spots.lines())]))
+    def _scan_error(self, message: str) -> ScanFailed:
+        return ScanFailed("\n".join([message, *(f"found before: {line}" for line in self.weak_spots.lines())]))
 
 
 def _slow_fault(proxy: Proxy) -> ProxyFault:

@@ -1,4 +1,4 @@
-"""Tests of `raftchaos scenario`, and of experiments that refer to other documents."""
+"""Tests of `raftchaos template`, and of experiments that refer to other documents."""
 
 from __future__ import annotations
 
@@ -27,18 +27,21 @@ def test_built_in_scenarios_ask_a_question_and_have_a_steady_state(name: str) ->
 
 
 def test_list_has_every_built_in_scenario(raftchaos: Callable[..., CliResult]) -> None:
-    assert json.loads(raftchaos("scenario", "list", "-o", "json").out) == {"builtIn": scenarios.descriptions()}
-    assert "flapping" in raftchaos("scenario", "list").out
+    assert (
+        json.loads(raftchaos("template", "--list", "-o", "json").out)["templates"].items()
+        > scenarios.descriptions().items()
+    )
+    assert "flapping" in raftchaos("template", "--list").out
 
 
 def test_show_prints_the_file_or_its_documents(raftchaos: Callable[..., CliResult]) -> None:
-    assert raftchaos("scenario", "show", "flapping").out == scenarios.read_yaml("flapping")
-    [document] = json.loads(raftchaos("scenario", "show", "flapping", "-o", "json").out)
+    assert raftchaos("template", "flapping").out == scenarios.read_yaml("flapping")
+    document = json.loads(raftchaos("template", "flapping", "-o", "json").out)
     assert document["metadata"]["name"] == "flapping"
 
 
 def test_show_rejects_an_unknown_name(raftchaos: Callable[..., CliResult]) -> None:
-    result = raftchaos("scenario", "show", "missing", "-o", "json")
+    result = raftchaos("template", "missing", "-o", "json")
     assert result.code == 2
     assert json.loads(result.out)["code"] == "not-found"
 

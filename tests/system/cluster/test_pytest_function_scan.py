@@ -1,4 +1,4 @@
-"""Tests of the pytest plug-in's `raftchaos.explore`, with HTTP servers and Redis."""
+"""Tests of the pytest plug-in's `raftchaos.scan`, with HTTP servers and Redis."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ import grpc
 import pytest
 
 from raftchaos.subprocesses.ports import free_port
-from raftchaos.testing.chaos import Chaos, Proxy, UntouchedFault
-from raftchaos.testing.explore import ExplorationFailed, ProxyFaultFactory
+from raftchaos.testing.chaos import Chaos, NoEffectWarning, Proxy
+from raftchaos.testing.function_scan import ProxyFaultFactory, ScanFailed
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.processes.http_traffic import Upstream, probe
 from tests.support.services import account_service
@@ -78,7 +78,7 @@ def test_explore_finds_the_minimal_fault_sets_that_break_a_function(
     raftchaos: Chaos, web: ProxyOpener, tmp_path: Path
 ) -> None:
     prices = web("prices")
-    catalogue = web("catalogue")
+    catalog = web("catalog")
     _ = web("unused")
     with (
         redis(tmp_path) as port,
@@ -88,17 +88,17 @@ def test_explore_finds_the_minimal_fault_sets_that_break_a_function(
 
         def checkout() -> None:
             carts.ping()
-            get(prices, catalogue)
+            get(prices, catalog)
 
-        known_spots = [["redis.slow"], ["catalogue.slow"]]  # Each call under these faults would take three seconds.
-        weak_spots = raftchaos.explore(checkout, known=known_spots)
-    assert weak_spots == [("redis.down",), ("prices.down", "catalogue.down")]
-    assert weak_spots.held == [("prices.down",), ("prices.slow",)], "the fallback is tried only where it is reached"
+        known_spots = [["redis.slow"], ["catalog.slow"]]  # Each call under these faults would take three seconds.
+        weak_spots = raftchaos.scan(checkout, known=known_spots)
+    assert weak_spots == [("redis.down",), ("prices.down", "catalog.down")]
+    assert weak_spots.passed == [("prices.down",), ("prices.slow",)], "the fallback is tried only where it is reached"
     assert isinstance(weak_spots.errors["redis.down",], ConnectionError)
     with pytest.raises(AssertionError) as failure:
         assert weak_spots == []
-    assert "<2 weak spots: redis.down; prices.down + catalogue.down> == []" in str(failure.value)
-    assert "prices.down + catalogue.down: HTTPError: HTTP Error 503" in str(failure.value)
+    assert "<2 weak spots: redis.down; prices.down + catalog.down> == []" in str(failure.value)
+    assert "prices.down + catalog.down: HTTPError: HTTP Error 503" in str(failure.value)
 
 
 @pytest.mark.servers
@@ -118,7 +118,7 @@ def test_a_dependency_behind_a_pooled_connection_is_explored(
                 get(banner)
             carts.ping()
 
-        weak_spots = raftchaos.explore(page, at_once=1, known=[["redis.slow"], ["banner.slow"]])
+        weak_spots = raftchaos.scan(page, at_once=1, known=[["redis.slow"], ["banner.slow"]])
     assert weak_spots == [("redis.down",)]
 
 
@@ -136,19 +136,19 @@ def test_a_service_with_grpc_can_be_down(raftchaos: Chaos) -> None:
                     with grpc.insecure_channel(stock.address, [("grpc.enable_http_proxy", 0)]) as channel:
                         channel.unary_unary("/Stock/Get")(b"tea", timeout=30)
 
-                assert raftchaos.explore(call, known=[["stock.slow"]]) == [("stock.down",)]
+                assert raftchaos.scan(call, known=[["stock.slow"]]) == [("stock.down",)]
         finally:
             server.stop(None).wait()
 
 
 def test_explore_follows_fallbacks_up_to_the_allowed_depth(raftchaos: Chaos, web: ProxyOpener) -> None:
     chain = [web(name) for name in "abc"]
-    assert raftchaos.explore(lambda: get(*chain), faults=DOWN) == []
-    assert raftchaos.explore(lambda: get(*chain), faults=DOWN, at_once=3, known=[["c.down", "a.down", "b.down"]]) == []
+    assert raftchaos.scan(lambda: get(*chain), faults=DOWN) == []
+    assert raftchaos.scan(lambda: get(*chain), faults=DOWN, at_once=3, known=[["c.down", "a.down", "b.down"]]) == []
     only_a: dict[str, ProxyFaultFactory] = {"gone": lambda proxy: proxy.reset_peer() if proxy is chain[0] else None}
-    assert raftchaos.explore(lambda: get(*chain), faults=only_a, proxies=chain[:2]).held == [("a.gone",)]
+    assert raftchaos.scan(lambda: get(*chain), faults=only_a, proxies=chain[:2]).passed == [("a.gone",)]
     with pytest.raises(ValueError, match=r"found 'a\.dwon' in known, expected PROXY\.FAULT: one of a\.down"):
-        raftchaos.explore(lambda: get(*chain), known=[["a.dwon"]])
+        raftchaos.scan(lambda: get(*chain), known=[["a.dwon"]])
 
 
 @pytest.mark.parametrize(
@@ -172,8 +172,8 @@ def test_a_failure_without_a_fault_is_not_a_finding(
         get(first, second)
         return next(calls) not in failing
 
-    with pytest.raises(ExplorationFailed, match=words):
-        raftchaos.explore(call, faults=DOWN, recover_within_seconds=0)
+    with pytest.raises(ScanFailed, match=words):
+        raftchaos.scan(call, faults=DOWN, recovery_timeout_seconds=0)
 
 
 def test_an_open_circuit_breaker_does_not_count_against_the_next_fault(raftchaos: Chaos, web: ProxyOpener) -> None:
@@ -190,22 +190,22 @@ def test_an_open_circuit_breaker_does_not_count_against_the_next_fault(raftchaos
                 skipped[0] = 2
         return get(second)
 
-    assert raftchaos.explore(call, faults=DOWN, recover_within_seconds=60) == [("a.down", "b.down")]
+    assert raftchaos.scan(call, faults=DOWN, recovery_timeout_seconds=60) == [("a.down", "b.down")]
 
 
 def test_a_function_that_meets_no_fault_does_not_pass_silently(raftchaos: Chaos, web: ProxyOpener) -> None:
     proxy = web("a")
     calls = itertools.count()
-    with pytest.raises(ExplorationFailed, match=r"reached no proxy .* a \(127"):
-        raftchaos.explore(lambda: None)
-    with pytest.warns(UntouchedFault, match=r"a\.down touched nothing"):
-        assert raftchaos.explore(lambda: next(calls) or get(proxy), faults=DOWN).held == []
+    with pytest.raises(ScanFailed, match=r"reached no proxy .* a \(127"):
+        raftchaos.scan(lambda: None)
+    with pytest.warns(NoEffectWarning, match=r"a\.down affected nothing"):
+        assert raftchaos.scan(lambda: next(calls) or get(proxy), faults=DOWN).held == []
 
     async def never_awaited() -> None:
         get(proxy)
 
     with pytest.raises(TypeError, match="async"):
-        raftchaos.explore(never_awaited)
+        raftchaos.scan(never_awaited)
 
 
 def test_faults_end_with_ctrl_c(raftchaos: Chaos, web: ProxyOpener) -> None:
@@ -219,7 +219,7 @@ def test_faults_end_with_ctrl_c(raftchaos: Chaos, web: ProxyOpener) -> None:
             raise KeyboardInterrupt from None
 
     with pytest.raises(KeyboardInterrupt):
-        raftchaos.explore(call, faults=DOWN)
+        raftchaos.scan(call, faults=DOWN)
     get(first)
     get(second)
 
@@ -236,7 +236,7 @@ def test_resetting_an_idle_connection_counts_as_an_effect(raftchaos: Chaos, tmp_
             with suppress(OSError):
                 carts.ping()
 
-        assert raftchaos.explore(page, known=[["redis.slow"]]).held == [("redis.down",)]
+        assert raftchaos.scan(page, known=[["redis.slow"]]).passed == [("redis.down",)]
 
 
 def test_an_exploration_is_one_task(raftchaos: Chaos, web: ProxyOpener) -> None:
@@ -244,9 +244,9 @@ def test_an_exploration_is_one_task(raftchaos: Chaos, web: ProxyOpener) -> None:
     second = web("b")
     earlier_ids = {task.id for task in raftchaos.call_api(lambda client: client.tasks()).tasks}
     faults: dict[str, ProxyFaultFactory] = {**DOWN, "slow": lambda proxy: proxy.latency(latency_ms=5)}
-    weak_spots = raftchaos.explore(lambda: get(first, second), faults=faults)
+    weak_spots = raftchaos.scan(lambda: get(first, second), faults=faults)
     assert weak_spots == [("a.down", "b.down")]
-    assert weak_spots.held == [("a.down",), ("a.slow",), ("a.down", "b.slow")]
+    assert weak_spots.passed == [("a.down",), ("a.slow",), ("a.down", "b.slow")]
     tasks = raftchaos.call_api(lambda client: client.tasks()).tasks
     own_prefix = raftchaos._member.task_id_prefix
     assert [task.verdict for task in tasks if task.id.startswith(own_prefix) and task.id not in earlier_ids] == [
@@ -270,7 +270,7 @@ async def test_an_async_function_runs_in_the_task_of_the_test(raftchaos: Chaos) 
                     writer.write(b"hello\n")
                     return await reader.readline() == b"hello\n"
 
-            assert await raftchaos.explore(call, known=[["echo.slow"]]) == [("echo.down",)]
+            assert await raftchaos.scan(call, known=[["echo.slow"]]) == [("echo.down",)]
 
             async def hang_under_a_fault() -> None:
                 with suppress(OSError):
@@ -281,8 +281,8 @@ async def test_an_async_function_runs_in_the_task_of_the_test(raftchaos: Chaos) 
 
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(None) as timeout:
-                    await raftchaos.explore(hang_under_a_fault)
-            assert await call(), "canceling the search has reverted its fault"
+                    await raftchaos.scan(hang_under_a_fault)
+            assert await call(), "cancelling the search has reverted its fault"
 
 
 def test_the_proxies_that_a_program_gets_during_the_search_are_explored(raftchaos: Chaos) -> None:
@@ -297,8 +297,8 @@ def test_the_proxies_that_a_program_gets_during_the_search_are_explored(raftchao
         def account() -> bool:
             return probe(port, "/account")[2] == 200
 
-        weak_spots = raftchaos.explore(account, faults=DOWN)
+        weak_spots = raftchaos.scan(account, faults=DOWN)
         (proxy,) = service.proxies
         assert weak_spots == [(f"{proxy.label}.down",)]
-        assert raftchaos.explore(account, faults=DOWN) == weak_spots
-        assert raftchaos.explore(account, faults=DOWN, proxies=[proxy]) == weak_spots
+        assert raftchaos.scan(account, faults=DOWN) == weak_spots
+        assert raftchaos.scan(account, faults=DOWN, proxies=[proxy]) == weak_spots

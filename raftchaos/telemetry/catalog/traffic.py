@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.core.stats.traffic_totals import PROTOCOLS, STATUSES
-from raftchaos.telemetry.catalogue.metric import OTHER, DynamicLabel, Metric
+from raftchaos.telemetry.catalog.metric import OTHER, DynamicLabel, Metric
 
 LATENCY_BUCKETS: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 60.0)
 _OPERATION_LABELS: Final = {"proxy": DynamicLabel.PROXY, "operation": DynamicLabel.OPERATIONS}
@@ -23,7 +23,7 @@ METRICS: Final = (
         {"status": STATUSES},
     ),
     Metric(
-        "raftchaos_oldest_request_seconds",
+        "raftchaos_oldest_request_age_seconds",
         "gauge",
         "seconds",
         "Age of the oldest request without a response; 0 if no request is waiting",

@@ -11,7 +11,7 @@ from typing import Final
 
 from raftchaos.core.planning.estimate import StepStatus
 from raftchaos.model.state.statuses import CoordinationMode, TaskStatus, Verdict
-from raftchaos.telemetry.catalogue.metric import OTHER, DynamicLabel, Metric
+from raftchaos.telemetry.catalog.metric import OTHER, DynamicLabel, Metric
 
 TASK_STATUSES: Final = tuple(str(status) for status in TaskStatus)
 MODES: Final = tuple(str(mode) for mode in CoordinationMode)

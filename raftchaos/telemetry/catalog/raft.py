@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.telemetry.catalogue.metric import DynamicLabel, Metric
+from raftchaos.telemetry.catalog.metric import DynamicLabel, Metric
 
 COMMIT_BUCKETS: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
 LATE_BUCKETS: Final = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0)
@@ -27,7 +27,7 @@ METRICS: Final = (
     Metric("raftchaos_raft_voters_reachable", "gauge", "peers", "Voters that this peer reaches, itself included"),
     Metric("raftchaos_raft_observers", "gauge", "peers", "Members that receive the log and do not vote"),
     Metric(
-        "raftchaos_raft_link",
+        "raftchaos_raft_peer_connected",
         "gauge",
         "0 or 1",
         "Whether this peer is connected to the voter that the `peer` label names",
@@ -44,7 +44,7 @@ METRICS: Final = (
         "Committed entries, as the leader reported them, that this peer has not applied yet",
     ),
     Metric(
-        "raftchaos_raft_member_behind_entries",
+        "raftchaos_raft_member_lag_entries",
         "gauge",
         "entries",
         "Committed entries that the member has not yet acknowledged; exported only by the leader",
@@ -65,7 +65,7 @@ METRICS: Final = (
         buckets=SNAPSHOT_BUCKETS,
     ),
     Metric(
-        "raftchaos_raft_tick_late_seconds",
+        "raftchaos_raft_tick_lag_seconds",
         "histogram",
         "seconds",
         "Delay of the Raft timer that sends the leader's messages and starts elections",

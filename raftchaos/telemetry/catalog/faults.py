@@ -14,7 +14,7 @@ from typing import Final
 
 from raftchaos import limits
 from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.telemetry.catalogue.metric import OTHER, Metric
+from raftchaos.telemetry.catalog.metric import OTHER, Metric
 
 FAULT_VALUES: Final = (*FAULTS, OTHER)
 """The values of the `fault` label: the name of every fault type, and `OTHER` for unknown types."""
@@ -58,7 +58,7 @@ METRICS: Final = (
     ),
     Metric("raftchaos_active_faults", "gauge", "faults", "Active faults on this peer", {"fault": FAULT_VALUES}),
     Metric(
-        "raftchaos_wanted_faults",
+        "raftchaos_desired_faults",
         "gauge",
         "faults",
         "Active faults in this peer's undo journal, at the last drift check",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos import errors
-from raftchaos.telemetry.catalogue.metric import OTHER, DynamicLabel, Metric
+from raftchaos.telemetry.catalog.metric import OTHER, DynamicLabel, Metric
 
 ERROR_TYPES: Final = (
     errors.ApiServerFailed.spec.code,

@@ -1,7 +1,7 @@
 # A provider returns truncated JSON, and then a tool call that lacks its arguments.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
-metadata: {name: answer-malformed}
+metadata: {name: malformed-response}
 spec:
   variables:                        # --set NAME=VALUE
     url: "http://shop.example/"           # your service

@@ -14,7 +14,7 @@ from typing import Final
 
 from raftchaos import limits
 from raftchaos.model.state.nodes import NodeStatus
-from raftchaos.telemetry.catalogue.metric import DynamicLabel, Metric
+from raftchaos.telemetry.catalog.metric import DynamicLabel, Metric
 
 NODE_STATUSES: Final = tuple(str(status) for status in NodeStatus)
 
@@ -55,7 +55,7 @@ METRICS: Final = (
     Metric("raftchaos_halted", "gauge", "0 or 1", "Whether this peer knows of an active halt"),
     Metric("raftchaos_insecure", "gauge", "0 or 1", "Whether this peer was started with --insecure"),
     Metric(
-        "raftchaos_certificate_end_seconds",
+        "raftchaos_certificate_expiration_timestamp_seconds",
         "gauge",
         "seconds",
         "Unix time at which this peer's certificate expires; 0 if it has no certificate",

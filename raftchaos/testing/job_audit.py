@@ -1,4 +1,4 @@
-"""`raftchaos.ledger`, which checks in a test that the workers of a queue do every job, and do it once.
+"""`raftchaos.audit_jobs`, which checks in a test that the workers of a queue do every job, and do it once.
 
 The ledger runs on an event loop in its own thread, so the test may be synchronous or asynchronous.
 """
@@ -40,15 +40,15 @@ class JobsFailed(AssertionError):
     """A job was not done or was done twice, the backlog drained too slowly, or the queue still refuses jobs."""
 
 
-class LedgerSettings(NamedTuple):
-    """The options of `Chaos.ledger`, which describes them."""
+class JobAuditSettings(NamedTuple):
+    """The options of `Chaos.audit_jobs`, which describes them."""
 
     jobs_per_second: float
     backlog: int
-    recover_within_seconds: float
-    drains_within_seconds: float | None
+    recovery_timeout_seconds: float
+    max_drain_seconds: float | None
     settle_seconds: float
-    allow_doubled: bool
+    allow_duplicates: bool
 
 
 class _CallerThread:
@@ -127,7 +127,7 @@ def _open_reader(read: CompletedJobs, ledger_id: str) -> CompletionReader:
 
 
 class Jobs:
-    """The jobs of a `raftchaos.ledger` block. Times are those of `time.monotonic`."""
+    """The jobs of a `raftchaos.audit_jobs` block. Times are those of `time.monotonic`."""
 
     def __init__(self, ledger: JobLedger) -> None:
         self._ledger = ledger
@@ -148,17 +148,17 @@ class Jobs:
         return self._ledger.backlog_history(JobTracker.now())
 
 
-class _LedgerSession:
+class _JobAuditSession:
     """The part of a ledger that runs on its event loop."""
 
-    def __init__(self, tracker: JobTracker, settings: LedgerSettings) -> None:
+    def __init__(self, tracker: JobTracker, settings: JobAuditSettings) -> None:
         self._tracker = tracker
         self._settings = settings
         self._audit = JobAudit(
             tracker,
             timeout_seconds=_WRITE_TIMEOUT_SECONDS,
             backlog=settings.backlog,
-            allows_doubled=settings.allow_doubled,
+            allows_duplicates=settings.allow_duplicates,
         )
         self._cleanup = contextlib.AsyncExitStack()
 
@@ -180,7 +180,7 @@ class _LedgerSession:
 
     async def verify(self) -> JobFindings:
         settings = self._settings
-        return await self._audit.verify(self._tracker.now(), settings.recover_within_seconds, settings.settle_seconds)
+        return await self._audit.verify(self._tracker.now(), settings.recovery_timeout_seconds, settings.settle_seconds)
 
     async def close(self) -> None:
         await self._cleanup.aclose()
@@ -213,8 +213,8 @@ def _background_loop() -> Iterator[Callable[[Coroutine[Any, Any, Any]], Any]]:
 
 
 @contextlib.contextmanager
-def keep_ledger(write: Callable[[str], object], read: CompletedJobs, settings: LedgerSettings) -> Iterator[Jobs]:
-    """Submit jobs during the block, and check them at its end. See `Chaos.ledger`."""
+def keep_ledger(write: Callable[[str], object], read: CompletedJobs, settings: JobAuditSettings) -> Iterator[Jobs]:
+    """Submit jobs during the block, and check them at its end. See `Chaos.audit_jobs`."""
     __tracebackhide__ = True
     if inspect.iscoroutinefunction(write) or inspect.iscoroutinefunction(read):
         raise UsageError(
@@ -225,7 +225,7 @@ def keep_ledger(write: Callable[[str], object], read: CompletedJobs, settings: L
         raise UsageError(f"jobs_per_second is {settings.jobs_per_second:g}, expected more than 0")
     ledger = JobLedger(new_ledger_id())
     jobs = Jobs(ledger)
-    session = _LedgerSession(JobTracker(ledger, _FunctionProducer(write), _open_reader(read, ledger.id)), settings)
+    session = _JobAuditSession(JobTracker(ledger, _FunctionProducer(write), _open_reader(read, ledger.id)), settings)
     with _background_loop() as run:
         try:
             run(session.start())
@@ -235,9 +235,9 @@ def keep_ledger(write: Callable[[str], object], read: CompletedJobs, settings: L
             run(session.close())
     jobs.findings = findings
     name = getattr(write, "__name__", "write")
-    results = [evaluate_jobs(name, [findings], allows_doubled=settings.allow_doubled)]
-    if settings.drains_within_seconds is not None:
-        results.append(evaluate_drain(name, [findings], settings.drains_within_seconds))
+    results = [evaluate_jobs(name, [findings], allows_duplicates=settings.allow_duplicates)]
+    if settings.max_drain_seconds is not None:
+        results.append(evaluate_drain(name, [findings], settings.max_drain_seconds))
     for result in results:
         if result.held is False:
             raise JobsFailed(describe(result.reason))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.telemetry.catalogue.metric import DynamicLabel, Metric
-from raftchaos.telemetry.catalogue.raft import LATE_BUCKETS
+from raftchaos.telemetry.catalog.metric import DynamicLabel, Metric
+from raftchaos.telemetry.catalog.raft import LATE_BUCKETS
 
 COMPONENTS: Final = ("main", "proxy", "reaper", "analyst", "probes", "load")
 """The values of the `component` label, which name the peer's main process and its children.
@@ -54,7 +54,7 @@ METRICS: Final = (
         {"component": COMPONENTS[1:]},
     ),
     Metric(
-        "raftchaos_event_loop_late_seconds",
+        "raftchaos_event_loop_lag_seconds",
         "histogram",
         "seconds",
         "How late the main process's event loop ran its timers",

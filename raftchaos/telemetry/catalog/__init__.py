@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.telemetry.catalogue import (
+from raftchaos.telemetry.catalog import (
     analytics,
     coordination,
     faults,
@@ -23,7 +23,7 @@ from raftchaos.telemetry.catalogue import (
     reporting,
     traffic,
 )
-from raftchaos.telemetry.catalogue.metric import Metric
+from raftchaos.telemetry.catalog.metric import Metric
 
 METRICS: Final[tuple[Metric, ...]] = (
     *coordination.METRICS,
