@@ -12,7 +12,7 @@ from raftchaos.model.faults.proxy.amqp_error import AmqpErrorParameters
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.engine.commands import UPSTREAM
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
-from raftchaos.proxy.faults.base import count_non_http_traffic
+from raftchaos.proxy.faults.base.refusal import count_non_http_traffic
 from raftchaos.proxy.protocols.amqp.filter import AmqpToxic
 
 _PUBLISH_ERRORS: Final = ("blocked", "nack")

@@ -15,7 +15,7 @@ from raftchaos import limits
 from raftchaos.core.stats.traffic_bucket import SHAPED
 from raftchaos.model.faults.proxy.bandwidth import BandwidthParameters
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
-from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.protocols.http1.framing import Exchange
 
 _SLICE_SECONDS = 0.01

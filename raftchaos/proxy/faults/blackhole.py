@@ -16,7 +16,7 @@ from raftchaos.model.faults.proxy.blackhole import BlackholeParameters
 from raftchaos.proxy.engine.commands import CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
-from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.protocols.http1.framing import Exchange
 
 

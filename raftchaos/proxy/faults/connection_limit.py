@@ -10,7 +10,7 @@ from typing import ClassVar
 from raftchaos.model.faults.proxy.connection_limit import ConnectionLimitParameters
 from raftchaos.proxy.engine.commands import CloseMode
 from raftchaos.proxy.engine.toxic import ClientInfo
-from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
 
 
 class ConnectionLimitToxic(ConnectionToxic["ConnectionLimit"]):

@@ -16,7 +16,7 @@ from raftchaos.model.faults.proxy.connection_refused import ConnectionRefusedPar
 from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks
-from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.protocols.http1.framing import Exchange
 
 

@@ -13,7 +13,7 @@ from typing import ClassVar
 from raftchaos.model.faults.proxy.corrupt import CorruptParameters
 from raftchaos.proxy.engine.hash_random import ByteCorruptor, draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
-from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.protocols.http1.framing import Exchange
 
 

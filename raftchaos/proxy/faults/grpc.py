@@ -15,7 +15,7 @@ from raftchaos.model.faults.proxy.grpc import DEFAULT_DELAY_MS, GrpcParameters, 
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, Toxic
-from raftchaos.proxy.faults.base import HttpFault
+from raftchaos.proxy.faults.base.http import HttpFault
 from raftchaos.proxy.protocols.http1.rewrite import FAULT_NAME_HEADER
 from raftchaos.proxy.protocols.http2.codec import HeaderList
 from raftchaos.proxy.protocols.http2.stream import Http2Stream, StreamAction

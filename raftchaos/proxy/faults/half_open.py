@@ -11,7 +11,7 @@ from raftchaos import limits
 from raftchaos.proxy.engine.commands import CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic
-from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.protocols.http1.framing import Exchange
 
 

@@ -16,7 +16,7 @@ from raftchaos.model.faults.proxy.http_abort import HttpAbortParameters
 from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic
-from raftchaos.proxy.faults.base import EditSpec, HttpEditFault, ResponseContentToxic
+from raftchaos.proxy.faults.base.http_edit import EditSpec, HttpEditFault, ResponseContentToxic
 from raftchaos.proxy.protocols.http1.events import EventCountdown, ResponseScanner, has_events
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.parser import RequestHead, ResponseHead, is_event_stream

@@ -16,7 +16,7 @@ from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.lru import LruTable
 from raftchaos.proxy.engine.matcher import ClientKey
 from raftchaos.proxy.engine.toxic import ClientInfo, FaultResponse, Toxic
-from raftchaos.proxy.faults.base import PLAIN_TEXT, HttpFault, HttpToxic
+from raftchaos.proxy.faults.base.http import PLAIN_TEXT, HttpFault, HttpToxic
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.parser import RequestHead
 from raftchaos.proxy.protocols.http2.stream import Http2Stream

@@ -6,7 +6,7 @@ from typing import ClassVar
 
 from raftchaos.model.faults.proxy.http_modify import HttpModifyParameters
 from raftchaos.proxy.engine.toxic import DIRECTIONS
-from raftchaos.proxy.faults.base import EditSpec, HttpEditFault
+from raftchaos.proxy.faults.base.http_edit import EditSpec, HttpEditFault
 
 
 class HttpModify(HttpEditFault):

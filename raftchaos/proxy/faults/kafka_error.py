@@ -19,7 +19,7 @@ from raftchaos.model.safe_regex import Glob
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.commands import UPSTREAM
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic, TrafficFault
-from raftchaos.proxy.faults.base import count_non_http_traffic
+from raftchaos.proxy.faults.base.refusal import count_non_http_traffic
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.kafka import messages as kafka
 from raftchaos.proxy.protocols.kafka.codec import TAGGED_FIELDS, FieldValues, SchemaField, encode_fields

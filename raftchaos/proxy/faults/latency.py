@@ -22,7 +22,8 @@ from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, FaultResponse, TimedChunks, Toxic
-from raftchaos.proxy.faults.base import HttpFault, HttpToxic, limit_to_calls
+from raftchaos.proxy.faults.base.connection import limit_to_calls
+from raftchaos.proxy.faults.base.http import HttpFault, HttpToxic
 from raftchaos.proxy.protocols.http1.events import ResponseScanner, has_events
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.rewrite import DecodingEdit, Edit, MutableHead, content_codings

@@ -10,7 +10,7 @@ from typing import ClassVar
 from raftchaos.model.faults.proxy.limit_data import LimitDataParameters
 from raftchaos.proxy.engine.commands import CloseMode
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks, Toxic
-from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.protocols.http1.framing import Exchange
 
 

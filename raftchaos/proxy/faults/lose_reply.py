@@ -18,7 +18,7 @@ from raftchaos.proxy.calls.selector import CallSelector
 from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks
-from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.protocols.http1.framing import Exchange
 
 _CLOSE_MODES: Final = {"reset": CloseMode.RESET, "close": CloseMode.CLOSE, "silent": None}

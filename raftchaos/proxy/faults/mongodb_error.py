@@ -20,7 +20,7 @@ from raftchaos.model.faults.proxy.mongodb_error import MongoDbErrorParameters
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic, TrafficFault
-from raftchaos.proxy.faults.base import count_non_http_traffic
+from raftchaos.proxy.faults.base.refusal import count_non_http_traffic
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.mongodb import codec
 from raftchaos.proxy.protocols.mongodb.calls import MongoDbCommand

@@ -6,7 +6,7 @@ import re
 from typing import ClassVar, Final
 
 from raftchaos.model.faults.proxy.mysql_error import ERROR_NUMBERS, MySqlErrorParameters
-from raftchaos.proxy.faults.base import StatementFault
+from raftchaos.proxy.faults.base.sql import StatementFault
 from raftchaos.proxy.protocols.mysql.codec import error_payload, read_only_error
 from raftchaos.proxy.protocols.mysql.filter import MySqlRequest
 from raftchaos.proxy.protocols.sql_statements import split_statements

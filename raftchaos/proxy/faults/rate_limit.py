@@ -16,7 +16,7 @@ from raftchaos.model.faults.proxy.rate_limit import RateLimitParameters
 from raftchaos.proxy.engine.lru import LruTable
 from raftchaos.proxy.engine.matcher import ClientKey, path_of
 from raftchaos.proxy.engine.toxic import ClientInfo, FaultResponse, Toxic
-from raftchaos.proxy.faults.base import HttpFault, HttpToxic
+from raftchaos.proxy.faults.base.http import HttpFault, HttpToxic
 from raftchaos.proxy.protocols.http1.framing import Exchange
 
 _BODY = b"raftchaos: an experiment limits the rate of requests\n"

@@ -18,7 +18,7 @@ from raftchaos.model.safe_regex import Glob
 from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic
-from raftchaos.proxy.faults.base import RefusingFault, RefusingToxic
+from raftchaos.proxy.faults.base.refusal import RefusingFault, RefusingToxic
 from raftchaos.proxy.protocols.redis.codec import RedisCommand
 from raftchaos.proxy.protocols.redis.command_table import BUILT_IN_TABLE, CommandFlag, parse_command_table
 from raftchaos.proxy.protocols.redis.scripts import SCRIPT_COMMANDS, WRITABLE_SCRIPT_COMMANDS, translate_write_error

@@ -12,7 +12,7 @@ from raftchaos.core.stats.traffic_bucket import SHAPED
 from raftchaos.model.faults.proxy.slicer import SlicerParameters
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
-from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.protocols.http1.framing import Exchange
 
 _NEGLIGIBLE_PAUSE_SECONDS: Final = 0.001

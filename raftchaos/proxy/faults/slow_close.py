@@ -10,7 +10,7 @@ from typing import ClassVar
 from raftchaos.core.stats.traffic_bucket import SHAPED
 from raftchaos.model.faults.proxy.slow_close import SlowCloseParameters
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo
-from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
 
 
 class SlowCloseToxic(ConnectionToxic["SlowClose"]):

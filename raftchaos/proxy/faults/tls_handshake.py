@@ -11,7 +11,7 @@ from typing import ClassVar, Final
 
 from raftchaos.model.faults.proxy.tls_handshake import TlsHandshakeParameters
 from raftchaos.proxy.engine.toxic import ClientInfo
-from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
 
 _DEFAULT_DELAY_MS: Final = 5000.0
 

@@ -13,7 +13,7 @@ from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode
 from raftchaos.proxy.engine.hash_random import ByteCorruptor, draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, DirectedChunks, TimedChunks, Toxic
-from raftchaos.proxy.faults.base import HttpFault, HttpToxic
+from raftchaos.proxy.faults.base.http import HttpFault, HttpToxic
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.rewrite import Edit, MutableHead
 from raftchaos.proxy.protocols.websocket.codec import FrameSlice, close_frame

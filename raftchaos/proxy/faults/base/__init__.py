@@ -1,0 +1,13 @@
+"""The base classes for the common kinds of proxy faults.
+
+Each fault is a `TrafficFault`. It selects traffic, and creates a `Toxic` to hold its state on each connection.
+Connections are numbered from the moment of injection. Random decisions are hashes of the seed and the connection
+number, so they are reproducible.
+
+- `connection`: faults that affect whole connections, regardless of their protocol.
+- `http`: faults that affect single HTTP requests. Those of `http_edit` edit requests or responses in transit.
+- `refusal`: faults that answer requests with the errors that a real server would send. `sql` does so for statements.
+
+A fault's *effect* is a set of named counters that report what it has done. An *exchange* is an HTTP request with its
+response. DOWNSTREAM is the direction from the service to the client.
+"""
