@@ -17,7 +17,7 @@ The modules, starting with the highest level:
 - `connection` passes socket events to the engine and executes its commands.
 - `endpoints` has the asyncio protocol of each socket, with backpressure.
 - `upstream` connects to the service, and `host_header` addresses requests to it.
-- `fast_path` and `splice` are the two shortcuts.
+- `fast_path` (with `delay_path`) and `splice` are the two shortcuts.
 - `cluster_endpoints` gives each server of a Redis, Kafka or MongoDB cluster its own proxy port.
 - `announcements` decides whether the addresses that a server announces lead past the proxies.
 - `timers` provides sub-millisecond timers for all connections.

@@ -13,7 +13,7 @@ from raftchaos.core.stats.traffic_bucket import BucketTimings, TrafficBucket
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.protocols.http1.parser import parse_request
-from raftchaos.proxy.runtime.fast_path import MAX_FAST_PATH_BYTES
+from raftchaos.proxy.runtime.delay_path import MAX_FAST_PATH_BYTES
 from raftchaos.proxy.stats.aggregator import TrafficAggregator
 from raftchaos.proxy.stats.calls import CallCounter, CallDetector, take_call_log
 from raftchaos.proxy.stats.counters import endpoint_of
