@@ -25,15 +25,13 @@ from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.protocols.mysql import calls as mysql_calls
 from raftchaos.proxy.protocols.mysql import codec
 from raftchaos.proxy.protocols.mysql.codec import ERR, HEADER_BYTES, OK, Packet, PacketReader, ResponseFormat
+from raftchaos.proxy.protocols.mysql.commands import MAX_OK_PREFIX_BYTES, CommandTracker
 from raftchaos.proxy.protocols.mysql.read_only import SET_READ_ONLY, ReadOnlyMode, may_hide_write
 from raftchaos.proxy.protocols.request_response import RequestResponseFilter
 from raftchaos.proxy.protocols.sql_calls import describe_statement
 from raftchaos.proxy.protocols.sql_names import statement_name
 from raftchaos.proxy.protocols.sql_statements import split_statements
 
-_MAX_PREPARED_STATEMENTS: Final = 1_000  # Beyond this number, the least recently used one is forgotten.
-_MAX_OK_PREFIX_BYTES: Final = 32  # This covers an OK packet up to its status flags.
-_LATEST_STATEMENT_ID: Final = b"\xff" * 4  # MariaDB's clients use it to execute a statement before they know its ID.
 _DEADLOCK: Final = ERR + (1213).to_bytes(2, "little")
 _READ_ONLY_TRANSACTION: Final = ERR + (1792).to_bytes(2, "little")
 
@@ -61,23 +59,25 @@ class _Response:
 
 
 class MySqlFilter(RequestResponseFilter):
-    """Tracks the login, commands and prepared statements of one MySQL connection."""
+    """Follows one MySQL connection, and injects errors into it.
+
+    Two queues follow the responses. `_commands` always runs, and sees only what the client sends and receives.
+    `_responses` has the server's view, in the order of the commands. It is either empty or lists every outstanding
+    response, so a command cannot be intercepted while an unlisted response is still to come.
+    """
 
     __slots__ = (
         "_capabilities",
+        "_commands",
         "_greeting",
         "_handshake_response_seen",
         "_hides_packet",
-        "_latest_ok_packet",
         "_packet_reader",
-        "_prepared_statements",
         "_read_only_mode",
         "_read_only_toxic",
         "_relayed_bytes",
-        "_response_finder",
         "_responses",
         "_server_reader",
-        "_unanswered",
     )
 
     protocol: ClassVar[str] = "mysql"
@@ -89,12 +89,7 @@ class MySqlFilter(RequestResponseFilter):
         self._greeting = b""  # The server's first packet.
         self._capabilities = 0
         self._handshake_response_seen = False
-        # The commands whose response has not begun: None for a timed statement, the SQL text for a COM_STMT_PREPARE,
-        # and b"" for any other command.
-        self._unanswered: deque[bytes | None] = deque(maxlen=limits.MAX_PIPELINED_REQUESTS)
-        self._response_finder: codec.ResponseFinder | None = None  # It exists once the client has pipelined a command.
-        self._prepared_statements: dict[bytes, bytes] = {}  # The SQL text by statement ID.
-        self._latest_ok_packet = b""  # The start of its payload, which has the state of the transaction.
+        self._commands = CommandTracker(self.command_timer)
         self._responses: deque[_Response] = deque()  # Empty while responses are not parsed.
         self._server_reader = PacketReader()
         self._relayed_bytes = 0  # The number of bytes in the buffer of `_server_reader` that the client already has.
@@ -155,49 +150,19 @@ class MySqlFilter(RequestResponseFilter):
             is_between_commands = not (reader.remaining_bytes or reader.buffer or reader.is_wrapping_around)
             if is_query and is_between_commands and self._handshake_response_seen:
                 sql = codec.query_text(data[HEADER_BYTES:], self._capabilities)
-                self._track_command(statement_name(sql, mysql=True))
+                self._commands.on_statement(statement_name(sql, mysql=True))
             else:
                 self.observe_requests(data)
         elif not self._handshake_response_seen:
             self._greeting = (self._greeting + data)[: codec.MAX_PARSED_BYTES]
         else:
-            self._track_response(data)
+            self._commands.on_response_data(data)
             if self._responses:
                 for fragment in self._server_reader.feed(data):
                     parser = self._responses[0].parser if self._responses else None
                     if parser is not None and fragment.request and parser.is_last(fragment.request.payload):
                         self._responses.popleft()
                 self._relayed_bytes = len(self._server_reader.buffer)
-
-    def _track_command(self, name: str = "", prepared_sql: bytes = b"") -> None:
-        """Record a command that gets a response. One without a `name` is not timed."""
-        if self._unanswered and self._response_finder is None:
-            self._response_finder = codec.ResponseFinder()
-        self._unanswered.append(None if name else prepared_sql)
-        if name:
-            self.command_timer.on_request(name)
-
-    def _track_response(self, data: bytes) -> None:
-        """Record data for the client. Unless the client pipelines, only its first byte can start a response."""
-        if self._response_finder is None:
-            self._on_response_start(data[HEADER_BYTES:_MAX_OK_PREFIX_BYTES])
-        else:
-            for payload in self._response_finder.feed(data):
-                self._on_response_start(payload[:_MAX_OK_PREFIX_BYTES])
-
-    def _on_response_start(self, payload: bytes) -> None:
-        prepared_sql = self._unanswered.popleft() if self._unanswered else b""
-        if prepared_sql is None:
-            # Rows are not parsed, so a command is timed until the first byte of its response.
-            self.command_timer.on_response(failed=payload[:1] == ERR)
-        if payload[:1] != OK:
-            return
-        if not prepared_sql:
-            self._latest_ok_packet = payload
-            return
-        self._prepared_statements[payload[1:5]] = prepared_sql  # COM_STMT_PREPARE_OK has the statement's ID there.
-        if len(self._prepared_statements) > _MAX_PREPARED_STATEMENTS:
-            del self._prepared_statements[next(iter(self._prepared_statements))]
 
     def on_request_forwarded(self, request: Packet) -> None:
         if not self._handshake_response_seen:
@@ -206,31 +171,13 @@ class MySqlFilter(RequestResponseFilter):
             self._responses.append(_Response(codec.ResponseParser(ResponseFormat.LOGIN, self._capabilities)))
             self.calls.client_library = mysql_calls.client_library(request.payload)
         elif request.sequence_id == 0:
-            self._on_command_forwarded(request)
-
-    def _on_command_forwarded(self, request: Packet) -> None:
-        command = request.payload[:1]
-        statement_id = request.payload[1:5]
-        if command == codec.COM_STMT_CLOSE:
-            self._prepared_statements.pop(statement_id, None)
-        elif command == codec.COM_STMT_PREPARE:
-            self._prepared_statements[_LATEST_STATEMENT_ID] = request.payload[1:]
-            self._track_command(prepared_sql=request.payload[1:])
-        elif sql := self._executed_sql(request):
-            if command != codec.COM_QUERY:  # Reinserting marks the statement as recently used.
-                self._prepared_statements[statement_id] = self._prepared_statements.pop(statement_id)
-            self._track_command(statement_name(sql, mysql=True))
-        elif codec.response_format(command) is not None:
-            self._track_command()
+            self._commands.on_command(request.payload, self._capabilities)
 
     def _executed_sql(self, request: Packet) -> bytes:
         """Return the start of the SQL text that the packet executes, or b"" if there is none or it is unknown."""
-        command = request.payload[:1]
         if request.sequence_id or not self._handshake_response_seen:
             return b""
-        if command in codec.EXECUTE_COMMANDS:
-            return self._prepared_statements.get(request.payload[1:5], b"")
-        return codec.query_text(request.payload, self._capabilities) if command == codec.COM_QUERY else b""
+        return self._commands.executed_sql(request.payload, self._capabilities)
 
     # ---- Calls
 
@@ -246,7 +193,7 @@ class MySqlFilter(RequestResponseFilter):
             return
         elif command == codec.COM_QUERY or command in codec.EXECUTE_COMMANDS:
             sql = self._executed_sql(request)
-            in_transaction = mysql_calls.is_in_transaction(self._latest_ok_packet)
+            in_transaction = mysql_calls.is_in_transaction(self._commands.latest_ok_packet)
             description = describe_statement(CallProtocol.MYSQL, sql or None, in_transaction=in_transaction)
             if command != codec.COM_QUERY:  # The statement's ID differs between connections, unlike its text.
                 content = sql + content[5:]
@@ -263,7 +210,7 @@ class MySqlFilter(RequestResponseFilter):
         if call is None or self._awaits_login_result:
             return
         if response[4:5] == OK and not call.is_reply_complete:
-            call.rows_changed = mysql_calls.changed_rows(call.description, response[HEADER_BYTES:_MAX_OK_PREFIX_BYTES])
+            call.rows_changed = mysql_calls.changed_rows(call.description, response[HEADER_BYTES:MAX_OK_PREFIX_BYTES])
         self.calls.complete(call, now, failed=response[4:5] == ERR)
 
     # ---- Fault injection
@@ -278,7 +225,7 @@ class MySqlFilter(RequestResponseFilter):
         sql = self._executed_sql(request)
         query = MySqlRequest(sql.decode(errors="replace"), self._is_mariadb)
         response = _Response(codec.ResponseParser(expected_format, self._capabilities))
-        if not self._responses and self._unanswered:
+        if not self._responses and self._commands.awaits_response:
             # The client has pipelined this command behind one from before the fault, whose response is not parsed.
             if self._read_only_toxic is not None and self._read_only_toxic.read_only_effect is not None:
                 self._read_only_toxic.read_only_effect.add(MissCause.POSSIBLE_WRITE)
@@ -295,7 +242,7 @@ class MySqlFilter(RequestResponseFilter):
             self._responses.append(response)
             return None
         name = statement_name(sql, mysql=True)
-        self._track_command(name)
+        self._commands.on_statement(name)
         self._responses.append(response)
         if response.error.startswith(_DEADLOCK) or name == "commit":
             # A real deadlock or failed COMMIT rolls back the transaction.
@@ -409,6 +356,6 @@ class MySqlFilter(RequestResponseFilter):
 
     def _deliver(self, data: bytes, now: float, out: list[Command]) -> None:
         if data:
-            self._track_response(data)
+            self._commands.on_response_data(data)
             self.pipeline.emit(DOWNSTREAM, None, data, now, out)
             self._complete_call(data, now)

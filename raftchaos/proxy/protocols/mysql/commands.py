@@ -1,0 +1,104 @@
+"""Matches the commands of a MySQL connection with the starts of their responses, without changing either."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final, NamedTuple
+
+from raftchaos import limits
+from raftchaos.proxy.protocols.mysql import codec
+from raftchaos.proxy.protocols.mysql.codec import ERR, HEADER_BYTES, OK
+from raftchaos.proxy.protocols.sql_names import statement_name
+from raftchaos.proxy.stats.command_timer import CommandTimer
+
+_MAX_PREPARED_STATEMENTS: Final = 1_000  # Beyond this number, the least recently used one is forgotten.
+MAX_OK_PREFIX_BYTES: Final = 32  # This covers an OK packet up to its status flags.
+_LATEST_STATEMENT_ID: Final = b"\xff" * 4  # MariaDB's clients use it to execute a statement before they know its ID.
+
+
+class _PendingCommand(NamedTuple):
+    is_timed: bool = False
+    prepared_sql: bytes = b""
+
+
+_TIMED_COMMAND: Final = _PendingCommand(is_timed=True)
+
+
+class CommandTracker:
+    """Times statements and remembers the prepared ones.
+
+    It must see the connection as the client does: with the errors that a fault injects, but without the statements that
+    the filter adds.
+    """
+
+    __slots__ = ("_pending", "_response_finder", "_sql_by_statement_id", "_timer", "latest_ok_packet")
+
+    def __init__(self, timer: CommandTimer) -> None:
+        self._timer = timer
+        self._pending: deque[_PendingCommand] = deque(maxlen=limits.MAX_PIPELINED_REQUESTS)
+        self._response_finder: codec.ResponseFinder | None = None  # It exists once the client has pipelined a command.
+        self._sql_by_statement_id: dict[bytes, bytes] = {}
+        self.latest_ok_packet = b""
+        """The start of its payload, which has the state of the transaction."""
+
+    @property
+    def awaits_response(self) -> bool:
+        """Whether there is a command whose response has not begun."""
+        return bool(self._pending)
+
+    def executed_sql(self, payload: bytes, capabilities: int) -> bytes:
+        """Return the start of the SQL text that a command executes, or b"" if there is none or it is unknown."""
+        command = payload[:1]
+        if command in codec.EXECUTE_COMMANDS:
+            return self._sql_by_statement_id.get(payload[1:5], b"")
+        return codec.query_text(payload, capabilities) if command == codec.COM_QUERY else b""
+
+    def on_command(self, payload: bytes, capabilities: int) -> None:
+        """Record any command of the client."""
+        command = payload[:1]
+        statement_id = payload[1:5]
+        if command == codec.COM_STMT_CLOSE:
+            self._sql_by_statement_id.pop(statement_id, None)
+        elif command == codec.COM_STMT_PREPARE:
+            self._sql_by_statement_id[_LATEST_STATEMENT_ID] = payload[1:]
+            self._expect_response(_PendingCommand(prepared_sql=payload[1:]))
+        elif sql := self.executed_sql(payload, capabilities):
+            if command != codec.COM_QUERY:  # Reinserting marks the statement as recently used.
+                self._sql_by_statement_id[statement_id] = self._sql_by_statement_id.pop(statement_id)
+            self.on_statement(statement_name(sql, mysql=True))
+        elif codec.response_format(command) is not None:
+            self._expect_response(_PendingCommand())
+
+    def on_statement(self, name: str) -> None:
+        """Record a statement that the caller has already parsed. One without a name is not timed."""
+        self._expect_response(_TIMED_COMMAND if name else _PendingCommand())
+        if name:
+            self._timer.on_request(name)
+
+    def on_response_data(self, data: bytes) -> None:
+        """Record data for the client. Unless the client pipelines, only its first byte can start a response."""
+        if self._response_finder is None:
+            self._on_response_start(data[HEADER_BYTES:MAX_OK_PREFIX_BYTES])
+        else:
+            for payload in self._response_finder.feed(data):
+                self._on_response_start(payload[:MAX_OK_PREFIX_BYTES])
+
+    def _expect_response(self, command: _PendingCommand) -> None:
+        if self._pending and self._response_finder is None:
+            self._response_finder = codec.ResponseFinder()
+        self._pending.append(command)
+
+    def _on_response_start(self, payload: bytes) -> None:
+        command = self._pending.popleft() if self._pending else _PendingCommand()
+        if command.is_timed:
+            # Rows are not parsed, so a command is timed until the first byte of its response.
+            self._timer.on_response(failed=payload[:1] == ERR)
+        if payload[:1] != OK:
+            return
+        if not command.prepared_sql:
+            self.latest_ok_packet = payload
+            return
+        statement_id = payload[1:5]
+        self._sql_by_statement_id[statement_id] = command.prepared_sql
+        if len(self._sql_by_statement_id) > _MAX_PREPARED_STATEMENTS:
+            del self._sql_by_statement_id[next(iter(self._sql_by_statement_id))]
