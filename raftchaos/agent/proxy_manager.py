@@ -209,15 +209,22 @@ class ProxyManager:
         return (format_socket_address(sockaddr), upstream) != (config.listen, config.upstream)
 
     async def add(
-        self, name: str, listen: str, upstream: str, *files: str, called: str = "", cluster: str = "", keep: bool = True
+        self,
+        name: str,
+        listen: str,
+        upstream: str,
+        *files: str,
+        toxiproxy_name: str = "",
+        cluster: str = "",
+        persist: bool = True,
     ) -> ProxyConfig:
         """Start a proxy and store it. Repeating the same request has no effect.
 
         Args:
             files: The fields of `TlsFiles`. The files are reloaded whenever they change.
-            called: The proxy's name in the toxiproxy-compatible API.
+            toxiproxy_name: The proxy's name in the toxiproxy-compatible API.
             cluster: The host and port range for the server proxies, or empty if the upstream is a single server.
-            keep: Whether to write the proxy to disk now. If false, the next `save` writes it.
+            persist: Whether to write the proxy to disk now. If false, the next `save` writes it.
 
         Raises:
             UsageError: If a name, address or certificate is invalid.
@@ -225,7 +232,9 @@ class ProxyManager:
             Refused: If the node would exceed `limits.MAX_PROXIES`.
             HostEnvironmentError: If the proxy cannot listen on the address.
         """
-        requested_config = ProxyConfig(name, listen, listen, upstream, *TlsFiles(*files), called, cluster=cluster)
+        requested_config = ProxyConfig(
+            name, listen, listen, upstream, *TlsFiles(*files), toxiproxy_name, cluster=cluster
+        )
         if any(files) or upstream.startswith(HTTPS_PREFIX):
             await asyncio.to_thread(validate_proxy, requested_config)
         else:  # No file is read, so a thread would cost more than the validation.
@@ -256,7 +265,7 @@ class ProxyManager:
             self._configs[name] = requested_config
             try:
                 await self._start(self._configs[name], {})
-                if keep:
+                if persist:
                     await self._write()
             except RaftchaosError:
                 with contextlib.suppress(RaftchaosError):

@@ -45,16 +45,19 @@ class PeerToxiproxyBackend:
         """Return all proxies with their statistics. This API may be open to all, so it sees no temporary proxy."""
         return [proxy for proxy in await self._proxies.records() if not proxy.is_temporary]
 
-    async def add(self, name: str, listen: str, upstream: str, *, called: str, keep: bool) -> ProxyRecord:
+    async def add(self, name: str, listen: str, upstream: str, *, toxiproxy_name: str, persist: bool) -> ProxyRecord:
         """Add a proxy without TLS.
 
         Args:
             name: The proxy's name within raftchaos.
-            called: The proxy's name in the toxiproxy-compatible API.
-            keep: Whether to save the proxy's configuration to disk now. If false, the next call to `persist` saves it.
+            toxiproxy_name: The proxy's name in the toxiproxy-compatible API.
+            persist: Whether to save the proxy's configuration to disk now. If false, the next call to `persist` saves
+            it.
         """
         _refuse_tls(ProxyRecord(name, listen, upstream, None))
-        return (await self._proxies.add(name, listen, upstream, called=called, keep=keep)).to_record()
+        return (
+            await self._proxies.add(name, listen, upstream, toxiproxy_name=toxiproxy_name, persist=persist)
+        ).to_record()
 
     async def persist(self) -> None:
         """Save the configurations of all proxies to disk."""

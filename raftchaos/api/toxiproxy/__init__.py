@@ -10,6 +10,7 @@ toxic's *stream* is the direction that it affects, and its *toxicity* is the pro
 
 - `server` handles HTTP: routes, error responses, the token and the rejection of requests from browsers.
 - `collection` implements the operations on proxies and toxics.
+- `definitions` parses proxies, and `proxy_faults` keeps their toxics in step with the injected faults.
 - `config_file` creates the proxies of a file for toxiproxy's option `-config`.
 - `toxics` parses toxics and translates them into faults.
 - `errors` defines toxiproxy's error messages and parses request bodies as toxiproxy does.

@@ -15,21 +15,24 @@ a proxy, and `internal_proxy_name` returns the name that raftchaos uses.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import errno
-import socket
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from typing import Any, TypeVar
 
 from raftchaos import limits
+from raftchaos.api.toxiproxy.definitions import (
+    ProxyDefinition,
+    addresses_overlap,
+    has_numeric_host,
+    listen_address,
+    parse_proxy,
+    upstream_address,
+)
 from raftchaos.api.toxiproxy.errors import (
     Json,
-    bad_body,
     bool_field,
-    format_value,
     internal_proxy_name,
-    missing_field,
     object_fields,
     proxy_exists,
     proxy_not_found,
@@ -37,25 +40,13 @@ from raftchaos.api.toxiproxy.errors import (
     toxic_exists,
     toxic_not_found,
 )
-from raftchaos.api.toxiproxy.toxics import DISABLING_FAULTS, Toxic, parse_toxic, with_attributes
+from raftchaos.api.toxiproxy.proxy_faults import ProxyFaults
+from raftchaos.api.toxiproxy.toxics import Toxic, parse_toxic, with_attributes
 from raftchaos.core.ports.api_backend import ProxyRecord
 from raftchaos.core.ports.toxiproxy import ToxiproxyBackend, UnmanagedFaultBackend
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, Refused
-from raftchaos.network.address import is_ip_address, parse_address
 
-_DISABLED_LABEL = "disabled"
-_WILDCARD_HOSTS = frozenset({"::", "0.0.0.0"})
 T = TypeVar("T")
-
-
-@dataclass(frozen=True, slots=True)
-class ProxyDefinition:
-    """A proxy as a client has defined it."""
-
-    name: str
-    listen: str
-    upstream: str
-    enabled: bool
 
 
 class ProxyCollection:
@@ -67,15 +58,10 @@ class ProxyCollection:
 
     def __init__(self, proxies: ToxiproxyBackend, faults: UnmanagedFaultBackend) -> None:
         self._proxies = proxies
-        self._faults = faults
         self._unbound: dict[str, ProxyDefinition] = {}
         # The proxies that clients have bound, or have requested again with `populate`, since the peer started.
         self._bound_since_start: set[str] = set()
-        # By proxy name, then toxic name, in order of creation.
-        self._toxics: dict[str, dict[str, Toxic]] = {}
-        # `faults.inject` returns a key that identifies the injected faults. This dict maps each disabled proxy to the
-        # key of the faults that block its connections.
-        self._disabling_fault_keys: dict[str, str] = {}
+        self._faults = ProxyFaults(faults, self._unbound.keys())
         self._last_toxic_order = 0
         self._lock = asyncio.Lock()
 
@@ -140,7 +126,7 @@ class ProxyCollection:
             if name in self._unbound:
                 await self._define(definition)
             elif not await self._would_change_addresses(definition):
-                await self._set_enabled(name, definition.enabled)
+                await self._faults.set_enabled(name, definition.enabled)
             elif definition.enabled:
                 await self._change_addresses(definition)
             else:
@@ -189,12 +175,12 @@ class ProxyCollection:
         first_error: RaftchaosError | None = None
         async with self._lock:
             for name, proxy in self._definitions().items():
-                await self._remove_toxics(name)
+                await self._faults.remove_toxics(name)
                 try:
                     if name in self._unbound:
                         await self._define(replace(proxy, enabled=True))
                     else:
-                        await self._set_enabled(name, True)
+                        await self._faults.set_enabled(name, True)
                 except RaftchaosError as error:
                     first_error = first_error or error
         if first_error is not None:
@@ -214,12 +200,10 @@ class ProxyCollection:
         async with self._lock:
             self._require_proxy(proxy)
             toxic = parse_toxic(body)
-            if toxic.name in self._current_toxics(proxy):
+            if toxic.name in self._faults.toxics(proxy):
                 raise toxic_exists()
             toxic = with_attributes(toxic, body)
-            injected_count = len(self._faults.active_keys())
-            uninjected_count = sum(len(self._current_toxics(name)) for name in self._unbound)
-            if injected_count + uninjected_count >= limits.MAX_TOXICS:
+            if self._faults.count() >= limits.MAX_TOXICS:
                 raise Refused(f"this peer has {limits.MAX_TOXICS} toxics, which is the maximum")
             self._last_toxic_order += 1
             return await self._apply_toxic(proxy, replace(toxic, order=self._last_toxic_order))
@@ -241,8 +225,7 @@ class ProxyCollection:
         """Remove a toxic. Raise NotFound for an unknown proxy or toxic."""
         async with self._lock:
             self._require_proxy(proxy)
-            await self._faults.revert(self._require_toxic(proxy, name).key)
-            self._toxics[proxy].pop(name, None)
+            await self._faults.remove(proxy, self._require_toxic(proxy, name))
 
     # ---- Helpers
 
@@ -251,7 +234,7 @@ class ProxyCollection:
         bound_proxies = {}
         for record in self._proxies.proxies():
             name = record.toxiproxy_name or record.name
-            bound_proxies[name] = ProxyDefinition(name, record.listen, record.upstream, self._is_enabled(name))
+            bound_proxies[name] = ProxyDefinition(name, record.listen, record.upstream, self._faults.is_enabled(name))
         return {**self._unbound, **bound_proxies}
 
     def _is_from_previous_run(self, name: str) -> bool:
@@ -269,7 +252,7 @@ class ProxyCollection:
         record = self._proxies.proxy(internal_proxy_name(name))
         if record is None or (record.toxiproxy_name or record.name) != name:
             return self._unbound.get(name)
-        return ProxyDefinition(name, record.listen, record.upstream, self._is_enabled(name))
+        return ProxyDefinition(name, record.listen, record.upstream, self._faults.is_enabled(name))
 
     def _require_proxy(self, name: str) -> ProxyDefinition:
         proxy = self._find(name)
@@ -285,27 +268,14 @@ class ProxyCollection:
         """Return a proxy's toxics in toxiproxy's order, with those of the upstream direction first."""
         return [
             toxic.view()
-            for toxic in sorted(self._current_toxics(proxy).values(), key=lambda toxic: toxic.stream != "upstream")
+            for toxic in sorted(self._faults.toxics(proxy).values(), key=lambda toxic: toxic.stream != "upstream")
         ]
 
-    def _current_toxics(self, proxy: str) -> Mapping[str, Toxic]:
-        """Return the toxics of a proxy, after dropping those that the peer has reverted."""
-        toxics = self._toxics.setdefault(proxy, {})
-        if proxy not in self._unbound:
-            active_keys = self._faults.active_keys()
-            for name in [name for name, toxic in toxics.items() if toxic.key not in active_keys]:
-                del toxics[name]
-        return toxics
-
     def _require_toxic(self, proxy: str, name: str) -> Toxic:
-        toxic = self._current_toxics(proxy).get(name)
+        toxic = self._faults.toxics(proxy).get(name)
         if toxic is None:
             raise toxic_not_found()
         return toxic
-
-    def _is_enabled(self, proxy: str) -> bool:
-        """Return whether a proxy is enabled, which is the case unless the faults that disable it are active."""
-        return self._disabling_fault_keys.get(proxy) not in self._faults.active_keys()
 
     async def _apply_toxic(self, proxy: str, toxic: Toxic) -> Json:
         """Store a toxic, and inject or update its fault unless the proxy is unbound.
@@ -323,18 +293,13 @@ class ProxyCollection:
                 f"the proxy {proxy} uses TLS, so its toxics must not contain free text, but the attribute "
                 f"{text_attributes[0]} does; use `raftchaos fault inject` instead of this API"
             )
-        if toxic.key in self._faults.active_keys():
-            await self._faults.replace_all(toxic.key, toxic.faults())
-        elif proxy not in self._unbound:
-            key = await self._faults.inject(toxic.name, internal_proxy_name(proxy), toxic.faults())
-            toxic = replace(toxic, key=key)
-        self._toxics.setdefault(proxy, {})[toxic.name] = toxic
+        await self._faults.apply(proxy, toxic)
         return toxic.view()
 
     async def _add(self, definition: ProxyDefinition, *, persist: bool = True) -> None:
         if self._proxies.count() + len(self._unbound) >= limits.MAX_PROXIES:
             raise Refused(f"this node has {limits.MAX_PROXIES} proxies, which is the maximum")
-        self._toxics.pop(definition.name, None)
+        self._faults.forget(definition.name)
         await self._define(definition, persist=persist)
 
     async def _define(self, definition: ProxyDefinition, *, persist: bool = True) -> None:
@@ -346,14 +311,14 @@ class ProxyCollection:
             self._unbound[definition.name] = definition
             return
         internal_name = internal_proxy_name(definition.name)
-        addresses = (_listen_address(definition.listen), _upstream_address(definition.upstream))
-        # `called` is the client's name for the proxy, and `keep` says whether to write the proxy to disk now.
+        addresses = (listen_address(definition.listen), upstream_address(definition.upstream))
         await self._with_port_reclaimed(
-            definition, lambda: self._proxies.add(internal_name, *addresses, called=definition.name, keep=persist)
+            definition,
+            lambda: self._proxies.add(internal_name, *addresses, toxiproxy_name=definition.name, persist=persist),
         )
         previous = self._unbound.pop(definition.name, None)
         try:
-            for toxic in list(self._toxics.get(definition.name, {}).values()):
+            for toxic in self._faults.stored_toxics(definition.name):
                 await self._apply_toxic(definition.name, toxic)
         except RaftchaosError:
             await self._proxies.remove(internal_name)
@@ -364,28 +329,23 @@ class ProxyCollection:
 
     async def _change_addresses(self, definition: ProxyDefinition) -> None:
         """Change the addresses of a bound proxy and enable it. It keeps its toxics."""
-        addresses = _listen_address(definition.listen), _upstream_address(definition.upstream)
+        addresses = listen_address(definition.listen), upstream_address(definition.upstream)
         await self._with_port_reclaimed(
             definition, lambda: self._proxies.change_addresses(internal_proxy_name(definition.name), *addresses)
         )
         self._bound_since_start.add(definition.name)
-        await self._set_enabled(definition.name, True)
+        await self._faults.set_enabled(definition.name, True)
 
     async def _replace(self, definition: ProxyDefinition) -> None:
         """Replace the existing proxy that has the same name as `definition`, and drop that proxy's toxics."""
         if definition.enabled and definition.name not in self._unbound:
             await self._change_addresses(definition)
-            await self._remove_toxics(definition.name)
+            await self._faults.remove_toxics(definition.name)
             return
         if not definition.enabled:
             await self._remove(definition.name)
-        self._toxics.pop(definition.name, None)
+        self._faults.forget(definition.name)
         await self._define(definition)
-
-    async def _remove_toxics(self, name: str) -> None:
-        for toxic in list(self._current_toxics(name).values()):
-            await self._faults.revert(toxic.key)
-        self._toxics.pop(name, None)
 
     async def _with_port_reclaimed(self, definition: ProxyDefinition, bind: Callable[[], Awaitable[T]]) -> T:
         """Call `bind`. If it fails because of proxies that would have no port in toxiproxy, free the port and retry.
@@ -403,7 +363,7 @@ class ProxyCollection:
                 for proxy in self._definitions().values()
                 if proxy.name != definition.name
                 and proxy.name not in self._unbound
-                and _addresses_overlap(proxy.listen, error.details["address"])
+                and addresses_overlap(proxy.listen, error.details["address"])
             ]
             if not port_holders or not all(map(self._may_lose_port, port_holders)):
                 raise
@@ -419,24 +379,23 @@ class ProxyCollection:
 
     async def _unbind(self, proxy: ProxyDefinition) -> None:
         """Release the port of a proxy, but keep its definition and its toxics."""
-        toxics = dict(self._current_toxics(proxy.name))
+        toxics = dict(self._faults.toxics(proxy.name))
         await self._remove(proxy.name)
         self._unbound[proxy.name] = proxy
-        self._toxics[proxy.name] = toxics
+        self._faults.store(proxy.name, toxics)
 
     async def _remove(self, name: str) -> None:
         if name not in self._unbound:
             await self._proxies.remove(internal_proxy_name(name))
         self._unbound.pop(name, None)
         self._bound_since_start.discard(name)
-        self._toxics.pop(name, None)
-        self._disabling_fault_keys.pop(name, None)
+        self._faults.forget(name)
 
     async def _would_change_addresses(self, definition: ProxyDefinition) -> bool:
         return await self._proxies.addresses_differ(
             internal_proxy_name(definition.name),
-            _listen_address(definition.listen),
-            _upstream_address(definition.upstream),
+            listen_address(definition.listen),
+            upstream_address(definition.upstream),
         )
 
     async def _needs_replacement(self, current: ProxyDefinition, definition: ProxyDefinition) -> bool:
@@ -448,77 +407,4 @@ class ProxyCollection:
         same_addresses = (current.listen, current.upstream) == (definition.listen, definition.upstream)
         # toxiproxy compares the requested listen address with the IP address that it has resolved. A host name never
         # equals an IP address, so it always counts as a change.
-        return not (same_addresses and _has_numeric_host(definition.listen))
-
-    async def _set_enabled(self, proxy: str, enabled: bool) -> None:
-        if enabled == self._is_enabled(proxy):
-            return
-        if enabled:
-            await self._faults.revert(self._disabling_fault_keys.pop(proxy))
-        else:
-            self._disabling_fault_keys[proxy] = await self._faults.inject(
-                _DISABLED_LABEL, internal_proxy_name(proxy), DISABLING_FAULTS
-            )
-
-
-def proxy_entries(value: Any) -> list[Any]:
-    """Return the entries of a JSON list of proxies. Raise UsageError if the value is not a list, or is too long."""
-    if not isinstance(value, list) or len(value) > limits.MAX_PROXIES:
-        raise bad_body(f"expected a list of at most {limits.MAX_PROXIES} proxies")
-    return value
-
-
-def parse_proxies(body: Any) -> list[ProxyDefinition]:
-    """Return the proxies in the body of `POST /populate`. Raise UsageError if the body is invalid."""
-    return [
-        parse_proxy(object_fields(entry, f"proxy {number}"), f" at proxy {number}")
-        for number, entry in enumerate(proxy_entries(body), 1)
-    ]
-
-
-def parse_proxy(fields: Json, location: str = "") -> ProxyDefinition:
-    """Return the proxy that the fields define. Raise UsageError, with `location` after the field's name, if invalid."""
-    for field_name in ("name", "upstream"):
-        if not string_field(fields, field_name):
-            raise missing_field(f"{field_name}{location}")
-    if not fields["name"].isprintable():
-        raise bad_body(f"name{location} is {format_value(fields['name'])}, expected printable characters")
-    return ProxyDefinition(
-        fields["name"], string_field(fields, "listen"), fields["upstream"], bool_field(fields, "enabled", True)
-    )
-
-
-def _listen_address(listen: str) -> str:
-    """Return the address to bind. A missing host or `0.0.0.0` means all IPv4 and IPv6 addresses, as in toxiproxy."""
-    listen = _with_numeric_port(listen)
-    host, colon, port = listen.rpartition(":")
-    has_wildcard_host = host in ("", "0.0.0.0")
-    is_single_word = bool(listen) and not colon  # Such an address is invalid, and is rejected later.
-    return f"[::]:{port or 0}" if has_wildcard_host and not is_single_word else listen
-
-
-def _upstream_address(upstream: str) -> str:
-    """Return the address to connect to. A missing host means this machine."""
-    return _with_numeric_port(f"127.0.0.1{upstream}" if upstream.startswith(":") else upstream)
-
-
-def _with_numeric_port(address: str) -> str:
-    """Replace a service name such as `redis` with its port number. An unknown name is kept, and is rejected later."""
-    host, colon, port = address.rpartition(":")
-    if colon and port[:1].isalpha():
-        with contextlib.suppress(OSError, ValueError):
-            return f"{host}:{socket.getservbyname(port, 'tcp')}"
-    return address
-
-
-def _addresses_overlap(first: str, second: str) -> bool:
-    """Return whether two numeric addresses have the same port, and either the same host or a wildcard host."""
-    first_host, first_port = parse_address(first, any_port=True)
-    second_host, second_port = parse_address(second, any_port=True)
-    has_wildcard_host = first_host in _WILDCARD_HOSTS or second_host in _WILDCARD_HOSTS
-    return first_port == second_port and (first_host == second_host or has_wildcard_host)
-
-
-def _has_numeric_host(listen: str) -> bool:
-    host, _, _ = listen.rpartition(":")
-    return is_ip_address(host.strip("[]"))
+        return not (same_addresses and has_numeric_host(definition.listen))

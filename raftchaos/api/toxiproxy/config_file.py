@@ -9,7 +9,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from raftchaos.api.toxiproxy.collection import ProxyCollection, ProxyDefinition, parse_proxy, proxy_entries
+from raftchaos.api.toxiproxy.collection import ProxyCollection
+from raftchaos.api.toxiproxy.definitions import ProxyDefinition, parse_proxy, proxy_entries
 from raftchaos.api.toxiproxy.errors import BadBodyError, Json, format_value, object_fields, parse_json
 from raftchaos.errors import RaftchaosError, UsageError
 from raftchaos.system.files import read_bytes

@@ -15,8 +15,9 @@ from aiohttp import web
 from raftchaos import limits
 from raftchaos.api.auth import check_same_origin
 from raftchaos.api.server import listen_error
-from raftchaos.api.toxiproxy.collection import ProxyCollection, parse_proxies
+from raftchaos.api.toxiproxy.collection import ProxyCollection
 from raftchaos.api.toxiproxy.config_file import load_config_file
+from raftchaos.api.toxiproxy.definitions import parse_proxies
 from raftchaos.api.toxiproxy.errors import Json, listen_error_message, parse_json
 from raftchaos.api.toxiproxy.metrics import CONTENT_TYPE, render_metrics
 from raftchaos.core.ports.toxiproxy import ToxiproxyBackend, UnmanagedFaultBackend

@@ -40,13 +40,13 @@ class ToxiproxyBackend(Protocol):
         """Return the proxies sorted by name, with their statistics."""
         ...
 
-    async def add(self, name: str, listen: str, upstream: str, *, called: str, keep: bool) -> ProxyRecord:
+    async def add(self, name: str, listen: str, upstream: str, *, toxiproxy_name: str, persist: bool) -> ProxyRecord:
         """Start a proxy.
 
         Args:
             name: The proxy's name within raftchaos.
-            called: The proxy's name in the toxiproxy API.
-            keep: Whether to write the proxy to disk now. Otherwise it survives a restart only after `persist`.
+            toxiproxy_name: The proxy's name in the toxiproxy API.
+            persist: Whether to write the proxy to disk now. Otherwise it survives a restart only after `persist`.
 
         Raises:
             Conflict: If a proxy with this name has other settings.
