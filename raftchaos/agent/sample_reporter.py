@@ -148,7 +148,8 @@ class AssertionSampler:
                 if task.started_ms and opened_at >= start_of_minute
             ]
             failure = UnexplainedAnomaly(anomalies[0]) if anomalies else None
-            yield TaskSample(task_id, AssertionSource(index), ProbeSample(at_ms, ((1, len(anomalies)),), failure))
+            sample = ProbeSample(at_ms, ((1, 0),), failure, unexplained_anomalies=len(anomalies))
+            yield TaskSample(task_id, AssertionSource(index), sample)
 
 
 class SampleReporter:
@@ -220,10 +221,9 @@ class SampleReporter:
         # Traffic recorded before this task is not a valid baseline for the next.
         self._baseline_buckets.clear()
         client_sample = sample_from_bucket(now_ms, bucket, _ALL_TRAFFIC_PROBE)
-        # Each count is a pair (total requests, failed requests). The appended pair is (open connections, 0).
-        counts = (*client_sample.counts, (BucketArrivals.decode(bucket).open_connections, 0))
+        open_connections = BucketArrivals.decode(bucket).open_connections
         # The task ID is empty because proxy traffic belongs to no particular task.
-        self._add("", ClientTrafficSource(), replace(client_sample, counts=counts))
+        self._add("", ClientTrafficSource(), replace(client_sample, open_connections=open_connections))
         for (task_id, index), probe in self._traffic_probes.items():
             if probe.parameters.load is None:
                 self._add(task_id, ProbeSource(index), sample_from_bucket(now_ms, bucket, probe))

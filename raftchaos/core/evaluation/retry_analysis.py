@@ -54,7 +54,7 @@ class AssertionFinding(NamedTuple):
     """The result of evaluating one assertion, with its reason."""
 
     reason: AssertionReason
-    held: bool | None = None
+    passed: bool | None = None
     """Whether the assertion held, or None if that is unknown."""
 
 

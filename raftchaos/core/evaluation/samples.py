@@ -87,9 +87,6 @@ class ProbeSample(Record, frozen=True, array_like=True):
 
     A request is *bad* if it failed or was too slow for the objective. A single execution has (1, 0) if it passed,
     (1, 1) if it failed, and (0, 0) if it could not be run.
-
-    A sample of all traffic through a node's proxies may have a second pair with a different meaning: its first element
-    is the number of open client connections, and its second element is always 0.
     """
     failure: ProbeFailure | None = None
     """Why the probe failed or could not be run; None if it passed. For a load, the last failure in the second."""
@@ -113,6 +110,10 @@ class ProbeSample(Record, frozen=True, array_like=True):
     """Whether this is an extra check between a probe's regular ones (see `check_schedule`)."""
     host_load: HostLoad | None = None
     """For `HostLoadSource`, the load in the second before `at_ms`."""
+    open_connections: Count | None = None
+    """For all traffic through a node's proxies, the number of client connections at the end of the second."""
+    unexplained_anomalies: Count = 0
+    """For an assertion about anomalies, their number since the first fault."""
 
     @property
     def is_stalled(self) -> bool:

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
-from raftchaos.core.evaluation.assertions import AssertionEvaluator
+from raftchaos.core.evaluation.assertions.evaluator import AssertionEvaluator
 from raftchaos.core.evaluation.baseline.responses import BaselineCollector
 from raftchaos.core.evaluation.probe_series import ObjectiveFactory, ProbeSeries, series_for
 from raftchaos.core.evaluation.reach import ReachEvaluator

@@ -59,7 +59,7 @@ class ClientTraffic:
         self._counts_by_second[second] = (other_total + total, other_bad + bad)
         if sample.is_stalled:
             self._stalled_seconds.add(second)
-        for connections, _ in sample.counts[1:]:
+        if (connections := sample.open_connections) is not None:
             self._connections_by_second[second] = self._connections_by_second.get(second, 0) + connections
 
     def has_samples_until(self, nodes: Iterable[str], until_ms: int) -> bool:

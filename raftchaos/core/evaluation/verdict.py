@@ -113,12 +113,12 @@ def aborted_for_steady_state(task: Task) -> bool:
     return task.final_status is TaskStatus.ABORTED and task.explanation.category is ReasonCategory.STEADY_STATE
 
 
-def first_assertion(evaluation: Evaluation, *, held: bool | None) -> AnyReason | None:
-    """Return the reason of the first assertion whose result equals `held`, or None if there is no such assertion.
+def first_assertion(evaluation: Evaluation, *, passed: bool | None) -> AnyReason | None:
+    """Return the reason of the first assertion whose result equals `passed`, or None if there is no such assertion.
 
-    `held` is True for an assertion that was met, False for one that was violated, and None for an undecided one.
+    `passed` is True for an assertion that was met, False for one that was violated, and None for an undecided one.
     """
-    return next((assertion.reason for assertion in evaluation.assertions if assertion.passed is held), None)
+    return next((assertion.reason for assertion in evaluation.assertions if assertion.passed is passed), None)
 
 
 def _verdict_after_early_end(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Explanation]:
@@ -153,7 +153,7 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
         return Verdict.FAILED, Explanation.of(
             ReasonCategory.STEADY_STATE, evaluation.recovery_failure, evaluation.fault_summary, rollout_position
         )
-    if violation_reason := first_assertion(evaluation, held=False):
+    if violation_reason := first_assertion(evaluation, passed=False):
         return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violation_reason, evaluation.fault_summary)
     # The task fails if even the weakest stage, which has the index 0, broke the service.
     if any(bracket.weakest_breaking == 0 for _, bracket in bisection_results):
@@ -165,7 +165,7 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
         return Verdict.INCONCLUSIVE, Explanation.of(
             ReasonCategory.UNKNOWN, *breaking_points, evaluation.inconclusive_reason, rollout_position
         )
-    if undecided_reason := first_assertion(evaluation, held=None):
+    if undecided_reason := first_assertion(evaluation, passed=None):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided_reason)
 
     if all(probe.is_recovery_check or probe.during == (ProbePhase.BEFORE,) for probe in orchestration.steady_state):
@@ -194,7 +194,7 @@ def _verdict_without_probes(progress: Progress, evaluation: Evaluation) -> tuple
     """
     if audit_result := _write_audit_result(progress, evaluation):
         return _pass_if_reached(evaluation, Explanation.of(None, audit_result))
-    return Verdict.OBSERVED, Explanation.of(None, first_assertion(evaluation, held=True) or evaluation.client_summary)
+    return Verdict.OBSERVED, Explanation.of(None, first_assertion(evaluation, passed=True) or evaluation.client_summary)
 
 
 def _write_audit_result(progress: Progress, evaluation: Evaluation) -> AnyReason | None:

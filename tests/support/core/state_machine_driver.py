@@ -12,7 +12,6 @@ from typing import Any
 from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.core.evaluation.samples import (
     AssertionSource,
-    ClientTrafficSource,
     ProbeSample,
     ProbeSource,
     SampleSource,
@@ -244,15 +243,23 @@ class StateMachineDriver:
         *,
         node: str = "n1",
         at_ms: int = 0,
-        kept: int = 0,
+        open_connections: int = 0,
         waiting: PendingRequests | None = None,
         statuses: StatusCounts = NO_STATUS_COUNTS,
     ) -> TaskSample:
         """Send the leader one second of traffic from a node. If `at_ms` is 0, the current time is used."""
-        counts = ((requests, failed), (kept, 0)) if source == ClientTrafficSource() else ((requests, failed),)
+        counts = ((requests, failed),)
         pending = waiting or PendingRequests()
         sample = TaskSample(
-            task, source, ProbeSample(at_ms or self.now_ms, counts, pending_requests=pending, statuses=statuses)
+            task,
+            source,
+            ProbeSample(
+                at_ms or self.now_ms,
+                counts,
+                pending_requests=pending,
+                statuses=statuses,
+                open_connections=open_connections,
+            ),
         )
         self.services.on_samples(self.now_ms, self.state, node, [sample])
         return sample

@@ -193,7 +193,7 @@ def test_traffic_is_reported_every_second_including_the_baseline_before_the_task
         await until(
             lambda: (
                 sources_and_counts(harness.received["a"])[3:]
-                == [(ClientTrafficSource(), ((8, 8), (0, 0))), (ProbeSource(0), ((8, 8),))]
+                == [(ClientTrafficSource(), ((8, 8),)), (ProbeSource(0), ((8, 8),))]
             ),
             1.0,
         )
@@ -273,7 +273,7 @@ def test_a_load_is_sent_by_the_nodes_that_it_names_and_seen_by_its_probes() -> N
         await until(
             lambda: (
                 sources_and_counts(harness.received["a"])[2:]
-                == [(ClientTrafficSource(), ((10, 0), (0, 0))), (ProbeSource(0), ((10, 0),))]
+                == [(ClientTrafficSource(), ((10, 0),)), (ProbeSource(0), ((10, 0),))]
             ),
             1.0,
         )
@@ -345,6 +345,8 @@ def test_anomalies_are_reported_once_for_each_analyzed_minute() -> None:
             lambda: len([sample for sample in harness.received["a"] if sample.source == AssertionSource(0)]) == 2, 1.0
         )
         samples = [sample.sample for sample in harness.received["a"] if sample.source == AssertionSource(0)]
-        assert [(sample.counts, sample.failure) for sample in samples] == [(((1, 1),), UnexplainedAnomaly("new"))] * 2
+        assert [(sample.unexplained_anomalies, sample.failure) for sample in samples] == [
+            (1, UnexplainedAnomaly("new"))
+        ] * 2
 
     run_scenario(scenario)

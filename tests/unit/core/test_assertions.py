@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.core.evaluation.assertions import AssertionEvaluator
+from raftchaos.core.evaluation.assertions.evaluator import AssertionEvaluator
 from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.core.evaluation.retry_analysis import FaultPeriod
 from raftchaos.core.evaluation.samples import AssertionSource, ProbeSample, ProbeSource, TaskSample
@@ -215,7 +215,7 @@ def test_a_task_waits_for_the_anomalies_of_its_last_minute(anomalies: int | None
     until_ms = START_MS + 60_000
     for name in driver.nodes if anomalies is not None else ("n1", "n2"):
         failure = UnexplainedAnomaly("latency_anomaly of latency_p95") if anomalies and name == "n1" else None
-        sample = ProbeSample(until_ms, ((1, anomalies or 0 if name == "n1" else 0),), failure)
+        sample = ProbeSample(until_ms, ((1, 0),), failure, unexplained_anomalies=anomalies if failure else 0)
         driver.services.on_samples(driver.now_ms, driver.state, name, [TaskSample("t", AssertionSource(0), sample)])
     result = driver.finish("t")
     expected = {

@@ -409,12 +409,18 @@ def test_recovery_lasts_until_clients_use_all_their_connections_again(back: int,
     start_task(driver)
     while status(driver) is not TaskStatus.RECOVERING:
         driver.tell(
-            "", ClientTrafficSource(), 1, 0, kept=2 if active_seconds(driver) and max(active_seconds(driver)) > 1 else 5
+            "",
+            ClientTrafficSource(),
+            1,
+            0,
+            open_connections=2 if active_seconds(driver) and max(active_seconds(driver)) > 1 else 5,
         )
         driver.pass_time(1.0)
     since_ms = driver.state.tasks["t"].recovering_since_ms
     while "t" in driver.state.tasks:
-        driver.tell("", ClientTrafficSource(), 1, 0, kept=5 if driver.now_ms - since_ms >= back * 1000 else 2)
+        driver.tell(
+            "", ClientTrafficSource(), 1, 0, open_connections=5 if driver.now_ms - since_ms >= back * 1000 else 2
+        )
         driver.pass_time(1.0)
     assert driver.now_ms - since_ms == pytest.approx(lasts * 1000, abs=2000)
     assert driver.result("t").verdict == "passed"

@@ -102,7 +102,7 @@ async def test_the_drain_time_includes_the_time_until_the_node_learns_that_the_f
     node.end_faults(seconds_ago=90)
     await node.recorder.write()
 
-    assert evaluate_drain("mail", [await node.findings()], limit_seconds=80).held is False
+    assert evaluate_drain("mail", [await node.findings()], limit_seconds=80).passed is False
 
 
 async def test_a_clock_that_is_ahead_does_not_use_up_the_time_for_the_recovery(node: Node) -> None:
@@ -134,7 +134,7 @@ async def test_a_producer_that_accepts_one_job_and_then_refuses_does_not_pass(
     await node.recorder.write()
     skip_time(601)
 
-    assert evaluate_jobs("mail", [await node.findings()], allows_duplicates=False).held is False
+    assert evaluate_jobs("mail", [await node.findings()], allows_duplicates=False).passed is False
 
 
 async def test_a_file_that_is_trimmed_does_not_prove_that_a_job_was_repeated(node: Node, tmp_path: Path) -> None:
@@ -147,4 +147,4 @@ async def test_a_file_that_is_trimmed_does_not_prove_that_a_job_was_repeated(nod
     findings = await node.findings()
 
     assert findings.failure == CompletionsTruncated()
-    assert evaluate_jobs("mail", [findings], allows_duplicates=False).held is None
+    assert evaluate_jobs("mail", [findings], allows_duplicates=False).passed is None

@@ -118,8 +118,8 @@ def test_a_pass_needs_all_evidence_and_a_failure_only_its_own(
 
 
 def test_repeated_jobs_can_be_allowed_but_a_lost_ledger_never_passes() -> None:
-    assert evaluate_jobs("mail", [ONE_DONE_TWICE], allows_duplicates=True).held is True
-    assert evaluate_jobs("mail", [ALL_DONE], allows_duplicates=True, has_lost_ledger=True).held is None
+    assert evaluate_jobs("mail", [ONE_DONE_TWICE], allows_duplicates=True).passed is True
+    assert evaluate_jobs("mail", [ALL_DONE], allows_duplicates=True, has_lost_ledger=True).passed is None
 
 
 def test_the_times_of_jobs_count_from_the_end_of_the_faults() -> None:
@@ -130,7 +130,7 @@ def test_the_times_of_jobs_count_from_the_end_of_the_faults() -> None:
 
 
 def test_the_backlog_must_drain_within_the_limit() -> None:
-    assert evaluate_drain("mail", [ALL_DONE], 4).held is True
-    assert evaluate_drain("mail", [ALL_DONE], 3).held is False
-    assert evaluate_drain("mail", [TWO_NOT_DONE], 100).held is False
-    assert evaluate_drain("mail", [ALL_DONE], 4, has_lost_ledger=True).held is None
+    assert evaluate_drain("mail", [ALL_DONE], 4).passed is True
+    assert evaluate_drain("mail", [ALL_DONE], 3).passed is False
+    assert evaluate_drain("mail", [TWO_NOT_DONE], 100).passed is False
+    assert evaluate_drain("mail", [ALL_DONE], 4, has_lost_ledger=True).passed is None
