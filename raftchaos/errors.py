@@ -303,6 +303,7 @@ class ApiServerFailed(RaftchaosError):
         status: int = 0,
         *,
         causes: tuple[str, ...] = (),
+        resource_name: str = "",
         hint: Hint | None = None,
         details: Mapping[str, Any] | None = None,
     ) -> None:
@@ -311,10 +312,12 @@ class ApiServerFailed(RaftchaosError):
         Args:
             status: The HTTP status of the response, or 0 if there was no response.
             causes: The messages in the response's `details.causes`.
+            resource_name: The response's `details.name`.
         """
         super().__init__(message, hint=hint, details=details)
         self.status = status
         self.causes = causes
+        self.resource_name = resource_name
 
 
 def error_classes_by_code() -> dict[str, type[RaftchaosError]]:

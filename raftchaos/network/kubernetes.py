@@ -156,10 +156,12 @@ def error_from_response(status: int, data: bytes) -> ApiServerFailed:
     try:
         failure = json.loads(data)
         message = failure["message"]
-        causes = tuple(str(cause.get("message", "")) for cause in (failure.get("details") or {}).get("causes") or ())
+        details = failure.get("details") or {}
+        resource_name = str(details.get("name", ""))
+        causes = tuple(str(cause.get("message", "")) for cause in details.get("causes") or ())
     except (ValueError, TypeError, KeyError, AttributeError):
         return ApiServerFailed(f"the API server: HTTP status {status}", status)
-    return ApiServerFailed(f"the API server: {message}", status, causes=causes)
+    return ApiServerFailed(f"the API server: {message}", status, causes=causes, resource_name=resource_name)
 
 
 def parse_json_object(data: bytes) -> Json:

@@ -175,7 +175,8 @@ def _merge_extension_attributes(toxic: Toxic, changes: Any) -> Json:
     try:
         parse_model_or_raise(FAULTS[toxic.type].parameters, attributes)
     except InvalidDocument as error:
-        raise bad_body(error.message.splitlines()[-1].strip()) from None
+        problem = error.details["problems"][-1]
+        raise bad_body(f"{problem['path']}: {problem['message']}") from None
     return attributes
 
 

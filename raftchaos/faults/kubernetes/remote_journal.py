@@ -101,7 +101,7 @@ def read_remaining_patch(server: Kubernetes, step: dict[str, Any]) -> list[Json]
     except ApiServerFailed as error:
         # A 404 alone does not prove a deletion, because an API server that is starting up also returns 404. Only the
         # response for a deleted resource contains the resource's name.
-        if error.status == HTTP_NOT_FOUND and f'"{step["name"]}" not found' in str(error):
+        if error.status == HTTP_NOT_FOUND and error.resource_name == step["name"]:
             return []
         raise
     tested_values = {operation["path"]: operation["value"] for operation in step["patch"] if operation["op"] == "test"}
