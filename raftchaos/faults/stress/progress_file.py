@@ -60,5 +60,5 @@ def read_progress(folder: Path) -> StressorProgress:
         with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
             document = json.loads((folder / _FILE_NAME).read_bytes())
             effect = {str(name): int(count) for name, count in document["effect"].items()}
-            return StressorProgress(bool(document["on"]), str(document["problem"]), effect)
+            return StressorProgress(is_running=bool(document["on"]), error=str(document["problem"]), effect=effect)
     return StressorProgress()

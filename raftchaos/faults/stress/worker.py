@@ -77,21 +77,21 @@ def run_stressor(stressor: Stressor, progress: ProgressWriter, deadline: LeaseDe
     """Run a stressor until the deadline, and return the worker's exit code."""
     try:
         stressor.start()
-        progress.write(StressorProgress(True, "", stressor.effect()))
+        progress.write(StressorProgress(is_running=True, effect=stressor.effect()))
         reported_at = time.monotonic()
         while not deadline.has_passed:
             deadline.wait(stressor.work())
             if time.monotonic() - reported_at >= _PROGRESS_INTERVAL_SECONDS:
-                progress.write(StressorProgress(True, "", stressor.effect()))
+                progress.write(StressorProgress(is_running=True, effect=stressor.effect()))
                 reported_at = time.monotonic()
     except (StressorError, OSError) as error:
-        progress.write(StressorProgress(False, str(error), stressor.effect()))
+        progress.write(StressorProgress(error=str(error), effect=stressor.effect()))
         with contextlib.suppress(OSError):
             stressor.stop()
         return 1
     with contextlib.suppress(OSError):  # Reverting the fault removes anything that remains.
         stressor.stop()
-    progress.write(StressorProgress(False, "", stressor.effect()))
+    progress.write(StressorProgress(is_running=False, effect=stressor.effect()))
     return 0
 
 
@@ -130,7 +130,7 @@ def main() -> int:
                 cgroups.join_cgroup(str(folder))
             deadline = LeaseDeadline(float(config["deadline"]), container_pid)
         except OSError as error:
-            progress.write(StressorProgress(False, f"cannot join the container's cgroups: {error}"))
+            progress.write(StressorProgress(error=f"cannot join the container's cgroups: {error}"))
             return 1
         return run_stressor(stressor, progress, deadline)
 

@@ -104,6 +104,7 @@ class StateMachineDriver:
         self.term = 1
         self.check_all = check_all
         self.nodes: dict[str, SimulatedNode] = {}
+        self.activated_runs: list[RunId] = []
         self.lines: list[str] = []
         self.services = SteadyStateEvaluator()
         self.answers: dict[str, tuple[int, int]] = {}
@@ -350,6 +351,8 @@ class StateMachineDriver:
         """Add a line to the timeline for each status change of a run or task."""
         seconds = (event.wall_ms - START_MS) / 1000
         if event.run:
+            if event.data["to"] == "active":
+                self.activated_runs.append(RunId.parse(event.run))
             short_id = event.run.split("/", 1)[1]
             reason = f" ({event.data['reason']})" if event.data["reason"] else ""
             self.lines.append(f"{seconds:5.1f} {short_id} {event.data['to']} {event.node}{reason}")

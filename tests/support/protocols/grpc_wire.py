@@ -46,19 +46,23 @@ class ReceivedCall:
 
 
 class GrpcDriver:
-    """An h2 client and server with a proxy between them. Their bytes are split at the offsets in `places`."""
+    """An h2 client and server with a proxy between them. Their bytes are split at `split_offsets`."""
 
-    def __init__(self, *faults: TrafficFault, places: Sequence[int] = (), table: int | None = None) -> None:
+    def __init__(
+        self, *faults: TrafficFault, split_offsets: Sequence[int] = (), header_table_size: int | None = None
+    ) -> None:
         self.driver = EngineDriver(list(faults))
         options = {"header_encoding": "utf-8", "validate_inbound_headers": True}
         self.client = H2Connection(H2Configuration(client_side=True, **options))
         self.service = H2Connection(H2Configuration(client_side=False, **options))
-        if table is not None:
-            self.client.local_settings = Settings(client=True, initial_values={SettingCodes.HEADER_TABLE_SIZE: table})
-        self.places = list(places)
-        # The calls that the client and the server have received, in this order.
-        self.got: tuple[dict[int, ReceivedCall], dict[int, ReceivedCall]] = ({}, {})
-        self.read = [0, 0]
+        if header_table_size is not None:
+            self.client.local_settings = Settings(
+                client=True, initial_values={SettingCodes.HEADER_TABLE_SIZE: header_table_size}
+            )
+        self.split_offsets = list(split_offsets)
+        self.at_client: dict[int, ReceivedCall] = {}
+        self.at_service: dict[int, ReceivedCall] = {}
+        self._delivered_bytes = [0, 0]
         self.client.initiate_connection()
         self.service.initiate_connection()
         self.pump()
@@ -69,7 +73,7 @@ class GrpcDriver:
             has_sent = False
             for direction, end in ((UPSTREAM, self.client), (DOWNSTREAM, self.service)):
                 data = end.data_to_send()
-                for piece in split_at(data, self.places):
+                for piece in split_at(data, self.split_offsets):
                     self.driver.data(direction, piece)
                 has_sent = has_sent or bool(data)
             if not self.deliver() and not has_sent:
@@ -79,14 +83,14 @@ class GrpcDriver:
         """Deliver the proxy's output to both sides, and return whether there was any."""
         has_delivered = False
         for direction, end in ((UPSTREAM, self.service), (DOWNSTREAM, self.client)):
-            data = self.driver.sent[direction][self.read[direction] :]
-            self.read[direction] += len(data)
+            data = self.driver.sent[direction][self._delivered_bytes[direction] :]
+            self._delivered_bytes[direction] += len(data)
             has_delivered = has_delivered or bool(data)
             for event in end.receive_data(data) if data else ():
-                self.note(end, self.got[direction == UPSTREAM], event)
+                self._record_event(end, self.at_service if direction == UPSTREAM else self.at_client, event)
         return has_delivered
 
-    def note(self, end: H2Connection, calls: dict[int, ReceivedCall], event: Any) -> None:
+    def _record_event(self, end: H2Connection, calls: dict[int, ReceivedCall], event: Any) -> None:
         stream = getattr(event, "stream_id", None)
         if not stream:
             return
@@ -114,7 +118,9 @@ class GrpcDriver:
         self.pump()
         return stream
 
-    def say(self, end: H2Connection, stream: int, *messages: bytes, last: bool = False, padding: int = 0) -> None:
+    def send_messages(
+        self, end: H2Connection, stream: int, *messages: bytes, last: bool = False, padding: int = 0
+    ) -> None:
         for data in messages:
             remaining = message(data)
             while remaining:
@@ -129,20 +135,20 @@ class GrpcDriver:
 
     def respond(self, stream: int, *messages: bytes, status: str = "0") -> None:
         self.service.send_headers(stream, [(":status", "200"), ("content-type", "application/grpc"), ("x-n", "1")])
-        self.say(self.service, stream, *messages)
+        self.send_messages(self.service, stream, *messages)
         self.service.send_headers(stream, [("grpc-status", status), ("x-end", "y")], end_stream=True)
         self.pump()
 
     def unary(self, path: str = "/shop.Cart/Add", data: bytes = b"q", **metadata: str) -> ReceivedCall:
         """Make a unary call that the server echoes, and return what the client received."""
         stream = self.begin(path, **metadata)
-        client_call = self.got[0].setdefault(stream, ReceivedCall())
+        client_call = self.at_client.setdefault(stream, ReceivedCall())
         if not client_call.ended:
-            self.say(self.client, stream, data, last=True)
+            self.send_messages(self.client, stream, data, last=True)
         else:
             self.client.reset_stream(stream)
             self.pump()
-        server_call = self.got[1].get(stream)
+        server_call = self.at_service.get(stream)
         if server_call is not None and server_call.ended:
             assert server_call.messages == [data]
             self.respond(stream, data)

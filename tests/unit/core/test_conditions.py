@@ -25,18 +25,17 @@ from tests.support.core.state_machine_driver import (
 MODES = ["parallel", "sequential", "leaderAssigned", "peerToPeer"]
 
 
-def if_else_steps(expression: str, *, of: int = 1) -> tuple[ResolvedStep, ResolvedStep]:
+def if_else_steps(expression: str, *, step_index: int = 1) -> tuple[ResolvedStep, ResolvedStep]:
     """Return a step with the given condition, and a step with its negation."""
-    condition = Condition(of, expression)
-    return step("then", when=condition), step("else", when=Condition(of, expression, expected_value=False))
+    condition = Condition(step_index, expression)
+    return step("then", when=condition), step("else", when=Condition(step_index, expression, expected_value=False))
 
 
 def executed_steps(driver: StateMachineDriver, experiment: ResolvedOrchestration) -> list[int]:
     """Run the experiment, and return the indexes of the executed steps in order."""
     driver.accept("t", experiment)
     driver.finish("t")
-    runs = [line.split()[1].split("/") for line in driver.timeline("active")]
-    return list(dict.fromkeys(int(run[1]) for run in runs))
+    return list(dict.fromkeys(run.step for run in driver.activated_runs))
 
 
 @pytest.mark.parametrize("mode", MODES)
@@ -64,7 +63,7 @@ def test_exactly_one_of_a_step_and_its_else_branch_runs(mode: str, expression: s
 @pytest.mark.parametrize(("value", "expected"), [(7.0, [0]), (3.0, [1])])
 def test_a_condition_uses_the_latest_value_of_a_probe(value: float, expected: list[int]) -> None:
     driver = StateMachineDriver(1)
-    first, other = if_else_steps("probes.answers.lastValue > 5", of=0)
+    first, other = if_else_steps("probes.answers.lastValue > 5", step_index=0)
     driver.accept("t", orchestration("parallel", first, other, steady_state=(probe(),)))
     driver.services.update(driver.now_ms, driver.state)
     # The sample of n2 is older than those of n1.
@@ -73,7 +72,7 @@ def test_a_condition_uses_the_latest_value_of_a_probe(value: float, expected: li
         sample = ProbeSample(driver.now_ms - ago, (PROBE_PASSED,), value=number)
         driver.services.on_samples(driver.now_ms, driver.state, node, [TaskSample("t", ProbeSource(0), sample)])
     driver.finish("t")
-    assert [int(line.split()[1].split("/")[1]) for line in driver.timeline("active")] == expected
+    assert [run.step for run in driver.activated_runs] == expected
 
 
 def test_a_failed_step_is_known_to_later_ones() -> None:
@@ -86,14 +85,14 @@ def test_a_failed_step_is_known_to_later_ones() -> None:
 def test_a_new_leader_keeps_the_decision_of_the_previous_one() -> None:
     """The condition no longer holds when the second and third nodes reach the step."""
     driver = StateMachineDriver()
-    steps = if_else_steps("probes.answers.total < 20", of=0)
+    steps = if_else_steps("probes.answers.total < 20", step_index=0)
     driver.accept("t", orchestration("sequential", *steps, steady_state=(probe(),)))
     driver.pass_time(20.0)
     driver.term += 1
     driver.services = SteadyStateEvaluator()
     driver.must(LeaderStarted(driver.term, "n2"))
     driver.finish("t")
-    assert [line.split()[1] for line in driver.timeline("active")] == ["1/0/n1/1", "1/0/n2/1", "1/0/n3/1"]
+    assert [(run.node, run.step) for run in driver.activated_runs] == [("n1", 0), ("n2", 0), ("n3", 0)]
 
 
 @pytest.mark.parametrize(("wait", "expected"), [(60.0, [0]), (2.0, [1])])
@@ -107,19 +106,17 @@ def test_a_step_waits_until_its_condition_holds(wait: float, expected: list[int]
 
 def test_each_iteration_decides_anew() -> None:
     driver = StateMachineDriver()
-    steps = if_else_steps("probes.answers.total < 20", of=0)
+    steps = if_else_steps("probes.answers.total < 20", step_index=0)
     driver.accept("t", orchestration("parallel", *steps, iterations=3, steady_state=(probe(),)))
     driver.finish("t")
-    assert [line.split()[1] for line in driver.timeline("active") if "n1" in line] == [
-        "1/0/n1/1",
-        "2/1/n1/1",
-        "3/1/n1/1",
-    ]
+    assert [(run.iteration, run.step) for run in driver.activated_runs if run.node == "n1"] == [(1, 0), (2, 1), (3, 1)]
 
 
 def test_parallel_steps_wait_until_their_condition_is_evaluated() -> None:
     driver = StateMachineDriver()
-    experiment = orchestration("parallel", *if_else_steps("zone == 1", of=0), step("last"), steps_in_parallel=True)
+    experiment = orchestration(
+        "parallel", *if_else_steps("zone == 1", step_index=0), step("last"), steps_in_parallel=True
+    )
     assert sorted(executed_steps(driver, replace(experiment, variables={"zone": 2}))) == [1, 2]
 
 
@@ -134,7 +131,10 @@ def test_parallel_steps_wait_until_their_condition_is_evaluated() -> None:
 def test_nothing_is_injected_if_a_condition_cannot_be_evaluated(expression: str, error_text: str) -> None:
     driver = StateMachineDriver()
     assert (
-        executed_steps(driver, orchestration("parallel", *if_else_steps(expression, of=0), variables={"zone": 0})) == []
+        executed_steps(
+            driver, orchestration("parallel", *if_else_steps(expression, step_index=0), variables={"zone": 0})
+        )
+        == []
     )
     result = driver.result("t")
     assert (result.status, result.verdict) == ("failed", "inconclusive")
@@ -190,7 +190,9 @@ def test_all_stages_of_a_bisection_share_its_condition(expression: str) -> None:
 def test_a_dry_run_shows_both_branches_with_their_conditions() -> None:
     driver = StateMachineDriver()
     preview = dry_run(
-        driver.state, orchestration("parallel", *if_else_steps("probes.answers.failed > 0", of=0)), driver.now_ms
+        driver.state,
+        orchestration("parallel", *if_else_steps("probes.answers.failed > 0", step_index=0)),
+        driver.now_ms,
     )
     assert [(step_view.when, len(step_view.runs)) for step_view in preview.steps] == [
         ("probes.answers.failed > 0", 3),

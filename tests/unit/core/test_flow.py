@@ -38,9 +38,9 @@ def test_each_mode_has_iterations(mode: str) -> None:
     driver = StateMachineDriver(2)
     driver.accept("t", orchestration(mode, step("one", 1), step("two", 1), iterations=3))
     assert driver.finish("t").verdict == "observed"
-    started_steps = [line.split()[1].split("/")[:2] for line in driver.timeline("active")]
+    started_steps = [(run.iteration, run.step) for run in driver.activated_runs]
     nodes = 2 if mode == "sequential" else 1
-    assert started_steps == [[iteration, index] for iteration in "123" for _ in range(nodes) for index in "01"]
+    assert started_steps == [(iteration, index) for iteration in (1, 2, 3) for _ in range(nodes) for index in (0, 1)]
 
 
 def test_nodes_that_found_no_target_are_not_asked_first_in_each_iteration() -> None:

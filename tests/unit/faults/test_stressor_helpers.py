@@ -89,8 +89,8 @@ def test_cgroup_paths_are_parsed_and_compared() -> None:
 def test_counts_outlive_their_writer(tmp_path: Path) -> None:
     assert progress_file.read_progress(tmp_path) == StressorProgress()
     file = ProgressWriter(tmp_path)
-    file.write(StressorProgress(True, "", {"cpu_ms": 123_456_789}))
-    file.write(StressorProgress(False, "x" * 1000, {"cpu_ms": 5}))
+    file.write(StressorProgress(is_running=True, effect={"cpu_ms": 123_456_789}))
+    file.write(StressorProgress(error="x" * 1000, effect={"cpu_ms": 5}))
     file.close()
     progress = progress_file.read_progress(tmp_path)
     assert (progress.is_running, progress.effect) == (False, {"cpu_ms": 5})

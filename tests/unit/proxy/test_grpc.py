@@ -9,6 +9,7 @@ import h2.events
 import pytest
 from h2.config import H2Configuration
 from h2.connection import H2Connection
+from h2.errors import ErrorCodes
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -17,6 +18,16 @@ from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
 from raftchaos.proxy.engine.delay_queue import DelayQueue
 from tests.support.protocols.grpc_wire import GrpcDriver, ReceivedCall, is_intact_echo, message
 from tests.support.proxy.engine_driver import EngineDriver, fault
+
+INITIAL_WINDOW_BYTES = 65_535
+"""The flow-control window of a new connection. It is back at this size once all data has been acknowledged."""
+
+# The values of the header grpc-status.
+OK = "0"
+DEADLINE_EXCEEDED = "4"
+NOT_FOUND = "5"
+ABORTED = "10"
+UNAVAILABLE = "14"
 
 
 def test_a_status_is_returned_instead_of_calling_the_service() -> None:
@@ -28,7 +39,7 @@ def test_a_status_is_returned_instead_of_calling_the_service() -> None:
     )
     for _ in range(3):
         call = grpc.unary(secret="s" * 50)
-        assert call.head["grpc-status"] == "5"
+        assert call.head["grpc-status"] == NOT_FOUND
         assert call.head["grpc-message"] == "50%25 %C3%A9"
         assert call.head["raftchaos-fault"] == "grpc"
         assert is_intact_echo(grpc.unary("/shop.Cart/Get", b"other", secret="s" * 50), b"other")
@@ -36,7 +47,7 @@ def test_a_status_is_returned_instead_of_calling_the_service() -> None:
     grpc.driver.set_faults()
     for n in range(5):
         assert is_intact_echo(grpc.unary(secret=f"s{n}"), b"q")
-    assert len(grpc.got[1]) == 13, "the service has not seen the others"
+    assert len(grpc.at_service) == 13, "the service has not seen the others"
 
 
 @pytest.mark.parametrize("first_part_bytes", [5, 500], ids=["within the header", "within the payload"])
@@ -51,8 +62,8 @@ def test_a_status_waits_for_the_end_of_a_frame_of_another_call(first_part_bytes:
     failing_stream = grpc.begin("/failing/Call")
     grpc.driver.data(DOWNSTREAM, frame[first_part_bytes:])
     grpc.pump()
-    assert grpc.got[0][healthy_stream].messages == [b"x" * 1000]
-    assert grpc.got[0][failing_stream].head["grpc-status"] == "14"
+    assert grpc.at_client[healthy_stream].messages == [b"x" * 1000]
+    assert grpc.at_client[failing_stream].head["grpc-status"] == UNAVAILABLE
     assert is_intact_echo(grpc.unary(), b"q")
 
 
@@ -60,7 +71,7 @@ def test_a_call_that_is_answered_while_the_client_still_sends() -> None:
     grpc = GrpcDriver(fault("grpc", match={"path": "/up/*"}))
     for _ in range(40):  # In total this exceeds the connection's window, so the proxy must replenish it.
         stream = grpc.begin("/up/Load")
-        assert grpc.got[0][stream].head["grpc-status"] == "14"
+        assert grpc.at_client[stream].head["grpc-status"] == UNAVAILABLE
     for _ in range(40):
         stream = grpc.client.get_next_available_stream_id()
         grpc.client.send_headers(
@@ -75,7 +86,7 @@ def test_a_call_that_is_answered_while_the_client_still_sends() -> None:
         )
         grpc.client.send_data(stream, b"x" * 10_000, pad_length=9)
         grpc.pump()
-    assert grpc.client.outbound_flow_control_window == 65_535
+    assert grpc.client.outbound_flow_control_window == INITIAL_WINDOW_BYTES
     assert is_intact_echo(grpc.unary(data=b"z" * 100_000), b"z" * 100_000)
 
 
@@ -84,29 +95,29 @@ def test_a_stream_is_aborted_after_a_number_of_messages(direction: str, status: 
     grpc = GrpcDriver()
     stream = grpc.begin("/chat/Both")
     grpc.service.send_headers(stream, [(":status", "200"), ("content-type", "application/grpc")])
-    grpc.say(grpc.service, stream, b"before" * 10)
+    grpc.send_messages(grpc.service, stream, b"before" * 10)
     parameters = {} if status is None else {"status": status}
     cut = fault("grpc", action="abort", afterMessages=3, direction=direction, match={"path": "/chat/*"}, **parameters)
     grpc.driver.set_faults(cut)
     source = grpc.service if direction == "downstream" else grpc.client
     source.send_data(stream, b"".join(message(b"%d" % n) for n in range(6)))
     grpc.pump()
-    at_client = grpc.got[0][stream]
-    at_service = grpc.got[1][stream]
-    assert at_service.reset == 8
+    at_client = grpc.at_client[stream]
+    at_service = grpc.at_service[stream]
+    assert at_service.reset == ErrorCodes.CANCEL
     if direction == "downstream":
         assert at_client.messages == [b"before" * 10, b"0", b"1", b"2"]
     else:
         assert at_service.messages == [b"0", b"1", b"2"]
     if status is None:
-        assert at_client.reset == 2
+        assert at_client.reset == ErrorCodes.INTERNAL_ERROR
     else:
-        assert at_client.trailers["grpc-status"] == ("10" if status == "ABORTED" else "4")
+        assert at_client.trailers["grpc-status"] == (ABORTED if status == "ABORTED" else DEADLINE_EXCEEDED)
     assert cut.effect.report() == {"affected": 1, "calls": 1}
     grpc.driver.set_faults()
     for _ in range(3):
         assert is_intact_echo(grpc.unary(), b"q")
-    assert source.outbound_flow_control_window == 65_535
+    assert source.outbound_flow_control_window == INITIAL_WINDOW_BYTES
 
 
 def test_messages_are_delayed_without_holding_up_other_calls() -> None:
@@ -154,7 +165,7 @@ def test_an_incoming_frame_does_not_poll_every_delayed_call(monkeypatch: pytest.
     grpc.driver.advance(0.6)
     grpc.pump()
     assert len(polls) < 4 * len(streams)
-    assert all(grpc.got[1][stream].messages == [b"q"] for stream in streams)
+    assert all(grpc.at_service[stream].messages == [b"q"] for stream in streams)
     assert grpc.driver.budget.queued_bytes == 0
 
 
@@ -163,11 +174,11 @@ def test_data_delayed_for_a_cancelled_call_is_released() -> None:
     for _ in range(20):
         stream = grpc.begin()
         grpc.service.send_headers(stream, [(":status", "200"), ("content-type", "application/grpc")])
-        grpc.say(grpc.service, stream, b"x" * 20_000)
+        grpc.send_messages(grpc.service, stream, b"x" * 20_000)
         grpc.client.reset_stream(stream)
         grpc.pump()
-        assert grpc.got[1][stream].reset == 0
-    assert grpc.service.outbound_flow_control_window == 65_535
+        assert grpc.at_service[stream].reset == ErrorCodes.NO_ERROR
+    assert grpc.service.outbound_flow_control_window == INITIAL_WINDOW_BYTES
     assert grpc.driver.budget.queued_bytes == 0
 
 
@@ -183,18 +194,18 @@ def test_the_service_may_close_while_a_response_waits() -> None:
 
 
 def test_a_zero_size_header_table_and_padding_are_supported() -> None:
-    grpc = GrpcDriver(fault("grpc", match={"path": "/x/*"}), table=0)
-    assert grpc.unary("/x/y").head["grpc-status"] == "14"
+    grpc = GrpcDriver(fault("grpc", match={"path": "/x/*"}), header_table_size=0)
+    assert grpc.unary("/x/y").head["grpc-status"] == UNAVAILABLE
     for _ in range(3):
         assert is_intact_echo(grpc.unary(), b"q")
     cut = fault("grpc", action="abort", afterMessages=50, direction="both")
     grpc.driver.set_faults(cut)
     for _ in range(30):
         stream = grpc.begin()
-        grpc.say(grpc.client, stream, b"y" * 20_000, padding=200, last=True)
-        assert grpc.got[1][stream].messages == [b"y" * 20_000]
+        grpc.send_messages(grpc.client, stream, b"y" * 20_000, padding=200, last=True)
+        assert grpc.at_service[stream].messages == [b"y" * 20_000]
         grpc.respond(stream, b"r")
-    assert grpc.client.outbound_flow_control_window == 65_535
+    assert grpc.client.outbound_flow_control_window == INITIAL_WINDOW_BYTES
 
 
 def test_traffic_that_is_not_grpc_is_unaffected() -> None:
@@ -205,7 +216,7 @@ def test_traffic_that_is_not_grpc_is_unaffected() -> None:
         stream, [(":method", "GET"), (":scheme", "http"), (":path", "/"), (":authority", "a")], end_stream=True
     )
     grpc.pump()
-    assert grpc.got[1][stream].ended
+    assert grpc.at_service[stream].ended
     assert error.effect.report() == {"affected": 0, "unmatched": 1}
     for first, counter in ((b"\x16\x03\x01", "unreadable_tls"), (b"SSH-2.0\r\n", "skipped_not_http")):
         other = fault("grpc")
@@ -267,13 +278,15 @@ def test_streams_beyond_the_tracking_limit(monkeypatch: pytest.MonkeyPatch) -> N
     grpc = GrpcDriver(fault("grpc", match={"path": "/x/*"}))
     grpc.unary("/x/y")
     streams = [grpc.begin() for _ in range(12)]
-    assert [grpc.got[0].get(stream, ReceivedCall()).reset for stream in streams] == [None] * 10 + [7] * 2
+    assert [grpc.at_client.get(stream, ReceivedCall()).reset for stream in streams] == [None] * 10 + [
+        ErrorCodes.REFUSED_STREAM
+    ] * 2
     grpc.respond(streams[0])
     plain = GrpcDriver()
     streams = [plain.begin() for _ in range(12)]
     for stream in streams:
         plain.respond(stream, b"a")
-        assert is_intact_echo(plain.got[0][stream], b"a")
+        assert is_intact_echo(plain.at_client[stream], b"a")
 
 
 SPLIT_OFFSETS = st.lists(st.integers(0, 60_000), max_size=12)
@@ -292,41 +305,41 @@ FAULT_PARAMETERS: list[dict[str, Any]] = [
     st.lists(st.integers(0, 40_000), min_size=1, max_size=8),
 )
 @settings(max_examples=60, deadline=None)
-def test_toggling_a_fault_leaves_the_connection_intact(places, parameters, seed, sizes) -> None:
+def test_toggling_a_fault_leaves_the_connection_intact(split_offsets, parameters, seed, sizes) -> None:
     rng = random.Random(seed)
     grpc_fault = fault("grpc", seed, probability=0.5, **parameters)
-    grpc = GrpcDriver(places=places)
+    grpc = GrpcDriver(split_offsets=split_offsets)
     for size in sizes:
         grpc.driver.set_faults(*([grpc_fault] if rng.random() < 0.6 else []))
         stream = grpc.begin(some=f"thing{size % 3}")
-        if grpc.got[0].get(stream, ReceivedCall()).ended:
+        if grpc.at_client.get(stream, ReceivedCall()).ended:
             continue
         size = min(size, 15_000)
-        grpc.say(grpc.client, stream, b"c" * size)
+        grpc.send_messages(grpc.client, stream, b"c" * size)
         if rng.random() < 0.5:
             grpc.driver.set_faults()
             grpc.pump()
-        if grpc.got[0].setdefault(stream, ReceivedCall()).reset is not None or grpc.got[0][stream].ended:
+        if grpc.at_client.setdefault(stream, ReceivedCall()).reset is not None or grpc.at_client[stream].ended:
             continue
         grpc.client.end_stream(stream)
         grpc.pump()
         grpc.driver.advance(0.2)
         grpc.pump()
-        at_service = grpc.got[1][stream]
+        at_service = grpc.at_service[stream]
         assert at_service.messages == [b"c" * size]
         if at_service.reset is None:
             grpc.service.send_headers(stream, [(":status", "200"), ("content-type", "application/grpc"), ("x-n", "1")])
-            grpc.say(grpc.service, stream, b"s" * size)
-            if grpc.got[1][stream].reset is None:
+            grpc.send_messages(grpc.service, stream, b"s" * size)
+            if grpc.at_service[stream].reset is None:
                 grpc.service.send_headers(stream, [("grpc-status", "0"), ("x-end", "y")], end_stream=True)
             grpc.pump()
             grpc.driver.advance(0.2)
             grpc.pump()
-            assert grpc.got[0][stream].messages == [b"s" * size]
+            assert grpc.at_client[stream].messages == [b"s" * size]
     grpc.driver.set_faults()
     grpc.pump()
     assert is_intact_echo(grpc.unary(data=b"end"), b"end")
-    assert grpc.client.outbound_flow_control_window == grpc.service.outbound_flow_control_window == 65_535
+    assert grpc.client.outbound_flow_control_window == grpc.service.outbound_flow_control_window == INITIAL_WINDOW_BYTES
     assert grpc.driver.budget.queued_bytes == 0
 
 
@@ -336,9 +349,9 @@ def close_bucket(grpc: GrpcDriver) -> TrafficBucket:
 
 def test_calls_are_counted_with_their_status_and_latency() -> None:
     grpc = GrpcDriver()
-    for status, seconds in (("0", 0.1), ("0", 0.1), ("14", 0.4), ("5", 0.1)):
+    for status, seconds in ((OK, 0.1), (OK, 0.1), (UNAVAILABLE, 0.4), (NOT_FOUND, 0.1)):
         stream = grpc.begin()
-        grpc.say(grpc.client, stream, b"question", last=True)
+        grpc.send_messages(grpc.client, stream, b"question", last=True)
         grpc.driver.advance(seconds)
         grpc.respond(stream, b"answer", status=status)
     bucket = close_bucket(grpc)
@@ -356,9 +369,9 @@ def test_fault_effects_on_calls_are_counted() -> None:
     grpc = GrpcDriver(delay, fault("grpc", status="UNAVAILABLE", match={"path": "/bad/*"}))
     bad = grpc.begin("/bad/Get")
     slow = grpc.begin("/slow/Get")
-    grpc.say(grpc.client, slow, b"question", last=True)
+    grpc.send_messages(grpc.client, slow, b"question", last=True)
     grpc.respond(slow, b"answer")
-    assert grpc.got[0][bad].ended
+    assert grpc.at_client[bad].ended
     grpc.driver.advance(1.0)
     grpc.pump()
     bucket = close_bucket(grpc)
@@ -376,11 +389,11 @@ def test_a_cancelled_call_fails_unless_its_response_had_begun() -> None:
     grpc.service.send_headers(watching, [(":status", "200"), ("content-type", "application/grpc")])
     grpc.pump()
     for stream in (waiting, watching):
-        grpc.client.reset_stream(stream, error_code=8)
+        grpc.client.reset_stream(stream, error_code=ErrorCodes.CANCEL)
     grpc.pump()
     assert close_bucket(grpc).counts["endpoint"] == {"POST /a/Wait": (1, 1)}
     grpc.driver.engine.on_abort()
-    assert lost in grpc.got[1]
+    assert lost in grpc.at_service
     bucket = close_bucket(grpc)
     assert bucket.counts["endpoint"] == {"POST /a/Lost": (1, 1)}
     assert not bucket.latencies
