@@ -98,8 +98,8 @@ HALTS: Final = Format("halts", 1, "move the file away, which discards any halts 
 PROXIES: Final = Format("proxies", 2, "move the file away and add the proxies again")
 CLUSTER_SERVERS: Final = Format("cluster-servers", 1, "move the file away; the servers then get new proxy ports")
 """The servers of a proxied cluster, in the order of the proxy ports that were assigned to them."""
-TASK_REPORT: Final = Format("task-report", 10, "move the folder away; old reports then lack this node's observations")
-RECORDING: Final = Format("recording", 1, "move the file away to start a new recording")
+TASK_REPORT: Final = Format("task-report", 10, "do without this node's observations in the report")
+RECORDING: Final = Format("recording", 1, "start a new recording")
 """The metrics that this peer has recorded."""
 UNDO_JOURNAL: Final = Format("undo", 1, "revert its faults with that build and then move the file away")
 """The journal that records how to revert each fault.
@@ -123,7 +123,8 @@ DATA_DIRECTORY_FILES: Final = {
     "halt.msgpack": HALTS,
     "proxies.msgpack": PROXIES,
     "cluster-*.msgpack": CLUSTER_SERVERS,
-    "reports/*.msgpack": TASK_REPORT,
-    "recording": RECORDING,
 }
-"""The formats of a data directory's files by glob pattern, in the order in which a starting peer checks them."""
+"""The formats of a data directory's files by glob pattern, in the order in which a starting peer checks them.
+
+Reports and the recording are left out, because a peer can run without them.
+"""

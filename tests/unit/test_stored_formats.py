@@ -64,7 +64,9 @@ def test_no_stored_type_changes_without_a_new_version() -> None:
 def test_every_format_has_a_pinned_schema_and_is_checked_at_the_start() -> None:
     declared = {value for value in vars(formats).values() if isinstance(value, Format)}
     assert {file_format.name for file_format in declared} <= current_schemas().keys()
-    assert declared - {formats.BACKUP} == set(formats.DATA_DIRECTORY_FILES.values())
+    assert declared - {formats.BACKUP, formats.TASK_REPORT, formats.RECORDING} == set(
+        formats.DATA_DIRECTORY_FILES.values()
+    )
 
 
 def test_renaming_a_fault_needs_a_new_version(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -126,12 +128,20 @@ def test_one_file_of_another_version_keeps_a_data_directory_closed(tmp_path: Pat
     assert contents(tmp_path) == before
 
 
-def test_a_recording_of_another_version_is_not_set_aside_as_damaged(tmp_path: Path) -> None:
+def test_reports_and_recordings_of_another_version_do_not_close_a_data_directory(tmp_path: Path) -> None:
+    (tmp_path / "reports").mkdir()
+    write_record(tmp_path / "reports" / "old.msgpack", later(formats.TASK_REPORT), {})
     write_record(tmp_path / storage.FILE_NAME, later(formats.RECORDING), {})
-    before = contents(tmp_path)
-    with pytest.raises(UnsupportedFormat):
-        storage.load(tmp_path)
-    assert contents(tmp_path) == before
+    DataDirectory(tmp_path).close()
+
+
+def test_every_recording_of_another_version_is_kept(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    for number in (1, 2):
+        write_record(tmp_path / storage.FILE_NAME, later(formats.RECORDING), number)
+        storage.save(storage.load(tmp_path), tmp_path)
+    for number in (1, 2):
+        assert read_record(tmp_path / f"recording.unsupported-{number}", later(formats.RECORDING), int) == number
+    assert [record.levelname for record in caplog.records] == ["WARNING", "WARNING"]
 
 
 async def test_the_servers_of_a_proxied_cluster_in_another_version_are_not_overwritten(tmp_path: Path) -> None:

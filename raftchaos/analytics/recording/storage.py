@@ -1,16 +1,17 @@
 """Saves and loads the *recording*: the history of metrics that a peer (a running `raftchaos peer`) keeps.
 
-Saving is atomic. Loading verifies the file, and renames it if it is damaged.
+Saving is atomic. Loading verifies the file, and renames it if it cannot be used.
 """
 
 from __future__ import annotations
 
+import itertools
 import logging
 from pathlib import Path
 from typing import Final
 
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.errors import DataCorrupt, HostEnvironmentError
+from raftchaos.errors import DataCorrupt, HostEnvironmentError, UnsupportedFormat
 from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
 from raftchaos.system.clock import Clock
@@ -31,12 +32,12 @@ def save(analytics: ChaosAnalytics, folder: Path) -> None:
 def load(folder: Path, clock: Clock | None = None) -> ChaosAnalytics:
     """Load the recording in `folder`, or return an empty one if there is none.
 
-    If the file is damaged, the error is logged and an empty recording is returned, so that the peer can still start.
-    The file is renamed to `recording.damaged`, replacing any earlier file of that name.
+    A file that cannot be used never stops the peer: it is renamed, and an empty recording is returned. A damaged file
+    becomes `recording.damaged`, replacing any earlier file of that name. A file of another format version becomes
+    `recording.unsupported-N`, with the first free number.
 
     Raises:
         HostEnvironmentError: The folder cannot be read or written.
-        UnsupportedFormat: The recording has an unsupported format version. The file is left in place.
     """
     path = folder / FILE_NAME
     try:
@@ -44,15 +45,20 @@ def load(folder: Path, clock: Clock | None = None) -> ChaosAnalytics:
         data = read_record(path, formats.RECORDING, dict)
         return ChaosAnalytics(clock) if data is None else ChaosAnalytics.from_snapshot(data, clock)
     except DataCorrupt as error:
-        damaged_path = path.with_name(f"{FILE_NAME}.damaged")
-        try:
-            path.replace(damaged_path)
-        except OSError as rename_error:
-            raise HostEnvironmentError(
-                f"{error}; the file cannot be moved aside: {rename_error.strerror}"
-            ) from rename_error
-        log.error("%s; the file was set aside as %s, and a new recording was started", error, damaged_path)
-        return ChaosAnalytics(clock)
+        _set_aside(path, folder / f"{FILE_NAME}.damaged", error, logging.ERROR)
+    except UnsupportedFormat as error:
+        candidates = (folder / f"{FILE_NAME}.unsupported-{number}" for number in itertools.count(1))
+        free_path = next(candidate for candidate in candidates if not candidate.exists())
+        _set_aside(path, free_path, error, logging.WARNING)
+    return ChaosAnalytics(clock)
+
+
+def _set_aside(path: Path, new_path: Path, cause: Exception, log_level: int) -> None:
+    try:
+        path.replace(new_path)
+    except OSError as error:
+        raise HostEnvironmentError(f"{cause}; the file cannot be moved aside: {error.strerror}") from error
+    log.log(log_level, "%s; the file was set aside as %s, and a new recording was started", cause, new_path)
 
 
 def _check_size(path: Path) -> None:

@@ -80,6 +80,20 @@ def test_a_backup_of_that_release_is_restored(cluster: Cluster, tmp_path: Path, 
     assert_shows_history(peer, expected_history(release))
 
 
+def test_a_peer_skips_and_keeps_a_report_and_a_recording_that_it_cannot_read(cluster: Cluster, tmp_path: Path) -> None:
+    peer = cluster.peers["node-1"] = PeerProcess("node-1", tmp_path)
+    shutil.copytree(DATA / RELEASES[-1] / "log", peer.data)
+    report = peer.data / "reports" / "done.msgpack"
+    report.write_bytes(b"raftchaos task-report 0\n")
+    (peer.data / "recording").write_bytes(b"raftchaos recording 0\n")
+    peer.start(extra=INSECURE)
+    wait_until(peer.ready, 60, "the peer is ready")
+    assert [node["name"] for node in peer.get("/api/v1/tasks/done/report")["missingNodes"]] == ["node-1"]
+    wait_until(lambda: "done.msgpack was written by an earlier build" in peer.output(), 30, "the peer warns")
+    wait_until((peer.data / "recording.unsupported-1").exists, 120, "the recording is set aside")
+    assert report.read_bytes() == b"raftchaos task-report 0\n"
+
+
 def test_a_peer_that_meets_a_command_of_a_later_release_ends_and_says_so(cluster: Cluster) -> None:
     cluster.start(1)
     peer = cluster["node-1"]
