@@ -10,7 +10,7 @@ Modules:
 - `record` defines the base classes of records, and the functions that encode and decode them.
 - `wire` implements frames. It also provides untyped messages for processes that must start quickly.
 - `frames` sends and receives typed records in frames.
-- `formats` lists the stored formats and their versions.
+- `formats` lists the stored formats and their versions, and `migrations` converts earlier versions.
 - `checksummed` implements the on-disk layout, which detects corruption and torn writes.
 - `files` reads and writes files that hold a single record.
 """

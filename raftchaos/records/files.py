@@ -35,9 +35,8 @@ def read_record(path: Path, file_format: Format, value_type: type[T]) -> T | Non
         return None
     except OSError as error:
         raise HostEnvironmentError(f"cannot read {path}: {error.strerror}") from error
-    file_format.check_version(data, path)
     try:
-        return unpack(checksummed.unseal(file_format.header, data), value_type)
+        return unpack(file_format.unseal(data, path), value_type)
     except ValueError as error:
         raise corruption_error(path, str(error)) from error
 

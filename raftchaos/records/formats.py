@@ -1,8 +1,8 @@
 """The names and versions of the formats in which raftchaos stores data.
 
 A stored file begins with a header line such as `raftchaos halts 1`, which gives the name and version of its format.
-Each build of raftchaos reads exactly one version of each format. It refuses any other version with `UnsupportedFormat`
-and leaves the file as it is; there are no migrations.
+Each build of raftchaos writes one version of each format, and also reads those that `migrations` can convert. It
+refuses any other version with `UnsupportedFormat` and leaves the file as it is.
 
 Increase a version whenever a stored type changes, or when the meaning of a stored value (such as the name of a fault)
 changes. `tests/unit/test_stored_formats.py` fails until you do. The commands in the Raft log and the replicated state
@@ -15,11 +15,12 @@ dies. This module uses only the standard library, because the reaper imports it.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from raftchaos.errors import UnsupportedFormat
+from raftchaos.records import checksummed, migrations
 
 _HEADER: Final = re.compile(rb"raftchaos ([a-z-]{1,32}) ([0-9]{1,9})\n")
 MAX_HEADER_BYTES: Final = 64
@@ -49,7 +50,7 @@ class Format:
         return f"raftchaos {self.name} {self.version}\n".encode()
 
     def check_version(self, data: bytes, source: Path | str) -> None:
-        """Raise an error if the data has a different version of this format.
+        """Raise an error if the data has a version of this format that this build cannot read.
 
         Data whose header is missing or names a different format passes this check. Such data is damaged, and the code
         that decodes it reports the damage.
@@ -68,9 +69,22 @@ class Format:
         version = int(header[2])
         if name == _UNVERSIONED:
             raise self._unsupported(source, "an earlier", "no format version")
-        if name == self.name and version != self.version:
+        if name == self.name and version != self.version and not migrations.can_migrate(name, version, self.version):
             build_phrase = "a later" if version > self.version else "an earlier"
             raise self._unsupported(source, build_phrase, f"version {version}")
+
+    def unseal(self, data: bytes, source: Path | str) -> bytes:
+        """Verify a file that holds a single record, and return that record's bytes in the current version.
+
+        Raises:
+            UnsupportedFormat: If this build cannot read the file's version.
+            ValueError: If the file is damaged or has a different format.
+        """
+        self.check_version(data, source)
+        header = _HEADER.match(data)
+        stored_format = self if header is None else replace(self, version=int(header[2]))
+        body = checksummed.unseal(stored_format.header, data)
+        return migrations.migrate(self.name, stored_format.version, self.version, body)
 
     def _unsupported(self, source: Path | str, build_phrase: str, version_phrase: str) -> UnsupportedFormat:
         return UnsupportedFormat(
@@ -104,8 +118,8 @@ RECORDING: Final = Format("recording", 1, "start a new recording")
 UNDO_JOURNAL: Final = Format("undo", 1, "revert its faults with that build and then move the file away")
 """The journal that records how to revert each fault.
 
-A fault can still be active after raftchaos has been upgraded. If you ever increase this version, make an exception to
-the rule of one version per build, and keep the earlier versions readable.
+A fault can still be active after raftchaos has been upgraded. If you ever increase this version, keep all earlier
+versions readable.
 """
 _REJOIN: Final = "remove the node and let it join again with an empty data directory"
 RAFT_LOG: Final = Format("log", 2, _REJOIN)

@@ -27,6 +27,7 @@ from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap, ClusterSpe
 from raftchaos.records import checksummed, formats
 from raftchaos.records.files import read_record, write_record
 from raftchaos.records.formats import Format
+from raftchaos.records.migrations import MIGRATIONS, Migration
 from tests.stored_schemas import Schema, current_schemas, describe, pinned_schema, unversioned_changes
 
 UNVERSIONED = Path(__file__).parents[1] / "data" / "unversioned"
@@ -158,6 +159,46 @@ def test_a_snapshot_or_command_of_an_earlier_version_is_refused() -> None:
     with pytest.raises(commands.UnknownCommandError) as command_refusal:
         commands.decode(msgpack.packb([commands.VERSION - 1, "resume", {"halts": []}]))
     assert snapshot_refusal.value.hint == command_refusal.value.hint == formats.EARLIER_BUILD_HINT
+
+
+# ---- Migrations
+
+
+def test_a_file_is_read_through_an_unbroken_chain_of_migrations(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def appending(note: str) -> Migration:
+        return lambda data: msgpack.packb([*msgpack.unpackb(data), note])
+
+    file = tmp_path / "notes"
+    current = Format("notes", 3, "move it away")
+    write_record(file, replace(current, version=1), ["first"])
+    before = contents(tmp_path)
+    monkeypatch.setitem(MIGRATIONS, ("notes", 1), appending("second"))
+    with pytest.raises(UnsupportedFormat):
+        read_record(file, current, list)
+    monkeypatch.setitem(MIGRATIONS, ("notes", 2), appending("third"))
+    assert read_record(file, current, list) == ["first", "second", "third"]
+    assert contents(tmp_path) == before
+
+
+def test_a_command_is_migrated(monkeypatch: pytest.MonkeyPatch) -> None:
+    def rename_field(data: bytes) -> bytes:
+        version, kind, fields = msgpack.unpackb(data)
+        return msgpack.packb([version + 1, kind, {"halts": fields["stops"]}])
+
+    monkeypatch.setitem(MIGRATIONS, ("commands", commands.VERSION - 1), rename_field)
+    old_command = msgpack.packb([commands.VERSION - 1, "resume", {"stops": ["a"]}])
+    assert commands.decode(old_command) == commands.decode(commands.encode(commands.Resume(["a"])))
+
+
+def test_a_snapshot_is_migrated(monkeypatch: pytest.MonkeyPatch) -> None:
+    current = ReplicatedState().snapshot()
+    magic, version, *_ = msgpack.unpackb(current)
+    monkeypatch.setitem(MIGRATIONS, ("snapshot", version - 1), lambda _: current)
+    machine = ReplicatedState()
+    machine.restore(msgpack.packb([magic, version - 1, "an earlier layout"]))
+    assert machine.snapshot() == current
 
 
 # ---- Files of an earlier build

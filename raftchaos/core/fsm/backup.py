@@ -41,8 +41,7 @@ def decode(data: bytes, source: str = "the backup") -> Backup:
         UnsupportedFormat: If the backup has another format version.
         ValueError: If the bytes are damaged or are not a backup.
     """
-    formats.BACKUP.check_version(data, source)
-    body = checksummed.unseal(formats.BACKUP.header, data)
+    body = formats.BACKUP.unseal(data, source)
     try:
         return unpack(body, Backup)
     except ValueError as error:

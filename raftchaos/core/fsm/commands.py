@@ -39,7 +39,7 @@ from raftchaos.model.state.response_shapes import TaskBaselines
 from raftchaos.model.state.roles import ASSIGNABLE_ROLES
 from raftchaos.model.state.runs import Survival
 from raftchaos.model.state.schedules import EpochMs, Freeze, Schedule
-from raftchaos.records import record
+from raftchaos.records import migrations, record
 from raftchaos.records.formats import EARLIER_BUILD_HINT, UPGRADE_HINT
 from raftchaos.records.record import Count, Finite, Integer, Record
 
@@ -530,6 +530,8 @@ def decode_with_caller(data: bytes) -> tuple[Command, Caller | None]:
     """
     try:
         envelope = record.unpack(data, _CommandEnvelope)
+        if migrations.can_migrate("commands", envelope.version, VERSION):
+            envelope = record.unpack(migrations.migrate("commands", envelope.version, VERSION, data), _CommandEnvelope)
     except ValueError as error:
         raise UsageError(f"the {len(data)} bytes are not a valid command ({error})") from None
     command_type = KINDS.get(envelope.kind)

@@ -26,6 +26,7 @@ from raftchaos.model.state.nodes import Node
 from raftchaos.model.state.runs import Run
 from raftchaos.model.state.schedules import Freeze, Schedule
 from raftchaos.model.state.tasks import Task
+from raftchaos.records import migrations
 from raftchaos.records.formats import EARLIER_BUILD_HINT, UPGRADE_HINT
 from raftchaos.records.record import Count, Record
 from raftchaos.records.record import pack as pack_record
@@ -169,7 +170,9 @@ def unpack(data: bytes) -> Snapshot:
         raise ValueError(f"not a raftchaos snapshot: {error}") from None
     if header.magic != MAGIC:
         raise ValueError("not a raftchaos snapshot")
-    if header.version != VERSION:
+    if migrations.can_migrate("snapshot", header.version, VERSION):
+        data = migrations.migrate("snapshot", header.version, VERSION, data)
+    elif header.version != VERSION:
         raise UnsupportedFormat(
             f"cannot read a snapshot of version {header.version}: this release knows version {VERSION}",
             hint=UPGRADE_HINT if header.version > VERSION else EARLIER_BUILD_HINT,

@@ -1,0 +1,33 @@
+"""The migrations that let this build read what earlier releases have stored.
+
+A migration converts the MessagePack bytes of one version of a format to those of the next version. It runs in memory
+whenever old data is read, so a file changes only when it is next written. A migration must be deterministic, because
+every peer applies it to the same commands. It must not use today's record classes, which will change again.
+
+Migrations apply to backups, to the files of `raftchaos.records.files`, and to the formats "commands" and "snapshot".
+The bytes of the last two include their version, which the migration must raise. The undo journal and the files in
+`raft` have layouts of their own, so their readers have to accept earlier versions themselves.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+Migration = Callable[[bytes], bytes]
+
+MIGRATIONS: Final[dict[tuple[str, int], Migration]] = {}
+"""The migrations, by the name of the format and the version that they read. The first release needs none."""
+
+
+def can_migrate(format_name: str, from_version: int, to_version: int) -> bool:
+    """Return whether an unbroken chain of migrations leads from an earlier version to a later one."""
+    versions = range(from_version, to_version)
+    return from_version < to_version and all((format_name, version) in MIGRATIONS for version in versions)
+
+
+def migrate(format_name: str, from_version: int, to_version: int, data: bytes) -> bytes:
+    """Apply the chain of migrations that `can_migrate` has found. Raises ValueError if the data is damaged."""
+    for version in range(from_version, to_version):
+        data = MIGRATIONS[format_name, version](data)
+    return data
