@@ -251,6 +251,7 @@ def current_schemas() -> dict[str, Schema]:
     state = describe("state", snapshot._StoredSnapshot) | describe("finished", FinishedTask)
     return {
         **{file_format.name: Schema(file_format.version, parts) for file_format, parts in files.items()},
+        "peer-protocol": Schema(formats.PEER_PROTOCOL, entry_payloads | contains_commands | contains_snapshot),
         "commands": Schema(commands.VERSION, _commands()),
         "snapshot": Schema(snapshot.VERSION, state | _catalog()),
     }

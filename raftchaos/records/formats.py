@@ -29,6 +29,9 @@ MAX_HEADER_BYTES: Final = 64
 _UNVERSIONED: Final = "record"
 """The format name that early builds wrote into every header, before formats had their own names and versions."""
 
+PEER_PROTOCOL: Final = 3
+"""The version of the messages and log entries that peers exchange. Peers with different versions refuse each other."""
+
 UPGRADE_HINT: Final = "upgrade this peer to the release that the others run"
 """The hint for a user whose peer encounters a Raft command or snapshot of a later version than it supports."""
 EARLIER_BUILD_HINT: Final = "an earlier build wrote this data: run that build on this peer too, or create a new cluster"

@@ -18,6 +18,7 @@ from typing import Final
 from aiohttp import web
 from msgspec.structs import replace
 
+from raftchaos._version import VERSION
 from raftchaos.api.context import Context, await_write, json_response
 from raftchaos.api.handlers.queries import node_not_found
 from raftchaos.api.requests import parse_body, validate_task_id
@@ -38,6 +39,7 @@ from raftchaos.model.api.tasks import CancelBody, PreviewBody, PreviewResponse, 
 from raftchaos.model.state.resolved import MAX_SEED, ResolvedOrchestration
 from raftchaos.model.state.roles import Role
 from raftchaos.model.state.schedules import Schedule
+from raftchaos.records.formats import PEER_PROTOCOL
 from raftchaos.records.record import unpack
 
 DOCUMENT_SOURCE: Final = "request"
@@ -164,6 +166,12 @@ async def join(context: Context, request: web.Request) -> web.StreamResponse:
     """Add a new peer to the cluster, using a join token."""
     body = await parse_body(request, JoinBody)
     _check_may_join(context, body)
+    if body.protocol != PEER_PROTOCOL:
+        raise Refused(
+            f"{body.name} runs an incompatible release: found raftchaos {body.version} with protocol {body.protocol}, "
+            f"expected protocol {PEER_PROTOCOL}",
+            hint=f"install raftchaos {VERSION} on {body.name}, and let it join again",
+        )
     if body.token:
         # Attribute the write to the joining peer, and record which join token it used.
         CALLER.set(Caller(body.name, Role.VIEWER, request.remote or "", f"join-token {body.token}"))

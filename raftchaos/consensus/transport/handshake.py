@@ -16,12 +16,11 @@ from raftchaos.core.stats.rolling_counter import PerMinuteCounter
 from raftchaos.errors import UsageError
 from raftchaos.network.address import parse_address
 from raftchaos.records import wire
+from raftchaos.records.formats import PEER_PROTOCOL
 from raftchaos.records.record import pack, unpack
 
 logger = logging.getLogger(__name__)
 
-PROTOCOL: Final = 2
-"""The version of the messages (`messages.SCHEMA`) and log entries. Peers with different versions do not connect."""
 MAX_HELLO_BYTES: Final = 4_096
 NOT_A_MEMBER: Final = "not a member of this cluster"
 """The reason given when refusing a non-member. This is how a peer learns that it was removed while disconnected."""
@@ -48,7 +47,7 @@ class Hello(Struct, frozen=True, tag="hello"):
     """The greeting with which each side identifies itself."""
 
     identity: PeerIdentity
-    protocol: int = PROTOCOL
+    protocol: int = PEER_PROTOCOL
     to: str | None = None
     """The name of the peer that the sender intended to reach, or None if this hello answers an incoming connection."""
     committed_configuration: int = 0
@@ -95,8 +94,11 @@ def parse_hello(body: bytes) -> Hello:
 
 def check_compatible(hello: Hello, own_identity: PeerIdentity) -> None:
     """Raise HandshakeRefused unless the sender is another peer of this cluster and speaks this protocol."""
-    if hello.protocol != PROTOCOL:
-        raise HandshakeRefused(f"found protocol {hello.protocol}, expected {PROTOCOL}")
+    if hello.protocol != PEER_PROTOCOL:
+        raise HandshakeRefused(
+            f"incompatible releases: found protocol {hello.protocol}, expected {PEER_PROTOCOL}; "
+            "run the same release of raftchaos on both peers"
+        )
     if hello.identity.cluster_id != own_identity.cluster_id:
         raise HandshakeRefused("the cluster ids differ")
     if hello.to not in (None, own_identity.name):

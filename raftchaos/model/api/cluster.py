@@ -28,6 +28,7 @@ from raftchaos.model.api.base import (
 from raftchaos.model.api.faults import ActiveFault
 from raftchaos.model.state.nodes import NodeStatus
 from raftchaos.network.address import parse_address
+from raftchaos.records.formats import PEER_PROTOCOL
 
 
 class Quorum(ApiObject, frozen=True, omit_defaults=True):
@@ -204,6 +205,9 @@ class JoinBody(ApiRequestBody, frozen=True):
     proof: Annotated[
         str, Meta(max_length=2 * limits.MAX_NAME_LENGTH, description="a base64 signature made with the join token")
     ] = ""
+    protocol: Annotated[int, Meta(ge=0, le=1_000_000, description="the version of the protocol between peers")] = (
+        PEER_PROTOCOL
+    )
 
     def __post_init__(self) -> None:
         parse_address(self.raft_address, what="the field 'raftAddress'")

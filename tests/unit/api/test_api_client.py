@@ -317,3 +317,12 @@ async def test_join(served: ServedPeers) -> None:
     assert joined.members["node-4"] == "127.0.0.1:8001"
     with pytest.raises(Conflict):
         await served.client.join(join_request("node-1"))
+
+
+async def test_a_peer_with_another_protocol_is_refused_before_it_becomes_a_member(served: ServedPeers) -> None:
+    body = JoinBody("node-9", "e" * 32, "127.0.0.1:8001", "127.0.0.1:8000", version="9.0.0", protocol=99)
+    assert "protocol" in JoinBody(body.name, body.directory_id, body.raft_address, body.api_address).signed_fields()
+    with pytest.raises(Refused, match=r"incompatible release: found raftchaos 9\.0\.0 with protocol 99"):
+        await served.client.join(body)
+    with pytest.raises(NotFound):
+        await served.client.node("node-9")

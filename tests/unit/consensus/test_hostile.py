@@ -20,6 +20,7 @@ from raftchaos.consensus.transport.messages import SCHEMA, validate
 from raftchaos.core.stats.rolling_counter import PerMinuteCounter
 from raftchaos.network.address import parse_address
 from raftchaos.records import wire
+from raftchaos.records.formats import PEER_PROTOCOL
 from raftchaos.records.record import pack
 from tests.support.consensus.replica_cluster import RealCluster
 from tests.support.waiting import until
@@ -66,7 +67,7 @@ async def read_until_closed(reader: asyncio.StreamReader) -> bytes:
 def hello(**changes: Any) -> bytes:
     identity = PeerIdentity("test-cluster", "b", "directory-of-b", 7, "127.0.0.1:1")
     identity_changes = {name: changes.pop(name) for name in identity.__struct_fields__ if name in changes}
-    message = Hello(replace(identity, **identity_changes), handshake.PROTOCOL, "a", 0)
+    message = Hello(replace(identity, **identity_changes), PEER_PROTOCOL, "a", 0)
     return wire.frame(pack(replace(message, **changes)))
 
 
@@ -227,4 +228,4 @@ def test_a_joining_peer_is_not_logged_as_a_failure(caplog: pytest.LogCaptureFixt
 def test_a_hello_survives_the_wire() -> None:
     identity = PeerIdentity("cluster", "a", "directory", 3, "127.0.0.1:1")
     parsed = handshake.parse_hello(handshake.encode(Hello(identity, to="b"))[wire.LENGTH_PREFIX.size :])
-    assert (parsed.identity, parsed.to, parsed.protocol) == (identity, "b", handshake.PROTOCOL)
+    assert (parsed.identity, parsed.to, parsed.protocol) == (identity, "b", PEER_PROTOCOL)
