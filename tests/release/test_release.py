@@ -28,7 +28,7 @@ for module in pkgutil.walk_packages(analytics.__path__, "raftchaos.analytics."):
     importlib.import_module(module.name)
 """
 """A program that imports every module that needs the large libraries, which the image trims."""
-IMAGE: Final = "docker.io/library/raftchaos:latest"
+IMAGE: Final = f"docker.io/library/raftchaos:{VERSION}"
 _CPU_SHARES: Final = "--cpu-shares=10240"
 """By default, the demo's twenty processes together would get as much CPU time as one busy process of the host."""
 

@@ -1,5 +1,5 @@
 # The image of your registry; see docs/kubernetes.md.
-image: raftchaos:latest
+image: raftchaos:0.1.0
 
 # Peers that vote. One is enough to try it; three survive the loss of one.
 voters: 3

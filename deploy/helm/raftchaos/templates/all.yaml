@@ -7,7 +7,7 @@
 {{- if not $left_out }}
 ---
 {{ $.Files.Get $path
-  | replace "image: raftchaos\n" (printf "image: %s\n" $.Values.image)
+  | replace (printf "image: raftchaos:%s\n" $.Chart.AppVersion) (printf "image: %s\n" $.Values.image)
   | replace "replicas: 1 # voters" (printf "replicas: %v" $.Values.voters)
   | replace "replicas: 1 # operators" (printf "replicas: %v" $.Values.operators) }}
 {{- end }}
