@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Write this release's data directories, which later releases must be able to open.
 
-`python tests/data/make.py` writes tests/data/VERSION and refuses to overwrite it.
+`python tests/data/make.py` writes tests/data/VERSION. It replaces that folder only as long as the changelog marks the
+version as unreleased.
 
 `log` is the data directory of a peer whose Raft log holds all entries, and `snapshot` is the same after a snapshot.
 `cluster.backup` is the output of `raftchaos backup`, and `expected.json` holds the tasks as the peer reported them.
@@ -120,11 +121,20 @@ def make(root: Path, target: Path) -> None:
 
 
 def main() -> None:
-    """Write the data of this release. Existing data must never change, so it is not overwritten."""
+    """Write the data of this release. The data of a published release must never change."""
     target = Path(__file__).parent / VERSION
-    target.mkdir()
+    changelog = (Path(__file__).parents[2] / "CHANGELOG.md").read_text()
+    if target.exists() and f"## {VERSION} (unreleased)" not in changelog:
+        sys.exit(
+            f"{VERSION} has been released, so its data must stay. Add a migration to raftchaos/records/migrations.py."
+        )
     with tempfile.TemporaryDirectory() as root:
-        make(Path(root), target)
+        new_data = Path(root) / VERSION
+        new_data.mkdir()
+        make(Path(root), new_data)
+        if target.exists():
+            shutil.rmtree(target)
+        shutil.move(new_data, target)
 
 
 if __name__ == "__main__":

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 import signal
@@ -14,6 +15,7 @@ import msgpack
 import msgspec
 import pytest
 
+from raftchaos._version import VERSION
 from raftchaos.agent.data_directory import DataDirectory
 from raftchaos.analytics.recording import storage
 from raftchaos.core.fsm import commands
@@ -30,7 +32,8 @@ from raftchaos.records.formats import Format
 from raftchaos.records.migrations import MIGRATIONS, Migration
 from tests.stored_schemas import Schema, current_schemas, describe, pinned_schema, unversioned_changes
 
-UNVERSIONED = Path(__file__).parents[1] / "data" / "unversioned"
+DATA = Path(__file__).parents[1] / "data"
+UNVERSIONED = DATA / "unversioned"
 """A data directory and a backup from before records had format versions. Never regenerate them."""
 
 
@@ -159,6 +162,19 @@ def test_a_snapshot_or_command_of_an_earlier_version_is_refused() -> None:
     with pytest.raises(commands.UnknownCommandError) as command_refusal:
         commands.decode(msgpack.packb([commands.VERSION - 1, "resume", {"halts": []}]))
     assert snapshot_refusal.value.hint == command_refusal.value.hint == formats.EARLIER_BUILD_HINT
+
+
+# ---- The data of releases. `tests/system/cluster/test_upgrade.py` also starts peers on it.
+
+
+@pytest.mark.parametrize("release", sorted({VERSION, *(file.parent.name for file in DATA.glob("*/expected.json"))}))
+def test_the_data_of_every_release_can_be_opened(tmp_path: Path, release: str) -> None:
+    ReplicatedState().restore(read_backup(DATA / release / "cluster.backup").snapshot)
+    for kind in ("log", "snapshot"):
+        folder = shutil.copytree(DATA / release / kind, tmp_path / kind)
+        folder.chmod(0o700)
+        with contextlib.closing(DataDirectory(folder)) as directory:
+            assert directory.identity is not None
 
 
 # ---- Migrations
