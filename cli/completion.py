@@ -1,7 +1,6 @@
 """Expansion of abbreviated task IDs, and shell completion of names such as those of tasks, nodes and proxies.
 
-A *task* is a submitted experiment. Its ID begins with the experiment's name. Most names are fetched from a *peer* (a
-raftchaos server).
+A task's ID begins with the experiment's name. Most names are fetched from a peer.
 """
 
 from __future__ import annotations

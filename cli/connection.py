@@ -1,4 +1,4 @@
-"""API calls from the command line to *peers* (raftchaos servers).
+"""API calls from the command line to peers.
 
 The calls go to the addresses in `--peer` and use the credentials of the current user.
 """

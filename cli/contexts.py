@@ -1,7 +1,6 @@
 """The credentials that `raftchaos login` stores for each cluster, in a file that only the user can read.
 
-A *context* is a `Login` stored under a name, as in kubectl. A *peer* is a raftchaos server. `credentials_for` chooses
-the credentials for a command.
+A *context* is a `Login` stored under a name, as in kubectl. `credentials_for` chooses the credentials for a command.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 All input files are validated before any of them is used. A *document* is one YAML or JSON object in such a file: an
 experiment, a *scenario* (a named combination of faults), or an *application* (the address, login and requests of the
-system under test). A *peer* is a raftchaos server.
+system under test).
 """
 
 from __future__ import annotations

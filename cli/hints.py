@@ -1,9 +1,9 @@
 """Warnings and hints for an experiment that has no effect or no conclusive result, based on the proxies' counters.
 
 A fault in a proxy affects nothing while no client uses the proxy, so the user gets a *warning* about unused proxies
-when the experiment starts. If the *task* (the submitted experiment) ends without a conclusive verdict, the user gets
-*corrections*, which are hints on what to fix. They cover the usual causes: a service that bypasses its proxies, a
-probed page that does not need the dependency, and a dependency that is down.
+when the experiment starts. If the task ends without a conclusive verdict, the user gets *corrections*, which are hints
+on what to fix. They cover the usual causes: a service that bypasses its proxies, a probed page that does not need the
+dependency, and a dependency that is down.
 
 A fault's *affected* counter is the number of requests, connections or other units that the fault has affected.
 """

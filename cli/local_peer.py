@@ -1,4 +1,4 @@
-"""The local peer (a raftchaos server) that commands start in the background for a user who has no cluster.
+"""The local peer that commands start in the background for a user who has no cluster.
 
 The peer is started only if none is running and the user did not pass `--peer`. It begins as a *temporary* peer, which
 stops by itself when no command uses it (see `raftchaos.identity.usage_lock`). A scan leaves it at that. `run` and

@@ -1,6 +1,6 @@
 """Running experiments from the command line: submitting them, waiting for them, and writing their reports.
 
-A submitted experiment is called a *task*, and a `TaskView` is the cluster's description of one. Several experiments run
+A submitted experiment is called a task, and a `TaskView` is the cluster's description of one. Several experiments run
 one after another by default, so that the faults of one cannot affect the verdict of the next.
 
 A command that merely watches a task leaves the task running when the command exits. A command that both submits a task

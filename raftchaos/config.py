@@ -1,4 +1,4 @@
-"""The settings of a peer (a raftchaos server), merged from its flags and its config file, and validated.
+"""The settings of a peer, merged from its flags and its config file, and validated.
 
 The config file is YAML. Its keys are the names of the flags, plus the peer's proxies:
 

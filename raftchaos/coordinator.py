@@ -6,8 +6,8 @@
         print((await task.wait()).verdict)
 
 This module is a thin layer over `Client`, which is available as `coordinator.client`. The module itself only starts and
-stops the cluster's servers, called *peers*, as child processes. A *node* is the cluster's record of a peer. An
-experiment is described by a *document* of the kind `ChaosOrchestration`, and a *task* is a submitted experiment.
+stops the cluster's servers, called peers, as child processes. An experiment is described by a *document* of the kind
+`ChaosOrchestration`.
 """
 
 from __future__ import annotations

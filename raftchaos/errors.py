@@ -5,8 +5,7 @@ status, an exit code for the command line, a hint on what to do next, and whethe
 error guarantees that the operation did not happen. After any other error the outcome is unknown, and the caller retries
 with the same request id.
 
-A *peer* is a running raftchaos server, and a *node* is a peer's entry in the cluster's list of members. A *task* is a
-submitted experiment, and a *run* is one of its steps on one peer. A *halt* is an emergency stop of all faults.
+A *halt* is an emergency stop of all faults.
 """
 
 from __future__ import annotations

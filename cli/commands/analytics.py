@@ -1,7 +1,7 @@
 """`raftchaos analytics`: anomalies, health, forecasts and trends of recorded metrics or of a CSV file.
 
 - `anomalies`, `insights` and `health` show what a peer has computed from its recorded metrics.
-- `impact` shows how a *task* (a submitted experiment) changed these metrics.
+- `impact` shows how a task changed these metrics.
 - `decompose`, `trend`, `forecast` and `anomalies` analyze one series; see `raftchaos.cli.series_source`.
 - `detect` gives each row of a CSV file an anomaly score.
 """

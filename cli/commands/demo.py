@@ -1,6 +1,6 @@
 """`raftchaos demo`: a complete demonstration on this machine, in about a minute.
 
-The demonstration injects faults into a sample web shop. It uses a cluster of three *peers* (raftchaos servers).
+The demonstration injects faults into a sample web shop. It uses a cluster of three peers.
 """
 
 from __future__ import annotations

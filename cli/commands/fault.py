@@ -1,7 +1,6 @@
 """`raftchaos fault`: list fault types and active faults, and inject or revert a fault.
 
-A fault is injected as a *task*, which is an experiment that the cluster has accepted. A *run* is one step of a task on
-one node. Each node records how to revert its faults in a file, the *undo journal*.
+A fault is injected as a task. Each node records how to revert its faults in a file, the *undo journal*.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """`raftchaos halt`: the emergency stop, which reverts every fault at once.
 
-A halt is sent directly to all reachable *peers* (the servers of the cluster). If the cluster has a quorum, the halt is
-also written to the replicated Raft log.
+A halt is sent directly to all reachable peers. If the cluster has a quorum, the halt is also written to the replicated
+Raft log.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """`raftchaos node`: inspect and manage the nodes in the cluster's registry.
 
-A *peer* is a running raftchaos server, and a *node* is the registry's record of a peer. A node is either a *voter*,
-which takes part in Raft elections, or an *observer*, which only receives the Raft log. A *run* is one step of an
-experiment on one node.
+A node is either a *voter*, which takes part in Raft elections, or an *observer*, which only receives the Raft log.
 
 If a majority of the voters is lost, `force-new-cluster` creates a new cluster from one surviving node.
 """

@@ -1,4 +1,4 @@
-"""`raftchaos proxy`: manage the proxies of one peer (a raftchaos server).
+"""`raftchaos proxy`: manage the proxies of one peer.
 
 A proxy relays a service's connections to one of its dependencies, the *upstream*. Network and protocol faults are
 injected into this traffic.

@@ -1,7 +1,4 @@
-"""`raftchaos report`: write the report of a finished task for people, CI or other tools.
-
-A *task* is an experiment that the cluster has accepted.
-"""
+"""`raftchaos report`: write the report of a finished task for people, CI or other tools."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """`raftchaos task`: inspect and control tasks, which are the experiments that the cluster has accepted.
 
-A task consists of *steps*. Each step is a set of faults that are active together. A *run* is one step on one node.
+A task consists of *steps*. Each step is a set of faults that are active together.
 """
 
 from __future__ import annotations

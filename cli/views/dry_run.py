@@ -1,6 +1,6 @@
 """The output of `--dry-run`: where an experiment would inject its faults, and whether it would be accepted.
 
-A *run* is one step of an experiment on one node, and a *load* is traffic that raftchaos itself sends to the service.
+A *load* is traffic that raftchaos itself sends to the service.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The table of nodes that `raftchaos status` and `raftchaos node list` print.
 
-A *run* is one step of an experiment on one node, and it is *live* while its faults may be active. A *drained* node
-accepts no new runs.
+A run is *live* while its faults may be active. A *drained* node accepts no new runs.
 """
 
 from __future__ import annotations

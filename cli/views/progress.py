@@ -1,7 +1,4 @@
-"""The live progress of a task on stderr: progress bars on a terminal, and otherwise one line per change.
-
-A *task* is a submitted experiment, and a *run* is one of its steps on one node.
-"""
+"""The live progress of a task on stderr: progress bars on a terminal, and otherwise one line per change."""
 
 from __future__ import annotations
 

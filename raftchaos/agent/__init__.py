@@ -1,8 +1,6 @@
 """The agent: the components of a peer that act on the cluster's replicated state.
 
-A *peer* is a raftchaos server, and the replicated state records each peer as a *node*. A *task* is an accepted
-experiment, and a *run* is one step of a task on one node. Faults may be active only while the node holds a *lease*, a
-time-limited permission from the leader.
+Faults may be active only while the node holds a *lease*, a time-limited permission from the leader.
 
 The agent is a reconciliation loop, like a Kubernetes controller. It compares the runs that the replicated state assigns
 to this node with the runs that are in progress here, and injects or reverts faults until they match.

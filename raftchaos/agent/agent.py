@@ -1,10 +1,8 @@
 """The agent: the reconciliation loop that makes the runs on this node match the replicated state.
 
-A *peer* is a raftchaos server, and the replicated state records each peer as a *node*. A *task* is an accepted
-experiment, and a *run* is one step of a task on one node. The node requests a run, and the cluster *grants* (permits)
-it. The run's faults may be active only while the node holds a *lease*, a time-limited permission from the leader. An
-*epoch* identifies one uninterrupted lease. A *halt* is an emergency stop, and an *incarnation* is one start of the
-peer.
+The node requests a run, and the cluster *grants* (permits) it. The run's faults may be active only while the node holds
+a *lease*, a time-limited permission from the leader. An *epoch* identifies one uninterrupted lease. A *halt* is an
+emergency stop, and an *incarnation* is one start of the peer.
 
 In each iteration, `raftchaos.agent.reconcile` decides what to do, and the agent carries it out: it requests runs from
 the cluster, injects and reverts their faults through the executor, and reports their progress. The agent never delays

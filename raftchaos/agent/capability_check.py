@@ -1,9 +1,9 @@
 """The check, made before a task is accepted, that its target nodes can run its steps.
 
-A *task* is an experiment that the cluster runs, and its *targets* are the nodes on which it injects faults. Each node
-is a raftchaos server, which the code also calls a *peer*. The cluster's node registry says which fault types a node
-supports. However, only the node itself knows whether an interface or process exists, or whether an existing qdisc
-(Linux queuing discipline) conflicts with the fault. Each target therefore performs a dry run of the steps.
+A task's *targets* are the nodes on which it injects faults. Each node is a raftchaos server, which the code also calls
+a peer. The cluster's node registry says which fault types a node supports. However, only the node itself knows whether
+an interface or process exists, or whether an existing qdisc (Linux queuing discipline) conflicts with the fault. Each
+target therefore performs a dry run of the steps.
 
 A task is refused if a target does not answer although the registry lists it as active. The check stops waiting for a
 target once the registry marks it as down. Without a quorum the check does not wait at all, because the task cannot be

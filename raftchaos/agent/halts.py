@@ -1,7 +1,7 @@
 """Emergency stops (halts) that take effect without waiting for the replicated log.
 
-A *peer* is a running instance of raftchaos. A peer that learns of a halt reverts its own faults at once, stores the
-halt on disk, and broadcasts it. It also proposes the halt to the replicated log as soon as there is a quorum.
+A peer that learns of a halt reverts its own faults at once, stores the halt on disk, and broadcasts it. It also
+proposes the halt to the replicated log as soon as there is a quorum.
 
 The peer that receives the user's request broadcasts the halt without waiting for its own disk write, because another
 peer may be able to store the halt sooner. A peer forgets a halt once the replicated state shows that the halt has been

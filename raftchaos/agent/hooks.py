@@ -1,7 +1,7 @@
 """Calls the task hooks that are due on this node, and records their results in the replicated log.
 
-A *task* is an accepted experiment. A *hook* is a request or command that a task triggers in certain phases. Hooks reuse
-the code for *probes*, which are periodic checks of a service. A child process, the *probe process*, runs both.
+A *hook* is a request or command that a task triggers in certain phases. Hooks reuse the code for *probes*, which are
+periodic checks of a service. A child process, the *probe process*, runs both.
 
 A hook is attempted up to three times. Delivery is at least once: if this node fails, another node calls the hook again.
 Every call of an HTTP hook carries the hook's *key*, `TASK/PHASE/INDEX`, in the `Raftchaos-Id` header.

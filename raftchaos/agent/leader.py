@@ -1,10 +1,10 @@
 """The duties of the Raft leader: renewing leases, marking silent nodes as failed, and running the planner.
 
-A *peer* is a running instance of raftchaos; the cluster records each peer as a *node*. An *incarnation* is a number
-that changes whenever a peer restarts. A *lease* is a node's time-limited permission to keep faults active.
+An *incarnation* is a number that changes whenever a peer restarts. A *lease* is a node's time-limited permission to
+keep faults active.
 
-The *planner* computes the commands that advance the *tasks* (accepted experiments). It consults the *evaluator*, which
-assesses the *samples*: the results of the service checks that the nodes perform.
+The *planner* computes the commands that advance the tasks. It consults the *evaluator*, which assesses the *samples*:
+the results of the service checks that the nodes perform.
 
 Nodes send pings, and the leader renews their leases with pongs. Before it sends pongs, the leader confirms with a
 majority that it still leads. This confirmation is called a *round*, and one round serves all waiting pings.

@@ -1,10 +1,9 @@
 """Renews this node's lease by pinging the leader, and notifies listeners of renewals and expiry.
 
 A *lease* is a time-limited permission from the leader to keep faults active. An *epoch* identifies one uninterrupted
-lease. A *run* is one step of an experiment on one node.
+lease.
 
-A *peer* is a running instance of raftchaos; the cluster records each peer as a *node*. An *incarnation* is a number
-that changes whenever a peer restarts.
+An *incarnation* is a number that changes whenever a peer restarts.
 """
 
 from __future__ import annotations

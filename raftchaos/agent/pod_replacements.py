@@ -1,7 +1,6 @@
 """Finds the Kubernetes pods that have replaced the target pods of a running task.
 
-A *task* is an accepted experiment, and a *run* is one step of a task on one node. A task's `orchestration` is its
-experiment document, and a `Progress` combines a task with its runs.
+A task's `orchestration` is its experiment document, and a `Progress` combines a task with its runs.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Registers this peer in the cluster's registry of nodes, and keeps the registry's list of its proxies up to date.
 
-A *peer* is a running instance of raftchaos. Its entry in the registry is called a *node*.
+A peer's entry in the registry is called a node.
 """
 
 from __future__ import annotations

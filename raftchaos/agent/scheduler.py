@@ -1,7 +1,7 @@
 """The cron scheduler, which starts the tasks of schedules when they are due.
 
 A *schedule* runs an experiment at recurring times. Each such time is a *firing*, and each execution of the experiment
-is a *task*. A *peer* is a running instance of raftchaos, and one peer is the Raft leader.
+is a task.
 """
 
 from __future__ import annotations

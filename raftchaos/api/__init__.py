@@ -1,4 +1,4 @@
-"""The HTTP API that every peer (a running `raftchaos peer`) serves.
+"""The HTTP API that every peer serves.
 
 The API accepts JSON requests, returns errors with hints on how to fix them, and streams events.
 
@@ -8,7 +8,7 @@ may be stale.
 
 A *route* binds a method and a path to a *handler* and to the *role* that a caller needs. The server and the OpenAPI
 document are both built from the same table of routes. A *view* is the form in which the API returns a piece of state;
-the types of views are defined in `raftchaos.model.api`. A *task* is an experiment that the cluster has accepted.
+the types of views are defined in `raftchaos.model.api`.
 
 - `server` listens on TCP and on a Unix socket, and `auth` authenticates and authorizes each request.
 - `routes` is the table of routes, `route_spec` defines its entries, and `openapi` builds the OpenAPI document.

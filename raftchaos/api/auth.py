@@ -1,7 +1,7 @@
 """Authentication and role-based authorization of API requests.
 
-A *peer* is a running `raftchaos peer`. The cluster's state lists each member peer as a *node*. A *caller* is the user,
-program or other peer that sends a request to this peer.
+The cluster's state lists each member peer as a node. A *caller* is the user, program or other peer that sends a request
+to this peer.
 
 `Guard` wraps every handler. It identifies the caller by a bearer token, by a TLS client certificate, or, on the Unix
 socket, by the OS user of the connecting process. It then checks the caller's role, and rejects addresses with too many

@@ -1,7 +1,6 @@
 """The context that every handler receives, and helpers to read the state, await writes and build responses.
 
-A *peer* is a running `raftchaos peer`, which holds a copy of the cluster's replicated state. The *envelope* of a
-response gives the Raft index of that copy, and says whether the copy may be stale.
+The *envelope* of a response gives the Raft index of that copy, and says whether the copy may be stale.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@
 reader that falls behind receives a *gap*: a message with the range of events that the reader has missed.
 
 The handler `events` sends the feed to HTTP clients as server-sent events. An event's id is a pair: the index of the
-Raft log entry that produced the event, and the event's number among the events of that entry. Every *peer* (member of
-the cluster) applies the same Raft log, so an event has the same id at every peer.
+Raft log entry that produced the event, and the event's number among the events of that entry. Every peer applies the
+same Raft log, so an event has the same id at every peer.
 """
 
 from __future__ import annotations
@@ -128,7 +128,7 @@ async def _stream_chunks(
 ) -> AsyncGenerator[bytes, None]:
     """Yield the encoded events and gaps, with heartbeats while the stream is idle.
 
-    If the request has `?task=ID`, only the events of that task (an accepted experiment) are included.
+    If the request has `?task=ID`, only the events of that task are included.
     """
     task_id = request.query.get("task")
     caller = CALLER.get()

@@ -1,7 +1,6 @@
 """Finds the periods in which the faults of tasks were active. The analysis of a task's impact uses these periods.
 
-A *task* is an accepted experiment, and a *run* is one step of a task on one node. A run is *granted* when the cluster's
-leader allows it to inject its faults, and *active* once it has injected them.
+A run is *granted* when the cluster's leader allows it to inject its faults, and *active* once it has injected them.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """The table of all API routes, with their required roles and the descriptions of their query parameters.
 
-A *peer* is a running `raftchaos peer` process, which serves the API. A *node* is a peer's entry in the cluster's
-registry. A *task* is an accepted experiment, and a *run* is one step of a task on one node. A *season* is a periodic
-pattern in a metric, such as a daily cycle. Routes with `Role.OPEN` need no credentials.
+A *season* is a periodic pattern in a metric, such as a daily cycle. Routes with `Role.OPEN` need no credentials.
 """
 
 from __future__ import annotations

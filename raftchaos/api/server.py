@@ -1,4 +1,4 @@
-"""The HTTP server for the API of a *peer* (a running `raftchaos peer` process). It listens on TCP and a Unix socket."""
+"""The HTTP server for the API of a peer. It listens on TCP and a Unix socket."""
 
 from __future__ import annotations
 

@@ -1,6 +1,5 @@
 """Conversion of tasks from the replicated state into the views that the API returns.
 
-A *task* is an accepted experiment, and a *run* is one step of a task on one node.
 A *probe* is a repeated check of the service's health.
 
 The state holds an unfinished task in full (`Task`), but only a summary of a finished one (`FinishedTask`). Both types

@@ -1,8 +1,7 @@
 """Conversion of the peer's state into the response types of `raftchaos.model.api`, without side effects.
 
-A *peer* is a running `raftchaos peer` process, and a *node* is a peer's entry in the cluster's registry. A *task* is an
-accepted experiment, and a *run* is one step of a task on one node. A run is *live* while its faults may be active. A
-*halt* is an emergency stop. An *observer* is a node that receives the Raft log but does not vote.
+A run is *live* while its faults may be active. A *halt* is an emergency stop. An *observer* is a node that receives the
+Raft log but does not vote.
 """
 
 from __future__ import annotations

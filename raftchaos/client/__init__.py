@@ -4,8 +4,7 @@
         task = await client.submit(document)
         view = await client.wait(task.id)
 
-A *peer* is a running `raftchaos peer`, and a *node* is its entry in the cluster's registry. A *task* is an accepted
-experiment, and a *run* is one step of a task on one node. A *halt* is an emergency stop that reverts all faults.
+A *halt* is an emergency stop that reverts all faults.
 
 Any peer can serve any request, so the client fails over from one peer to the next. It first tries the peer that
 responded most recently. Retrying a write is safe: tasks and halts carry an id that the client chooses, and other writes

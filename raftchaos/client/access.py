@@ -1,7 +1,4 @@
-"""The client's methods for tokens, certificates, certificate authorities (CAs) and the audit trail.
-
-A *peer* is a running `raftchaos peer` process, and a *node* is a peer's entry in the cluster's registry.
-"""
+"""The client's methods for tokens, certificates, certificate authorities (CAs) and the audit trail."""
 
 from __future__ import annotations
 

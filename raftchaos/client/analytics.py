@@ -1,7 +1,4 @@
-"""The client's methods that query the *analyst*, the child process that records and analyzes a peer's metrics.
-
-A *peer* is a running `raftchaos peer`, and a *task* is an accepted experiment.
-"""
+"""The client's methods that query the *analyst*, the child process that records and analyzes a peer's metrics."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The base class of the client's mixins, with helpers for typed GET, POST and DELETE requests.
 
-The client talks to several *peers*, the raftchaos processes that form the cluster, and fails over between them.
+The client talks to several peers and fails over between them.
 """
 
 from __future__ import annotations

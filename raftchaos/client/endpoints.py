@@ -1,4 +1,4 @@
-"""The client's credentials, and the choice of how to reach a peer (a running `raftchaos peer`).
+"""The client's credentials, and the choice of how to reach a peer.
 
 A client with credentials uses TLS. A client without credentials uses the Unix socket of a peer that the same user runs
 on this machine. Plain HTTP is only for peers that run with `--insecure`.

@@ -1,8 +1,7 @@
 """An asyncio interface to the blocking HTTP client, with a connection pool.
 
 Importing aiohttp would double the start-up time of a command such as `raftchaos status`. The API client therefore runs
-`raftchaos.network.blocking_http` in threads instead. This module never resends a request. A *peer* is the raftchaos
-process at the other end of a connection.
+`raftchaos.network.blocking_http` in threads instead. This module never resends a request.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The client's methods for schedules and freezes.
 
-A *task* is an experiment that the cluster has accepted. A *schedule* starts tasks automatically, and a *freeze* is a
-period in which no new tasks may start.
+A *schedule* starts tasks automatically, and a *freeze* is a period in which no new tasks may start.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""The client's methods for submitting, controlling and waiting for tasks, and for streaming the cluster's events.
-
-A *peer*, also called a *node*, is one of the raftchaos processes that form the cluster. A *task* is an accepted
-experiment, and a *run* is one step of a task on one node.
-"""
+"""The client's methods for submitting, controlling and waiting for tasks, and for streaming the cluster's events."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
 """Failover and retries: the client sends a request to one peer after another, until one gives a definite response.
 
-A *peer* is one of the raftchaos processes that form the cluster. A response is *definite* if it is a result, or an
-error that another peer or a retry would not change.
+A response is *definite* if it is a result, or an error that another peer or a retry would not change.
 
 The transport distinguishes a request that certainly had no effect (`NotSentError`) from one whose response was lost
 (`ResponseLostError`), so that it can tell the caller whether a failed write may have happened.

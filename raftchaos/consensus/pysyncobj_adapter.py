@@ -2,7 +2,7 @@
 
 PySyncObj runs Raft in a `SyncObj`. Here that object has no thread and no sockets. The caller delivers messages, and
 calls `tick` to let the library do its pending work. Each call returns the messages that the library wants to send. What
-the library calls a *node* is called a *peer* in the rest of raftchaos.
+the library calls a node is called a peer in the rest of raftchaos.
 
 The private names are listed in `PRIVATE_NAMES`, and `tests/unit/consensus/test_pysyncobj_adapter.py` checks that no
 others are used. The adapter overrides none of the methods of `SyncObj`, but it depends on the undocumented formats of

@@ -1,8 +1,7 @@
 """The local server of `raftchaos console`, which serves the web console and relays its API requests to the cluster.
 
 The server relays requests with the credentials of the user who started it. It therefore accepts connections only from
-processes of that OS user, and API requests only from a browser that has opened one of the server's single-use links. A
-*peer* is one of the raftchaos processes that form the cluster.
+processes of that OS user, and API requests only from a browser that has opened one of the server's single-use links.
 """
 
 from __future__ import annotations

@@ -1,13 +1,12 @@
 """The cluster's decision logic. This package does no I/O, reads no clock, and uses no system randomness.
 
-The core is a replicated state machine. A *peer* (one server of the cluster) proposes *commands*, Raft orders them, and
-every peer applies them to its copy of the *state*. The leader's *planner* reads that state and proposes the next
-commands. Because all of this is deterministic, the copies stay identical, a new leader continues where the old one
-stopped, and tests need no cluster.
+The core is a replicated state machine. A peer proposes *commands*, Raft orders them, and every peer applies them to its
+copy of the *state*. The leader's *planner* reads that state and proposes the next commands. Because all of this is
+deterministic, the copies stay identical, a new leader continues where the old one stopped, and tests need no cluster.
 
 - `fsm` defines the commands, the state and its snapshots, and the state machine that Raft drives.
 - `apply` has the handler of each command.
-- `planning` turns a submitted experiment into a *task*, and decides what each task does next. It also limits how many
+- `planning` turns a submitted experiment into a task, and decides what each task does next. It also limits how many
   targets, such as proxies or processes, have faults at the same time.
 - `evaluation` uses the results of repeated health checks to decide whether a service stayed healthy.
 - `leases` ensures that a peer's faults are reverted before the cluster declares that peer failed.

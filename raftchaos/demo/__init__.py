@@ -1,11 +1,10 @@
 """The programs behind `raftchaos demo`, and the sample services that the tutorials use.
 
-The demonstration starts a cluster of three *peers* (raftchaos servers) and a small *shop*, and scans the
-shop's *orders* service. The shop's *front* service
-calls its *payments* service through the peers' proxies. The same experiment runs against two releases of the shop. The
-first release fails the experiment. The second passes, because it can accept an order and charge the customer later.
-During the second experiment the cluster's leader is killed, to show that the experiment continues and that the fault
-injected by the killed peer is reverted.
+The demonstration starts a cluster of three peers and a small *shop*, and scans the shop's *orders* service. The shop's
+*front* service calls its *payments* service through the peers' proxies. The same experiment runs against two releases
+of the shop. The first release fails the experiment. The second passes, because it can accept an order and charge the
+customer later. During the second experiment the cluster's leader is killed, to show that the experiment continues and
+that the fault injected by the killed peer is reverted.
 
 - `demonstration` runs that sequence and checks its outcome.
 - `orders_scan` runs the scan.

@@ -1,10 +1,8 @@
 """The sequence of actions that `raftchaos demo` performs.
 
-The demo starts a shop and a cluster of *peers* (raftchaos servers). It scans the shop's orders service, and then runs
-the same experiment against two releases of its front service. It kills the cluster's leader during the second
-experiment, and finally verifies that no fault or process is left behind.
-
-A *task* is a submitted experiment, and a *run* is one of its steps on one peer.
+The demo starts a shop and a cluster of peers. It scans the shop's orders service, and then runs the same experiment
+against two releases of its front service. It kills the cluster's leader during the second experiment, and finally
+verifies that no fault or process is left behind.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Management of the demo's processes: three peers (raftchaos servers), the shop, and its customers.
+"""Management of the demo's processes: three peers, the shop, and its customers.
 
 The shop consists of two services, *front* and *payments*. The front service handles the customers' requests, and calls
 the payments service through the peers' proxies.

@@ -1,8 +1,8 @@
 """Certificates, keys, tokens and TLS: how peers and callers prove who they are.
 
-A *peer* is a raftchaos daemon, and a *caller* is an API client. Each cluster of peers has a certificate authority (CA).
-The CA signs a certificate for each peer, and for any caller that requests one. The *subject* of a certificate consists
-of the cluster and the holder's role and name. A new peer presents a *join token* to obtain its certificate.
+A *caller* is an API client. Each cluster of peers has a certificate authority (CA). The CA signs a certificate for each
+peer, and for any caller that requests one. The *subject* of a certificate consists of the cluster and the holder's role
+and name. A new peer presents a *join token* to obtain its certificate.
 
 Callers authenticate with an *API token* or a certificate, or by connecting to the peer's Unix socket. This package has
 no access to the cluster's state. `DESIGN.md` explains the security model.

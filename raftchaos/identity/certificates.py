@@ -243,7 +243,7 @@ class CertificateAuthority:
         """Issue a certificate for the public key in a signing request.
 
         Args:
-            hosts: Host names and addresses to include in the certificate of a peer (a raftchaos daemon). Only
+            hosts: Host names and addresses to include in the certificate of a peer. Only
                 third-party clients verify them.
             seconds: The lifetime of the certificate.
 

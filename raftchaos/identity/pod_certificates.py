@@ -1,8 +1,8 @@
 """The certificates with which a proxy impersonates the services that a Kubernetes pod calls.
 
-The pod's init container creates the certificates in one of the pod's volumes. The *peer*, which is the raftchaos
-process on the pod's node, reads them from there. Because each pod creates its own certificates, no other pod trusts
-them, and the pod can start even if no peer is running.
+The pod's init container creates the certificates in one of the pod's volumes. The peer on the pod's node reads them
+from there. Because each pod creates its own certificates, no other pod trusts them, and the pod can start even if no
+peer is running.
 """
 
 from __future__ import annotations

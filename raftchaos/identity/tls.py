@@ -1,8 +1,7 @@
 """The TLS 1.3 contexts (RFC 8446) of peers and API clients, and explanations of handshake failures.
 
-A *peer* is a raftchaos server that is a member of a cluster. A peer can replace its certificate and its trusted CAs
-without closing its connections. A *cluster CA* is a CA that raftchaos created, as opposed to one that the user
-provides.
+A peer can replace its certificate and its trusted CAs without closing its connections. A *cluster CA* is a CA that
+raftchaos created, as opposed to one that the user provides.
 
 The explanations are messages for the user, in which "it" refers to the other side of the connection.
 """

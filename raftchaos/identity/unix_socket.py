@@ -1,4 +1,4 @@
-"""The Unix sockets through which local users reach the API of a *peer*, a running raftchaos server.
+"""The Unix sockets through which local users reach the API of a peer.
 
 Peer and client both derive the socket's path from the API address and the network namespace. The namespace is needed
 because an address identifies a peer only within one namespace, and several namespaces may share the socket directory.

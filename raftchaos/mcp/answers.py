@@ -3,7 +3,7 @@
 The results are condensed versions of the API's responses, because an assistant's context window is limited. Times are
 in seconds. Field names are part of the tools' output, so they must stay stable.
 
-A *peer* is a raftchaos server, which experiments refer to as a *node*. A *halt* is an emergency stop of all faults.
+A *halt* is an emergency stop of all faults.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The MCP (Model Context Protocol) server, whose tools let an AI assistant run chaos experiments.
 
 The tools call the cluster's API with the user's credentials, so roles, limits and the audit trail apply as they do on
-the command line. A *task* is an experiment that the cluster has accepted.
+the command line.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ This package does no I/O.
 
 An experiment passes through three forms. A *document* is the YAML or JSON that a user writes. Validation turns it into
 a *resolved experiment*, in which every reference is looked up and every default is filled in. Once a cluster accepts
-the resolved experiment, it becomes a *task*, which consists of one *run* per step and node. To follow this path, start
-at `loader`.
+the resolved experiment, it becomes a task, which consists of one run per step and node. To follow this path, start at
+`loader`.
 
 - `schema` is the framework for declaring and validating documents. It knows nothing about experiments.
 - `spec` declares the sections of a document, and `validation` checks the rules that span several of them.

@@ -3,8 +3,8 @@
 A task lists the *reasons* for its verdict, and `raftchaos.model.reasons.sentences` provides a sentence for each reason.
 This module joins those sentences into one line, and puts a heading in front of them.
 
-A *run* is one step of a task on one node. When a run ends early, it records the cause as a keyword, such as
-`nodeFailed`. `explain_run_reason` translates that keyword into plain words.
+When a run ends early, it records the cause as a keyword, such as `nodeFailed`. `explain_run_reason` translates that
+keyword into plain words.
 """
 
 from __future__ import annotations

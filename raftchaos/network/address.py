@@ -14,7 +14,7 @@ _MAX_PORT: Final = 65_535
 _MAX_CLUSTER_PORTS: Final = 64
 """The maximum size of the port range for proxying a clustered service, such as Kafka. Each port needs one proxy."""
 DEFAULT_API: Final = "127.0.0.1:7480"
-"""The default API address of a peer (a raftchaos server). The peer listens there, and clients connect there."""
+"""The default API address of a peer. The peer listens there, and clients connect there."""
 HTTPS_PREFIX: Final = "https://"
 """The prefix of the address of a service that uses TLS."""
 HTTP_PREFIX: Final = "http://"

@@ -1,4 +1,4 @@
-"""The check that keeps a peer (a raftchaos server) from connecting to its own listening sockets.
+"""The check that keeps a peer from connecting to its own listening sockets.
 
 Probes, loads and proxies connect to addresses that API callers or remote servers choose. Such a connection must not
 arrive at the peer's API, which trusts this machine more than others, and a proxy must not relay to itself. An address

@@ -7,8 +7,7 @@ only Kubernetes administrators can read it.
 
 `ExperimentAuthorizer` asks the API server whether the recorded user may affect the experiment's pods and nodes.
 
-A *scenario* is a reusable set of faults to which an experiment can refer. The *peers* are the raftchaos processes that
-run the experiment.
+A *scenario* is a reusable set of faults to which an experiment can refer.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The operator's reconciliation loop, which repeatedly performs the next action that each resource needs.
 
-"The cluster" means the raftchaos peers, not Kubernetes. The cluster runs a ChaosOrchestration resource as a *task* (one
+"The cluster" means the raftchaos peers, not Kubernetes. The cluster runs a ChaosOrchestration resource as a task (one
 execution) or a *schedule* (recurring executions). A task must be submitted before the resource's *start deadline*,
 which is `START_DEADLINE_SECONDS` after the resource was created.
 

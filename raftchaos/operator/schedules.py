@@ -1,7 +1,7 @@
 """Reconciles the Kubernetes resources that have a schedule.
 
-"The cluster" means the raftchaos peers, which store each schedule and start its tasks. A *task* is one execution of an
-experiment. A *firing* is an occasion on which a schedule was due to start a task.
+"The cluster" means the raftchaos peers, which store each schedule and start its tasks. A *firing* is an occasion on
+which a schedule was due to start a task.
 """
 
 from __future__ import annotations

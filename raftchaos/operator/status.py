@@ -1,7 +1,5 @@
 """The `status` of a ChaosOrchestration resource, which mirrors the state of its task in the raftchaos cluster.
 
-A *task* is an experiment that the cluster has accepted.
-
 The docstrings and field descriptions of `Condition` and `ResourceStatus` appear in the CustomResourceDefinition.
 """
 

@@ -1,7 +1,7 @@
 """The composition root: builds a peer from its components, and runs it.
 
-A *peer* is a running raftchaos instance. The cluster's replicated state records each peer as a *node*. A peer consists
-of a *main process*, which this package implements, and these child processes:
+The cluster's replicated state records each peer as a node. A peer consists of a *main process*, which this package
+implements, and these child processes:
 
 - The proxy process, which runs the proxies.
 - The *reaper*, a watchdog that reverts faults.

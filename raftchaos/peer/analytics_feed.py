@@ -3,8 +3,7 @@
 The *analyst* is the child process that records metrics and detects anomalies. Traffic arrives in *traffic buckets*,
 each of which holds the serialized statistics of one second.
 
-A *node* is one member of the raftchaos cluster. A *run* is one step of an experiment on one node. A *load* is a stream
-of requests that raftchaos sends to a service.
+A *load* is a stream of requests that raftchaos sends to a service.
 """
 
 from __future__ import annotations

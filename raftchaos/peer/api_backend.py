@@ -1,8 +1,7 @@
 """The backend of the HTTP API: a facade that delegates each operation to a component of the peer.
 
-A *peer* is a running raftchaos instance. The cluster state records each peer as a *node*. A *task* is an accepted
-experiment, and a *halt* is an emergency stop. The *analyst* is the child process that records metrics and detects
-anomalies.
+The cluster state records each peer as a node. A *halt* is an emergency stop. The *analyst* is the child process that
+records metrics and detects anomalies.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Builds the components that affect other programs: the proxies, the fault executor, and the reaper.
 
-A *peer* is a running raftchaos instance. Its proxies run in a child process, the *proxy process*. The *reaper* is the
-watchdog process that reverts all faults if the peer's main process dies.
+A peer's proxies run in a child process, the *proxy process*. The *reaper* is the watchdog process that reverts all
+faults if the peer's main process dies.
 
 The *lease* is the peer's time-limited permission to keep faults active. Lease renewals are forwarded to the proxy
 process, which enforces the lease's expiry by itself.

@@ -5,7 +5,7 @@ used only for metrics:
 
 - A *mismatch* is a fault on which the machine and the journal disagree.
 - An *orphan* is a fault that is active although it should not be. Either it has no journal record, or it belongs to a
-  *task* (an accepted experiment) and this node has no lease.
+  task and this node has no lease.
 
 The *lease* is a time-limited permission to keep faults active, which the cluster's leader grants to each node.
 """
@@ -63,8 +63,8 @@ class DriftChecker:
     def _types_in_use(self) -> frozenset[str] | None:
         """Return the fault types in use, or None if they are unknown.
 
-        They are unknown if the journal has an unfinished *run* (one step of a task) that this process did not start.
-        Such a run was left behind before raftchaos restarted.
+        They are unknown if the journal has an unfinished run that this process did not start. Such a run was left
+        behind before raftchaos restarted.
         """
         injections_by_run = [self._executor.injections(run) for run in self._executor.unfinished_runs()]
         if not all(injections_by_run):

@@ -1,6 +1,6 @@
 """Scatter-gather queries to other peers, sent through their HTTP API with this peer's certificate.
 
-A *peer* is a running raftchaos instance. The cluster state records each peer as a *node*, with its name and address.
+The cluster state records each peer as a node, with its name and address.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ A *pod rule* selects pods by namespace, labels, service or name. The Kubernetes 
 rule. The targets are chosen among the pods that are running and have opted in to faults. The choice depends on the
 experiment's seed, so it is reproducible.
 
-A *peer* is a running raftchaos server. A pod can be targeted only if a peer runs on the pod's Kubernetes node.
+A pod can be targeted only if a peer runs on the pod's Kubernetes node.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The probe process runs *probes*, which are repeated checks of a service. The load process generates *loads*, which are
 streams of requests at a constant rate. The *analyst* records metrics and detects anomalies. All three are children of
-the main process of a *peer*, a running raftchaos server.
+the main process of a peer.
 
 `Monitoring` creates and connects these components. They exchange traffic statistics in *traffic buckets*, each of which
 holds the serialized statistics of one second.

@@ -1,8 +1,7 @@
 """The liveness and readiness checks of a peer, and the reasons why it may be degraded.
 
-A *peer* is a running raftchaos server. A *degraded* peer gets no new *runs* (steps of experiments). The checks cover
-the event loop, the disk, the Raft replica and the child processes. One child process is the *reaper*, the watchdog that
-reverts faults if the main process dies.
+A *degraded* peer gets no new runs. The checks cover the event loop, the disk, the Raft replica and the child processes.
+One child process is the *reaper*, the watchdog that reverts faults if the main process dies.
 
 `DiskHealth` makes test writes to detect a full, failing or slow disk before a Raft write is affected.
 """

@@ -1,7 +1,4 @@
-"""Disaster recovery for a lost cluster: backups, and offline operations on a stopped peer's data directory.
-
-A *peer* is a raftchaos server that is a member of a Raft cluster.
-"""
+"""Disaster recovery for a lost cluster: backups, and offline operations on a stopped peer's data directory."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The backend of the toxiproxy-compatible API, which maps the API's operations to this peer's proxies.
 
-A *toxic* is toxiproxy's term for a fault on a proxy. A *task* is an experiment that the cluster has accepted.
+A *toxic* is toxiproxy's term for a fault on a proxy.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Creates all components of a peer, connects them, and starts and stops them in the right order.
 
-A *peer* is a running raftchaos server, and a *node* is the cluster's record of a peer. The *reaper* is the watchdog
-process that reverts all faults if the main process dies. The *analyst* is the child process that records metrics and
-detects anomalies.
+The *reaper* is the watchdog process that reverts all faults if the main process dies. The *analyst* is the child
+process that records metrics and detects anomalies.
 
 The *agent* decides which faults should be active on this peer. It may keep them active only while the peer holds a
 *lease*, a time-limited permission from the leader. The *data plane* groups the proxies, the fault executor and the

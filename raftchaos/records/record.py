@@ -35,7 +35,7 @@ class Record(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=
 
 
 class PeerMessage(msgspec.Struct, frozen=True, rename="camel", tag=True):
-    """The base class of messages between peers (raftchaos daemons).
+    """The base class of messages between peers.
 
     Unknown fields are ignored, because the sender may run a different release.
     """

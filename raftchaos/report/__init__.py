@@ -1,4 +1,4 @@
-"""Render the report of a task (a submitted experiment) as a file for people, for CI, or for other tools.
+"""Render the report of a task as a file for people, for CI, or for other tools.
 
 Each format has a module of the same name, which is imported only when it is needed. The module's `render` function is a
 pure function of a `TaskReport`, the object that the API returns.

@@ -2,8 +2,7 @@
 
 How to fix the service is the subject of `raftchaos.report.fixes`.
 
-A *task* is a submitted experiment. Its *steady state* is the set of health checks (*probes*) that the service must
-pass.
+A task's *steady state* is the set of health checks (*probes*) that the service must pass.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""Render the report of a task (a submitted experiment) as a self-contained HTML page.
+"""Render the report of a task as a self-contained HTML page.
 
-A *run* is one step of the task on one node. The *steady state* is the set of health checks (*probes*) that the service
-must pass.
+The *steady state* is the set of health checks (*probes*) that the service must pass.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""Render the report of a task (a submitted experiment) as Markdown, for a pull request or a wiki.
+"""Render the report of a task as Markdown, for a pull request or a wiki.
 
-A *run* is one step of the task on one node. The *steady state* is the set of health checks (*probes*) that the service
-must pass.
+The *steady state* is the set of health checks (*probes*) that the service must pass.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """The text that all report formats share: formatted numbers and durations, phrases, and the rows of tables.
 
-A report describes a *task* (a submitted experiment). A *run* is one step of the task on one node, and a *probe* is a
-repeated health check of the service. A *breach* is a violation of the limits that a probe sets. A *phase* is the period
-before, during or after the faults.
+A report describes a task. A *probe* is a repeated health check of the service. A *breach* is a violation of the limits
+that a probe sets. A *phase* is the period before, during or after the faults.
 """
 
 from __future__ import annotations

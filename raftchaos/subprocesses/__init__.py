@@ -1,9 +1,8 @@
 """Starting, supervising and confining child processes.
 
-A *peer* (the raftchaos daemon) often runs as root, so this package controls which code its children run and which
-privileges they keep. All processes are started through `spawn`, which trusts a program only if no other user can
-replace it. A process that handles untrusted input, such as responses from the services under test, also confines itself
-in a *sandbox*.
+A peer often runs as root, so this package controls which code its children run and which privileges they keep. All
+processes are started through `spawn`, which trusts a program only if no other user can replace it. A process that
+handles untrusted input, such as responses from the services under test, also confines itself in a *sandbox*.
 
 Modules:
 

@@ -1,8 +1,8 @@
 """Peers that run as child processes on this machine, for the demo and the Python quick start.
 
-A *peer* is the raftchaos daemon. Its helper processes run in their own sessions, and keep running if the peer is
-killed. Each peer is therefore started with a *mark*, a unique value in an environment variable. The helpers inherit the
-mark, so they can be found and stopped.
+A peer's helper processes run in their own sessions, and keep running if the peer is killed. Each peer is therefore
+started with a *mark*, a unique value in an environment variable. The helpers inherit the mark, so they can be found and
+stopped.
 """
 
 from __future__ import annotations

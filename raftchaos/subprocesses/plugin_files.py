@@ -1,7 +1,6 @@
 """Safety checks for the executables in the plug-in directory, which experiments may run by name.
 
-The *peer* is the raftchaos daemon. Its watchdog process imports this module and must stay small, so this module must
-not import third-party packages.
+A peer's watchdog process imports this module and must stay small, so this module must not import third-party packages.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The sandbox for processes that handle untrusted input, such as responses from the services under test.
 
-The *peer* is the raftchaos daemon. It uses the sandbox for the child processes that run health checks, hooks, load
-generators and notifiers.
+A peer uses the sandbox for the child processes that run health checks, hooks, load generators and notifiers.
 
 A sandboxed process gives up its privileges in two steps. After `drop_privileges`, it runs as an unprivileged user and
 can open only what any user can. After `seal`, it cannot open anything, and can use only the file descriptors that it

@@ -1,7 +1,7 @@
 """Safe spawning of processes.
 
-The *peer* (the raftchaos daemon) often runs as root. Another user may own the peer's working directory, or a directory
-in its `PATH`. That user must not be able to choose which code the peer runs. Therefore:
+The peer often runs as root. Another user may own the peer's working directory, or a directory in its `PATH`. That user
+must not be able to choose which code the peer runs. Therefore:
 
 - Child processes that are part of raftchaos run the same interpreter and code as their parent (`python_command`). They
   get the environment of the user who started the peer (`inherited_environment`).

@@ -7,9 +7,6 @@ writes to it.
 The main process passes its log settings to its children in an environment variable. One child, the proxy process, does
 not write to standard error, because it can outlive both the main process and the reader. Instead, it buffers its latest
 lines, and the main process collects and logs them.
-
-A *task* is a submitted experiment (asyncio's tasks are always called "asyncio tasks"). A *run* is one step of a task on
-one node.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The Prometheus metrics, the audit trail on disk, and the event log of a *peer* (a running `raftchaos peer`).
+"""The Prometheus metrics, the audit trail on disk, and the event log of a peer.
 
 This package uses the terminology of Prometheus. A *family* is a metric with all its *series*, one for each combination
 of label values. A *scrape* is a request for `/metrics`, and the *exposition* is the text of the response. Most values

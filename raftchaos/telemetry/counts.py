@@ -1,8 +1,4 @@
-"""The counters and histograms that a peer's components update, starting from zero when the peer starts.
-
-A *peer* is a running `raftchaos peer`. A *task* is an accepted experiment, and a *run* is one step of a task on one
-node.
-"""
+"""The counters and histograms that a peer's components update, starting from zero when the peer starts."""
 
 from __future__ import annotations
 

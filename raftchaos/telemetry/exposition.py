@@ -1,4 +1,4 @@
-"""Rendering of all metrics of a *peer* (a running `raftchaos peer`) in the Prometheus text format.
+"""Rendering of all metrics of a peer in the Prometheus text format.
 
 A *family* is a metric with all of its series. The `catalog` package declares every family.
 """

@@ -2,8 +2,7 @@
 
 The metrics are the number of events of each type, the durations of tasks and steps, and the number of failed steps.
 
-A *task* is an accepted experiment, and consists of steps. A *slot* is a place where a step must be executed, usually a
-node. A *run* is one attempt to execute a step in a slot, so a slot has several runs if the step is retried.
+A *slot* is a place where a step must be executed, usually a node. A slot has several runs if the step is retried.
 """
 
 from __future__ import annotations

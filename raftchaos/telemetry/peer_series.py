@@ -1,7 +1,7 @@
 """The metric families for the cluster's nodes, Raft, notifications and this peer's processes.
 
-A *peer* is a running `raftchaos peer`. A *node* is a peer's entry in the cluster's registry. A peer's *lease* is the
-time until which the peer may keep faults active without hearing from the leader. A *halt* is an emergency stop.
+A peer's *lease* is the time until which the peer may keep faults active without hearing from the leader. A *halt* is an
+emergency stop.
 
 A *family* is a Prometheus metric with all of its series. The `catalog` package declares and describes each one.
 """

@@ -1,7 +1,4 @@
-"""The interface through which the metrics exporter reads a peer's current values when Prometheus scrapes them.
-
-A *peer* is a running `raftchaos peer`: a main process and its child processes.
-"""
+"""The interface through which the metrics exporter reads a peer's current values when Prometheus scrapes them."""
 
 from __future__ import annotations
 

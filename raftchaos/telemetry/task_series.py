@@ -1,7 +1,7 @@
 """The metric families for tasks.
 
-A *task* is an accepted experiment, and a *run* is one step of a task on one node. To bound the number of series,
-per-task series are exported only for the newest active tasks and the newest finished tasks.
+To bound the number of series, per-task series are exported only for the newest active tasks and the newest finished
+tasks.
 
 A *family* is a Prometheus metric with all of its series. The `catalog` package declares and describes each one.
 """

@@ -1,8 +1,8 @@
 """Fault injection for the test suites of other programs: the implementation of the pytest fixture `raftchaos`.
 
 A test opens *proxies* in front of its program's dependencies and injects *faults* with context managers. Each fault is
-submitted as an ordinary chaos experiment to a local *peer* (a raftchaos server) when the `with` block begins. The
-experiment is cancelled when the block ends. Tests need no event loop.
+submitted as an ordinary chaos experiment to a local peer when the `with` block begins. The experiment is cancelled when
+the block ends. Tests need no event loop.
 
 All processes of a test run, such as the workers of pytest-xdist, share that peer. A helper process, the *keeper*,
 starts the peer, and stops it after the last test process has disconnected.

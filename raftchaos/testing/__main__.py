@@ -1,8 +1,8 @@
-"""The *keeper* process, which runs one *peer* (a raftchaos server) for all processes of a test run.
+"""The *keeper* process, which runs one peer for all processes of a test run.
 
 The keeper takes two arguments: the file descriptor of a listening Unix socket, and the directory for the peer's files.
 Test processes, called *members*, connect to that socket; see `raftchaos.testing.shared_peer`. Each fault that a test
-injects runs on the peer as a *task*, which can be cancelled to revert the fault.
+injects runs on the peer as a task, which can be cancelled to revert the fault.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """A synchronous API for injecting faults in tests, with handles through which a test controls proxies and faults.
 
-All test processes share one *peer* (a raftchaos server). Each fault is submitted to that peer as a *task*, which is a
-chaos experiment with a single step. An execution of that step is called a *run*. The task is submitted when the fault's
-`with` block begins, and cancelled when the block ends.
+All test processes share one peer. Each fault is submitted to that peer as a task, which is a chaos experiment with a
+single step. An execution of that step is called a run. The task is submitted when the fault's `with` block begins, and
+cancelled when the block ends.
 """
 
 from __future__ import annotations

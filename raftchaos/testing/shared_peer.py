@@ -1,4 +1,4 @@
-"""Reference-counted sharing of one peer (a raftchaos server) among the processes of a test run.
+"""Reference-counted sharing of one peer among the processes of a test run.
 
 The first process that needs the peer starts a *keeper* process (`raftchaos.testing.__main__`), which starts the peer.
 Each test process stays connected to the keeper for as long as it needs the peer. If a test process is killed, the

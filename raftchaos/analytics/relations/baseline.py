@@ -1,8 +1,7 @@
 """Finds the baseline against which a task's impact is measured: earlier time that no other fault affected.
 
-A *task* is one execution of a chaos experiment. Its *impact* is the change in a metric that its faults caused. A
-*disturbance* is an interval that the faults of other tasks may have affected. Disturbances are left out when the impact
-is estimated.
+A task's *impact* is the change in a metric that its faults caused. A *disturbance* is an interval that the faults of
+other tasks may have affected. Disturbances are left out when the impact is estimated.
 
 In all functions, `start` and `end` are the start and end of the task's own faults, in seconds since the epoch.
 """

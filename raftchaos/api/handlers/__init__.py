@@ -5,7 +5,7 @@ A handler is a coroutine function that takes a `Context` and a request, and retu
 before the handler runs. The first paragraph of a handler's docstring is published in the OpenAPI document and in
 `docs/api.md`, and is therefore written for users of the API.
 
-- `queries` reads the status, nodes, tasks (accepted experiments), proxies, faults, audit trail, metrics and health.
+- `queries` reads the status, nodes, tasks, proxies, faults, audit trail, metrics and health.
 - `mutations` submits and controls tasks, changes the membership and the proxies, and handles emergency stops.
 - `scans` starts, drives and finishes scans.
 - `schedules` manages schedules and freezes (periods in which no task is accepted).

@@ -1,6 +1,6 @@
 """Handlers that query the *analyst*, the child process that records and analyzes this node's metrics.
 
-A *task* is an accepted experiment, and its *impact* is the change in latency and errors that its faults caused.
+A task's *impact* is the change in latency and errors that its faults caused.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """Read-only handlers for the status, nodes, tasks, proxies, faults, audit trail, metrics and health checks.
 
-A *peer* is a running `raftchaos peer` process, and a *node* is a peer's entry in the cluster's registry. A *task* is an
-accepted experiment, and a *run* is one step of a task on one node. A run is *live* while its faults may be active. A
-*halt* is an emergency stop. The *undo journal* records how to revert each active fault. The *envelope* of a response is
-the metadata that gives the Raft index of the response's data and says whether that data may be stale.
+A run is *live* while its faults may be active. A *halt* is an emergency stop. The *undo journal* records how to revert
+each active fault. The *envelope* of a response is the metadata that gives the Raft index of the response's data and
+says whether that data may be stale.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Handlers for the report of a task.
 
-A *task* is an accepted experiment, and a *run* is one step of a task on one node. A *peer* is the raftchaos process of
-a node. Each node keeps its own *record* of a task (`TaskRecord`), with the traffic and the probe results that the node
+Each node keeps its own *record* of a task (`TaskRecord`), with the traffic and the probe results that the node
 observed. To build a report, the node that receives the request fetches the records of all other nodes and merges them
 with its own. The report's timeline is divided into *spans* of equal length.
 

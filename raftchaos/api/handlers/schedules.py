@@ -1,8 +1,8 @@
 """Handlers for schedules and freezes.
 
-A *task* is an accepted experiment. A *schedule* starts tasks automatically, and a *firing* is one occasion on which a
-schedule was due. A *freeze* is a period during which no new task is accepted. The *envelope* of a response is the
-metadata that gives the Raft index of the response's data.
+A *schedule* starts tasks automatically, and a *firing* is one occasion on which a schedule was due. A *freeze* is a
+period during which no new task is accepted. The *envelope* of a response is the metadata that gives the Raft index of
+the response's data.
 """
 
 from __future__ import annotations

@@ -41,7 +41,7 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class ToxiproxyServer:
-    """The server for toxiproxy's API in one *peer* (raftchaos process). It can be started and stopped only once."""
+    """The server for toxiproxy's API in one peer. It can be started and stopped only once."""
 
     def __init__(self, proxies: ToxiproxyBackend, faults: UnmanagedFaultBackend, *, token: str = "") -> None:
         """Create the server. Unless `token` is empty, every request must present it as a bearer token (RFC 6750)."""

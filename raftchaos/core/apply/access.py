@@ -1,8 +1,7 @@
 """Handlers for the commands about tokens, certificate authorities (CAs) and node certificates.
 
-A *peer* is a running raftchaos server, and a *node* is the cluster's record of a peer. A peer's *incarnation* is a
-counter that increases every time the peer starts. An *API token* authenticates a caller of the API, and a *join token*
-lets a new peer join the cluster. A *task* is an accepted experiment.
+A peer's *incarnation* is a counter that increases every time the peer starts. An *API token* authenticates a caller of
+the API, and a *join token* lets a new peer join the cluster.
 
 The *signer* is the CA that signs new certificates. Rotating the CA takes three commands. `TrustAuthority` adds the new
 CA. `SignWith` makes the new CA the signer once every node trusts it. `DropAuthority` removes the old CA once every node

@@ -85,9 +85,8 @@ class ApplyOutcome(NamedTuple):
 def apply(state: ClusterState, command: Command, context: EntryContext) -> ApplyOutcome:
     """Apply a command to a state.
 
-    A refused command changes nothing, except for `StartRun`, with which a node requests a *run* (one step of an
-    experiment on one node). A refused `StartRun` records what the run is waiting for, or skips the run if the node has
-    nothing that the step's faults could target.
+    A refused command changes nothing, except for `StartRun`, with which a node requests a run. A refused `StartRun`
+    records what the run is waiting for, or skips the run if the node has nothing that the step's faults could target.
     """
     current_term = max(state.term, context.term)
     if isinstance(command, commands.LeaderCommand) and command.term < current_term:

@@ -1,11 +1,11 @@
 """Handlers for the commands that maintain the node registry and record the leader.
 
-A *peer* is a running instance of raftchaos, and a *node* is the registry's record of a peer. In commands, `directory`
-holds the ID of the peer's data directory. An *incarnation* is a number that identifies one start of a peer. Commands
-about a node's status include the incarnation, so that a late command cannot affect a peer that has since restarted.
+In commands, `directory` holds the ID of the peer's data directory. An *incarnation* is a number that identifies one
+start of a peer. Commands about a node's status include the incarnation, so that a late command cannot affect a peer
+that has since restarted.
 
-A *run* is one step of an experiment on one node, and it is *live* while its faults may be active. A *lease* is the time
-until which a peer may keep faults active without hearing from the leader.
+A run is *live* while its faults may be active. A *lease* is the time until which a peer may keep faults active without
+hearing from the leader.
 
 An *incident* is a restart, failure or degraded period of a node. Recent incidents are kept because they may explain why
 a service was unhealthy.

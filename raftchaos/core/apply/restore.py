@@ -1,7 +1,6 @@
 """Turns a backup into the initial state of a new cluster, removing everything tied to the old cluster's nodes.
 
-A *task* is an accepted experiment, and a *run* is one of its steps on one node. A *halt* is an emergency stop of all
-faults.
+A *halt* is an emergency stop of all faults.
 """
 
 from __future__ import annotations

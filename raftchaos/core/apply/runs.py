@@ -1,10 +1,9 @@
 """Handlers for the life cycle of a run.
 
-A *task* is an accepted experiment, and a *run* is one step of a task on one node. The leader's *planner* creates the
-run with the status *planned*, and a node then asks to start it. The run is *granted* if it stays within the limits on
-simultaneous faults (the *blast radius*). The node then reports the run as *active*, and finally as *finished*. The
-final report includes the run's *effects*: counters of what each fault did. A planned run that cannot take place is
-*skipped*.
+The leader's *planner* creates the run with the status *planned*, and a node then asks to start it. The run is *granted*
+if it stays within the limits on simultaneous faults (the *blast radius*). The node then reports the run as *active*,
+and finally as *finished*. The final report includes the run's *effects*: counters of what each fault did. A planned run
+that cannot take place is *skipped*.
 
 A step has one *slot* for each run that it needs. If a run has to be repeated, its slot gets another run, and the runs
 of one slot are its *attempts*. An *incarnation* is a number that identifies one start of raftchaos on a node.

@@ -1,8 +1,6 @@
 """A transaction on the replicated state, which collects the changes and events of one command.
 
 The previous state is never modified. Each of its dicts is copied when the command first changes that dict.
-
-A *task* is an accepted experiment, and a *run* is one of its steps on one node.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Evaluation: what the service did under the faults, and the verdict that follows from it.
 
-A *task* is an accepted experiment. Nodes run its *probes*, which are repeated checks of the service, and send the
-results (*samples*) to the leader. The leader assigns the samples to *fault windows*, the periods in which each step's
-faults were active. It then checks the samples against the probe's *objectives* (SLOs).
+Nodes run its *probes*, which are repeated checks of the service, and send the results (*samples*) to the leader. The
+leader assigns the samples to *fault windows*, the periods in which each step's faults were active. It then checks the
+samples against the probe's *objectives* (SLOs).
 
 A *breach* (a violated objective) must be statistically significant. A pass requires that the service was observed for
 long enough. Any other result is inconclusive. A breach is also inconclusive if a *confounder*, an event other than the

@@ -1,9 +1,8 @@
 """The leader's evaluation of the health of the services under test, based on the samples that the nodes send.
 
-A *task* is an accepted experiment, and a *run* is one of its steps on one node. A task has three phases: the baseline
-(`ProbePhase.BEFORE`), the faults (`ProbePhase.CHAOS`) and recovery (`ProbePhase.AFTER`). A *fault window* is the time
-in which one step's faults were active. The *planner* decides what each task does next, and asks the evaluator three
-questions:
+A task has three phases: the baseline (`ProbePhase.BEFORE`), the faults (`ProbePhase.CHAOS`) and recovery
+(`ProbePhase.AFTER`). A *fault window* is the time in which one step's faults were active. The *planner* decides what
+each task does next, and asks the evaluator three questions:
 
 - Can the task proceed? (`assess_health`)
 - Did the service survive a fault window? (`window_outcome`)

@@ -1,7 +1,7 @@
 """Summarize which faults a service was exposed to, and how it fared. The summaries accompany a verdict.
 
-An *exposure* says which faults were active, where, and for how long. A *task* is an accepted experiment, and a *run* is
-one of its steps on one node. A *one-shot* fault, such as killing a process, has no duration.
+An *exposure* says which faults were active, where, and for how long. A *one-shot* fault, such as killing a process, has
+no duration.
 
 A *probe* is a repeated check of the service, and a task lists its probes in `steady_state`. A probe's summary has two
 sets of counts: `counts_during_faults` and `counts_since_first_fault`. The second also covers the time between and after

@@ -1,8 +1,8 @@
 """Decide whether the faults on proxies reached the traffic by which the service is judged.
 
-A fault on a dependency proves nothing about requests that never call that dependency, even if it affects other
-traffic, such as a worker that polls a queue. This module collects the timing data that the nodes send for a *task* (an
-accepted experiment), has `call_attribution` measure the calls per request, and compares the result with the faults.
+A fault on a dependency proves nothing about requests that never call that dependency, even if it affects other traffic,
+such as a worker that polls a queue. This module collects the timing data that the nodes send for a task, has
+`call_attribution` measure the calls per request, and compares the result with the faults.
 
 A *source* is a probe or load that sends requests to the service. It is *judged* unless it is a probe that applies only
 before the faults. Some checks see more than their own requests, for example a Prometheus query, the traffic of

@@ -4,9 +4,8 @@ The status says whether the experiment was carried out. The verdict says what th
 *failed* if an objective or assertion was breached, *passed* if all were met under faults that had an effect, *observed*
 if nothing was checked, and otherwise *inconclusive*.
 
-A *task* is an accepted experiment, and a *run* is one of its steps on one node. A *slot* is one unit of work of a step,
-which may take several runs (attempts). A *fault window* is the time in which one step's faults were active. A
-*one-shot* fault, such as killing a process, is over at once.
+A *slot* is one unit of work of a step, which may take several runs (attempts). A *fault window* is the time in which
+one step's faults were active. A *one-shot* fault, such as killing a process, is over at once.
 """
 
 from __future__ import annotations

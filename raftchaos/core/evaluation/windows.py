@@ -1,9 +1,9 @@
 """Fault windows: the periods in which the faults of each step of a task were actually active.
 
-A *task* is an accepted experiment, and a *run* is one of its steps on one node. The service is evaluated separately for
-each fault window. A window consists of one or more *intervals*, because a step may have several runs, and a fault may
-*pulse*, that is, switch on and off repeatedly. A *one-shot* fault, such as killing a process, is over at once, but its
-effects last. The window of such a fault therefore stays open until it has been evaluated.
+The service is evaluated separately for each fault window. A window consists of one or more *intervals*, because a step
+may have several runs, and a fault may *pulse*, that is, switch on and off repeatedly. A *one-shot* fault, such as
+killing a process, is over at once, but its effects last. The window of such a fault therefore stays open until it has
+been evaluated.
 
 All times are in milliseconds on the clock of the replicated log. `MAX_INT64`, the largest timestamp, stands for an open
 end.

@@ -2,8 +2,7 @@
 
 Raft delivers committed log *entries* in the same order to every node of the cluster. Each entry carries a *command*.
 Applying the command yields a new immutable *state*, a *result* for the node that proposed it, and *events* that
-describe the change. The command handlers are in `raftchaos.core.apply`. A *task* is an experiment that the cluster has
-accepted, and a *run* is one of its steps on one node.
+describe the change. The command handlers are in `raftchaos.core.apply`.
 
 - `machine` is the entry point that Raft calls. `dedup` makes retried proposals harmless.
 - `commands` defines the commands, `results` defines their results, and `callers` identifies who sent each command.

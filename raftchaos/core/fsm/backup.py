@@ -18,7 +18,7 @@ class Backup(Record, frozen=True):
     cluster: str
     """The ID of the cluster."""
     peer: str
-    """The name of the peer (a running instance of raftchaos) that made the backup."""
+    """The name of the peer that made the backup."""
     release: str
     """The version of raftchaos that the peer ran."""
     index: Count

@@ -1,6 +1,6 @@
 """The identity of an API caller, which is stored in the Raft log with each command that the caller sends.
 
-A *peer* is a running instance of raftchaos. A caller is a user, a program or another peer.
+A caller is a user, a program or another peer.
 """
 
 from __future__ import annotations

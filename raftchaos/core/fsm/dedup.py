@@ -10,7 +10,7 @@ A request ID has three parts:
 2. The node's *incarnation*, a number that increases with each start, so that IDs are not reused after a restart.
 3. A counter.
 
-The only exception is a request that submits a task (an experiment). Its request ID is derived from the task's ID alone.
+The only exception is a request that submits a task. Its request ID is derived from the task's ID alone.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Log time: a wall clock that does not jump while tasks (accepted experiments) run.
+"""Log time: a wall clock that does not jump while tasks run.
 
 The leader uses log time for the timestamps in the Raft log, and for planning.
 """

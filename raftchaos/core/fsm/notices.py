@@ -1,7 +1,6 @@
 """Notices: notifications for receivers outside the cluster. The replicated state keeps each until it is delivered.
 
-A *task* is an accepted experiment, and a *run* is one of its steps on one node. A task ends with a *verdict*, such as
-passed or failed. A *halt* is an emergency stop of all faults.
+A task ends with a *verdict*, such as passed or failed. A *halt* is an emergency stop of all faults.
 """
 
 from __future__ import annotations

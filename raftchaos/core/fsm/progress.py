@@ -1,4 +1,4 @@
-"""The progress of a task (an accepted experiment), derived from its runs. A *run* is one step of the task on one node.
+"""The progress of a task, derived from its runs.
 
 A *slot* is the work that one node does for a step. A slot has at most one unfinished run, and the successive runs of a
 slot are its *attempts*. A task may repeat its steps, and each such *iteration* has its own slots. The number of slots

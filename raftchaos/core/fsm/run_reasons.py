@@ -1,7 +1,7 @@
 """The reasons why a run was skipped or ended early.
 
-A *task* is an accepted experiment, and a *run* is one of its steps on one node. The *planner* is the part of the leader
-that decides what each task does next. A *one-shot* fault, such as killing a process, cannot be reverted.
+The *planner* is the part of the leader that decides what each task does next. A *one-shot* fault, such as killing a
+process, cannot be reverted.
 
 Each reason is a string that is stored in the replicated state, compared by the planner, and shown to users.
 """

@@ -3,8 +3,7 @@
 The encoding is canonical: equal states give equal bytes on every peer. Peers can therefore compare their states by
 hashing the bytes. Collections are sorted by key unless their order has a meaning.
 
-A *task* is an accepted experiment, and a *run* is one of its steps on one node. A *halt* is an emergency stop of all
-faults, and a *freeze* is a period during which no task is accepted.
+A *halt* is an emergency stop of all faults, and a *freeze* is a period during which no task is accepted.
 """
 
 from __future__ import annotations

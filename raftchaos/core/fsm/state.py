@@ -3,8 +3,7 @@
 A published state is never modified, and publishing a new one sets a single reference. Readers therefore need no lock,
 and may keep a state for as long as they like.
 
-A *task* is an accepted experiment, and a *run* is one of its steps on one node. A *notice* is a notification for an
-external receiver.
+A *notice* is a notification for an external receiver.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Compact summaries of finished tasks, which every peer keeps in the replicated state.
 
-A *task* is an accepted experiment, and a *run* is one of its steps on one node. The *effects* of a fault are counters
-of what the fault did. For example, `AFFECTED_COUNTER` counts the requests, processes or resources that it affected.
+The *effects* of a fault are counters of what the fault did. For example, `AFFECTED_COUNTER` counts the requests,
+processes or resources that it affected.
 
 A summary takes at most `limits.MAX_FINISHED_TASK_BYTES` bytes. If the full summary is larger, details are dropped in
 the fixed order of `TRIM_STEPS`, and the summary names the dropped details. The number of nodes with each outcome is

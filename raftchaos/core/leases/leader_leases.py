@@ -2,7 +2,7 @@
 
 A *lease* permits a node to keep faults active for a limited time. The node renews its lease with a *ping*. The leader
 answers with a *pong* after a *confirmation round*, in which a quorum confirms the leadership. An *incarnation* is one
-start of a node. A *run* is one step of an experiment on one node, and is *live* while its faults may be active.
+start of a node. A run is *live* while its faults may be active.
 
 The leader does not store when leases end. It only records the arrival time of each node's last *answerable* ping, that
 is, the last ping that was eligible for a pong. The node's lease ends at most `limits.LEASE_SECONDS` after that ping was

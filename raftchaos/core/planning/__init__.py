@@ -1,7 +1,6 @@
 """Planning: decides whether an experiment is accepted, where it runs, and what each task does next.
 
-A *task* is an accepted experiment, and a *run* is one of its steps on one node. A *probe* is a repeated check of a
-service's health, and a *load* is traffic that raftchaos generates.
+A *probe* is a repeated check of a service's health, and a *load* is traffic that raftchaos generates.
 
 Everything here is a pure function of the replicated state, the time, and the leader's evaluation of the services under
 test. The planner keeps no state of its own, so a new leader continues where the old one stopped.

@@ -1,7 +1,7 @@
 """Evaluates the `when` condition of a step in an experiment.
 
-The leader evaluates a condition once, when it plans the step. The result is recorded in the step's *runs* (its
-executions on the nodes), where later leaders can read it.
+The leader evaluates a condition once, when it plans the step. The result is recorded in the step's runs, where later
+leaders can read it.
 
 Several steps can share a condition. `when.step_index` is the index of the step at which the condition is evaluated.
 Each of the steps runs only if the result equals its own `when.expected_value`, which is False for an `else` step.

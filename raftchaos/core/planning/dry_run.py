@@ -2,8 +2,7 @@
 
 A dry run calls the same admission and planning functions as a real submission, so the two cannot disagree.
 
-Outside the phrase "dry run", a *run* is one step of the experiment on one node. A *task* is an accepted experiment, and
-a *load* is traffic that raftchaos generates.
+Outside the phrase "dry run". A *load* is traffic that raftchaos generates.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Estimates a task's progress for progress bars and metrics. No decision depends on the estimate.
 
-A *task* is an accepted experiment, and a *run* is one of its steps on one node. A task may repeat its steps in several
-*iterations*. A step has one *slot* for each node that it needs. A slot may need more than one run, for example after a
-failure or a pause. These runs are the slot's *attempts*.
+A task may repeat its steps in several *iterations*. A step has one *slot* for each node that it needs. A slot may need
+more than one run, for example after a failure or a pause. These runs are the slot's *attempts*.
 """
 
 from __future__ import annotations

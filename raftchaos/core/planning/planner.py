@@ -1,12 +1,12 @@
-"""The planner: decides which commands the cluster's leader proposes next for every task (accepted experiment).
+"""The planner: decides which commands the cluster's leader proposes next for every task.
 
 `plan` is a pure function of the replicated state, the time, and the evaluation of the services under test. A new leader
 therefore continues where the old one stopped. `plan` may be called any number of times, because the state machine
 refuses commands that have already been applied. The planner iterates in sorted order, so equal states give equal plans.
 
-A *run* is one step of a task on one node. To *wind down* a task is to revert its faults and end it early. A *halt* is
-an emergency stop of all experiments. A *hook* is a call to an external system at the start or end of a task. A *breach*
-is a violation of the conditions that a healthy service must meet.
+To *wind down* a task is to revert its faults and end it early. A *halt* is an emergency stop of all experiments. A
+*hook* is a call to an external system at the start or end of a task. A *breach* is a violation of the conditions that a
+healthy service must meet.
 """
 
 from __future__ import annotations

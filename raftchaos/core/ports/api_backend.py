@@ -1,6 +1,6 @@
 """The backend interface of the HTTP API: everything that the API needs from its peer.
 
-A *peer* is a running raftchaos instance. The cluster's registry and experiments refer to a peer as a *node*.
+The cluster's registry and experiments refer to a peer as a node.
 
 The peer implements `PeerServices`. The API and its tests know nothing else about a peer. All methods are called from
 the event loop's thread. Properties and synchronous methods are cheap, do no I/O and never raise. Coroutines raise only
@@ -9,9 +9,9 @@ subclasses of `RaftchaosError`.
 The module also defines the data classes that these methods exchange, and the functions that turn a refused or failed
 write into an error.
 
-A *task* is an accepted experiment, and a *run* is one of its steps on one node. A *halt* is an emergency stop of all
-faults. The *undo journal* is the file that records how to revert each fault. A *lease* is the time until which a node
-may keep faults active. A *clustered upstream* is a service with several servers, each of which needs its own proxy.
+A *halt* is an emergency stop of all faults. The *undo journal* is the file that records how to revert each fault. A
+*lease* is the time until which a node may keep faults active. A *clustered upstream* is a service with several servers,
+each of which needs its own proxy.
 """
 
 from __future__ import annotations

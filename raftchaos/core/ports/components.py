@@ -1,4 +1,4 @@
-"""The interfaces between the components of a peer (a running raftchaos instance).
+"""The interfaces between the components of a peer.
 
 The components (api, agent, telemetry, faults, proxy, consensus) never import one another. Each depends on the protocols
 defined here instead. `tests/support/fakes` has in-memory fakes of `ReplicatedLog` and `ProxyControl`. The fakes pass
@@ -6,8 +6,8 @@ the same conformance suites as the real implementations.
 
 The *data plane* is the process that runs the proxies. A *lease* is the time until which faults may stay active. The
 *undo journal* is the file that records how to revert each fault, and the *reaper* is the watchdog process that reverts
-all faults if the main process dies or the lease expires. A *task* is an accepted experiment, and a *run* is one step of
-a task on one peer. Experiments refer to a peer as a *node*. The *effects* of a fault are counters of what it did.
+all faults if the main process dies or the lease expires. Experiments refer to a peer as a node. The *effects* of a
+fault are counters of what it did.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The specifications of proxies and faults that the main process sends to the data plane (the proxy process).
 
-Both processes belong to a *peer*, a running raftchaos instance. The specifications are validated when they are decoded,
-so the receiver does not have to check them. Each fault is covered by a *lease*: a deadline at which the fault is
-reverted unless the lease is renewed.
+Both processes belong to a peer. The specifications are validated when they are decoded, so the receiver does not have
+to check them. Each fault is covered by a *lease*: a deadline at which the fault is reverted unless the lease is
+renewed.
 """
 
 from __future__ import annotations
@@ -161,10 +161,7 @@ class FaultSpec(Record, frozen=True, forbid_unknown_fields=False):
     """A fault on a single proxy. A fault that targets several proxies has one specification for each."""
 
     key: Text
-    """A unique key of the form `<run ID>#<index of the fault in its step>@<proxy>`.
-
-    A *run* is one step of an experiment on one node.
-    """
+    """A unique key of the form `<run ID>#<index of the fault in its step>@<proxy>`."""
     fault: Text
     """The fault's type."""
     proxy: Text

@@ -1,9 +1,9 @@
 """The interfaces through which the toxiproxy-compatible API manages a node's proxies and their faults.
 
-A fault that is injected through this API is *unmanaged*: it belongs to no task (accepted experiment). Like any other
-fault, it is recorded in the undo journal, the file that says how to revert each fault. An unmanaged fault ends when the
-caller removes it, on a halt (emergency stop), or when the peer's main process exits. All methods are called from the
-event loop's thread, one change at a time.
+A fault that is injected through this API is *unmanaged*: it belongs to no task. Like any other fault, it is recorded in
+the undo journal, the file that says how to revert each fault. An unmanaged fault ends when the caller removes it, on a
+halt (emergency stop), or when the peer's main process exits. All methods are called from the event loop's thread, one
+change at a time.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """Counters, histograms and scores with which a peer measures traffic and health.
 
-A *peer* is a running raftchaos instance. Its main process and its *data plane* (the process that runs the proxies) both
-use these modules. Neither process should load numpy or block, so the modules avoid numpy and I/O. The central data
-structure is the *traffic bucket*: the requests of one interval, usually a second, as counts and latency histograms that
-can be added up.
+A peer's main process and its *data plane* (the process that runs the proxies) both use these modules. Neither process
+should load numpy or block, so the modules avoid numpy and I/O. The central data structure is the *traffic bucket*: the
+requests of one interval, usually a second, as counts and latency histograms that can be added up.
 
 - `traffic_bucket` defines the bucket and its encoding. `traffic_totals` defines the cumulative counters for metrics.
 - `histogram` has the latency histograms. `operations` has the statistics of database and broker commands.

@@ -1,7 +1,6 @@
 """The interface through which the components of a peer report counts and durations.
 
-A *peer* is a running raftchaos instance. Several peers form a Raft cluster. A *task* is an accepted experiment, and a
-*run* is one of its steps on one peer. A peer *applies* a command when it executes the command's entry in the Raft log.
+Several peers form a Raft cluster. A peer *applies* a command when it executes the command's entry in the Raft log.
 """
 
 from __future__ import annotations

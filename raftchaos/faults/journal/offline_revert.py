@@ -2,7 +2,7 @@
 
     python -m raftchaos.faults.journal.offline_revert --data-dir D --patience S
 
-The journal has an *open record* for each run (one step of a task on this node) that is not yet reverted.
+The journal has an *open record* for each run that is not yet reverted.
 
 The reverts happen in a separate worker process, because a process that is stuck in disk I/O cannot exit and would block
 the user's shell. Before each step, the worker prints a line of JSON with its progress and the time within which it will
@@ -63,7 +63,7 @@ class OfflineRevertResult:
 def revert_all(data_dir: Path) -> OfflineRevertResult:
     """Revert every open record.
 
-    If a peer (a raftchaos daemon) is using the directory, the peer then reports the reverted runs as interrupted.
+    If a peer is using the directory, the peer then reports the reverted runs as interrupted.
 
     Raises:
         NotFound: If the directory has no undo journal.

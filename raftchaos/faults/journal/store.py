@@ -1,8 +1,8 @@
 """The undo journal: a write-ahead log of the steps that revert each fault.
 
-The journal has one record for each *run* (one step of a task on this node). A record is *open* until its faults are
-reverted, and *done* afterward. A done record stores the run's *effects*, the counters of what its faults did. The
-*reaper* is the watchdog process that reverts open records when the main process cannot.
+The journal has one record for each run. A record is *open* until its faults are reverted, and *done* afterward. A done
+record stores the run's *effects*, the counters of what its faults did. The *reaper* is the watchdog process that
+reverts open records when the main process cannot.
 
 The directory `undo` in the data directory contains these files:
 

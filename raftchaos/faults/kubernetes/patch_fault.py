@@ -1,8 +1,8 @@
 """The base class of faults that patch fields of a Kubernetes resource and later restore them.
 
-The *peer* is the raftchaos daemon that runs this code. An *injection* is one fault on one target. Its *undo step* is
-plain data that lets the *reaper*, a watchdog process, restore the resource. The step is also stored in a ConfigMap, so
-that another peer can restore the resource if this node is lost. These ConfigMaps form the *remote journal*.
+An *injection* is one fault on one target. Its *undo step* is plain data that lets the *reaper*, a watchdog process,
+restore the resource. The step is also stored in a ConfigMap, so that another peer can restore the resource if this node
+is lost. These ConfigMaps form the *remote journal*.
 
 The counter `affected` is the number of resources that the fault changed.
 """

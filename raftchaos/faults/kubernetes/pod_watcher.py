@@ -3,7 +3,7 @@
 The data comes from polling the Kubernetes API. Polling is best effort: it never delays a fault, and a failed request is
 skipped.
 
-A *run* is one step of a task on this node, and an *injection* is one of its faults on one target.
+An *injection* is one of its faults on one target.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The base classes of the faults that consist of nftables rules.
 
 The rules match packets by host, port and interface, and count the matches. They expire at the end of the *lease*, the
-period during which this machine may keep faults active. A *peer* is the raftchaos daemon on one machine.
+period during which this machine may keep faults active.
 
 An *injection* is one fault on one target. It is identified by the fault's `key` and the target's name. Its *effect* is
 a dictionary of counters, in which `affected` is the number of affected packets. Its *undo steps* are plain data that

@@ -3,8 +3,7 @@
 An *injection* is one fault on one target. Its *key* identifies the fault within an experiment. The *lease* is the
 period during which this machine may keep faults active.
 
-A *peer* (a raftchaos daemon) has one table of the inet family per network namespace. Each injection has these objects
-in that table:
+A peer has one table of the inet family per network namespace. Each injection has these objects in that table:
 
 - The set `live` holds the elements ipv4 and ipv6, which expire when the lease ends. A packet matches only if its
   address family is in this set, so the kernel ends the fault by itself.

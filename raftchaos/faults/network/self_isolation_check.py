@@ -1,6 +1,6 @@
 """The safety check that keeps a network fault from cutting raftchaos off from its cluster.
 
-A *peer* is one raftchaos daemon of the cluster. A fault is refused in any of these cases:
+A fault is refused in any of these cases:
 
 - It is restricted neither by host nor by port.
 - It matches loopback traffic on all ports.

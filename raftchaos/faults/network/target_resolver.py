@@ -1,7 +1,6 @@
 """Resolve the parameters of a network fault to namespaces, interfaces and target names.
 
-A *target name*, such as `network:eth0,port=80`, identifies what a fault affects. The *peer* is the raftchaos daemon
-that runs this code.
+A *target name*, such as `network:eth0,port=80`, identifies what a fault affects.
 """
 
 from __future__ import annotations

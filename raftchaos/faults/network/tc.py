@@ -1,8 +1,8 @@
 """Use `tc` to manage the queueing discipline (qdisc) that limits and delays packets.
 
-Each *peer* (raftchaos daemon) installs its own root qdisc, of type htb, which passes packets unchanged by default. The
-nftables rules of an active fault assign a packet to one of the qdisc's classes by setting the packet's priority. If H
-is the handle of the peer's qdisc, the hierarchy is:
+Each peer installs its own root qdisc, of type htb, which passes packets unchanged by default. The nftables rules of an
+active fault assign a packet to one of the qdisc's classes by setting the packet's priority. If H is the handle of the
+peer's qdisc, the hierarchy is:
 
     H:            the root qdisc
       H:1         the link class: enforces the rate limit, or is unlimited if only a delay is active

@@ -20,7 +20,7 @@ def unit_processes(unit: str, own_pids: Collection[int]) -> list[ProcessStatus]:
     """Return the current processes of a unit, or an empty list if the unit is not running.
 
     Args:
-        own_pids: The processes of this peer (the raftchaos daemon).
+        own_pids: The processes of this peer.
 
     Raises:
         NotFound: systemd does not know the unit.

@@ -1,8 +1,8 @@
 """Starts, monitors and reverts the runs of a node, inside the main process.
 
-A *task* is an accepted experiment, and each of its *steps* is a set of faults that are active together. A *run* is one
-step on one node. It consists of *injections*, each of which is one fault on one *target*, such as a process or a proxy.
-The *effect* of an injection is a set of counters that record what it did.
+Each of a task's *steps* is a set of faults that are active together. A run consists of *injections*, each of which is
+one fault on one *target*, such as a process or a proxy. The *effect* of an injection is a set of counters that record
+what it did.
 
 - `executor` is the entry point. It injects and reverts runs, and writes the *undo journal*, the file that records how
   to revert each fault.

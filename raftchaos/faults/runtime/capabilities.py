@@ -4,7 +4,7 @@ A check returns a description of what is missing, or None. A check attempts the 
 without side effects, because an installed package proves nothing about the kernel or the permissions. Results are
 cached for the life of the process.
 
-In messages, the *peer* is the raftchaos daemon.
+In messages.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Monitors active runs for events that end a run early.
 
-A *run* is one step of an experiment on one node, and an *injection* is one of its faults on one target. A *one-shot*
-fault, such as killing a process, happens once and cannot be reverted.
+An *injection* is one of its faults on one target. A *one-shot* fault, such as killing a process, happens once and
+cannot be reverted.
 
 There are three such events:
 

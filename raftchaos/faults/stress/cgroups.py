@@ -7,7 +7,7 @@ mount, and accepts a directory only if its `cgroup.procs` file lists the process
 
 A *stressor* is the group of processes that consume a resource for a fault. Where the machine allows it, each stressor
 gets its own cgroup, so that all of its processes can be killed at once. That cgroup is a child of the cgroup of the
-*peer*, the raftchaos daemon.
+peer.
 
 Disk I/O is limited through `io.max` and measured through `io.stat` of cgroup v2.
 """

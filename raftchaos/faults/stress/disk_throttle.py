@@ -2,7 +2,7 @@
 
 An *injection* is one use of the fault on one cgroup. It is identified by `key`, the ID of the fault within an
 experiment, and by `target`, which names the cgroup and the disk. An injection's *effect* is a dictionary of counters.
-The counter `affected` estimates the number of throttled operations. The *peer* is the raftchaos daemon.
+The counter `affected` estimates the number of throttled operations.
 
 The fault's parameters are defined in `raftchaos.model.faults.host.disk_throttle`.
 """

@@ -2,7 +2,7 @@
 
 The fault either lowers the RLIMIT_NOFILE of selected processes or runs a *stressor*, a process that uses up the host's
 descriptors. An *injection* is one use of the fault on one target. Its *undo step* is plain data from which any process
-can revert the injection. The *peer* is the raftchaos daemon.
+can revert the injection.
 
 The fault's parameters are defined in `raftchaos.model.faults.host.file_descriptors`.
 """

@@ -36,9 +36,8 @@ def make_token(owner: str, key: str, target: str) -> str:
 
     The token is used in the environment variable, in file names and in cgroup names.
 
-    `key` identifies the fault, and contains the ID of the task (the submitted experiment). Clients can choose task IDs,
-    so two clusters on one machine might use the same key. The token therefore also depends on `owner`, the ID of the
-    raftchaos daemon.
+    `key` identifies the fault, and contains the ID of the task. Clients can choose task IDs, so two clusters on one
+    machine might use the same key. The token therefore also depends on `owner`, the ID of the raftchaos daemon.
     """
     return hashlib.sha256(f"{owner} {key}@{target}".encode()).hexdigest()[:24]
 

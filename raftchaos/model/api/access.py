@@ -1,8 +1,7 @@
 """The API's requests and responses for tokens, certificates and the audit trail.
 
-A *peer* is a raftchaos server, and a *node* is a peer as the cluster records it. A *command* is an entry of the
-replicated Raft log, and the *audit trail* records who requested each command. The classes that hold a secret override
-`__repr__` to omit it.
+A *command* is an entry of the replicated Raft log, and the *audit trail* records who requested each command. The
+classes that hold a secret override `__repr__` to omit it.
 """
 
 from __future__ import annotations

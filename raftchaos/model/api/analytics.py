@@ -1,7 +1,6 @@
 """The API's responses about recorded metrics and their analysis. Times are in seconds since the epoch.
 
-A *peer* is a raftchaos server, and a *task* is an experiment that the cluster has accepted. A *step* is one interval of
-a time series, and a *season* is a pattern that repeats with a fixed period.
+A *step* is one interval of a time series, and a *season* is a pattern that repeats with a fixed period.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The API's requests and responses for the cluster, its nodes and its halts (emergency stops).
 
-A *peer* is a running raftchaos process, and a *node* is a peer as the cluster's registry records it. A *voter* takes
-part in Raft elections, while an *observer* only receives the log.
+A *voter* takes part in Raft elections, while an *observer* only receives the log.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The API's requests and responses for faults and proxies.
 
-A *peer* is a raftchaos server, and a *node* is a peer as the cluster records it. A *run* is one step of an experiment
-on one node. The *undo journal* is the file in which a peer records how to revert each of its faults.
+The *undo journal* is the file in which a peer records how to revert each of its faults.
 
 An *upstream* is the server to which a proxy forwards connections. A clustered upstream *announces* the addresses of
 further servers to its clients.

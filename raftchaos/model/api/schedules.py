@@ -1,7 +1,7 @@
 """The API's requests and responses for schedules and freezes.
 
-A *task* is an experiment that the cluster has accepted. A schedule starts a task each time it is due, which is called a
-*firing*. A *freeze* is a period in which the cluster accepts no tasks.
+A schedule starts a task each time it is due, which is called a *firing*. A *freeze* is a period in which the cluster
+accepts no tasks.
 """
 
 from __future__ import annotations

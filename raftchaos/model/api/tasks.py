@@ -1,7 +1,6 @@
 """The API's requests and responses for tasks: validating, previewing, submitting and inspecting them.
 
-A *task* is an experiment that the cluster has accepted, and a *run* is one of its steps on one node. A fault's *effect*
-is a set of counters of what the fault did.
+A fault's *effect* is a set of counters of what the fault did.
 
 A *probe* is a repeated check of the *steady state*, the conditions that a healthy service meets. A *traffic probe*
 evaluates observed requests instead of sending its own. A *load* is a stream of requests that raftchaos itself sends.

@@ -3,8 +3,8 @@
 A *continuous* fault stays active until it is reverted. It can *pulse*, that is, be switched on and off repeatedly. A
 *one-shot* fault, such as killing a process, cannot be reverted, but it can be repeated.
 
-A *run* is one step of a task on one node. Before a node injects a continuous fault, it writes an *undo record* to a
-file called the *undo journal*. The record says how to revert the fault.
+Before a node injects a continuous fault, it writes an *undo record* to a file called the *undo journal*. The record
+says how to revert the fault.
 """
 
 from __future__ import annotations

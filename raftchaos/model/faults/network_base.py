@@ -1,7 +1,6 @@
 """The shared parameters of the kernel-level network faults.
 
-These parameters select a network namespace, an interface, and the packets to affect. A *node* is the machine on which
-the fault is injected, and the *peer* is the raftchaos process on that machine.
+These parameters select a network namespace, an interface, and the packets to affect.
 """
 
 from __future__ import annotations

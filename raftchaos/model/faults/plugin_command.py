@@ -1,7 +1,7 @@
 """`Command`, the type of a fault parameter that holds a command line.
 
 The first item is the file name of an executable, and the other items are its arguments. The executable must be in the
-plug-in folder of the *peer*, the raftchaos process that runs the command.
+plug-in folder of the peer that runs the command.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The reasons for the verdict of a task (an accepted experiment), as data.
+"""The reasons for the verdict of a task, as data.
 
 A *reason* is an immutable record with a stable `code` and the facts that support it, such as
 `OutageTooLong(errors, duration_ms)`. The code that evaluates an experiment returns reasons and never formats text. An

@@ -1,4 +1,4 @@
-"""The explanation of how a task (an accepted experiment) ended: a category and a list of reasons."""
+"""The explanation of how a task ended: a category and a list of reasons."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
 """The English sentences for the reasons of a verdict. This is the only module that formats a reason.
 
-A *reason* is a record with the facts behind the verdict of a task (an accepted experiment). A *run* is one step of a
-task on one node.
+A *reason* is a record with the facts behind the verdict of a task.
 
 Each function returns a clause without an initial capital or a final period, so that callers can join clauses. The
 replicated state machine calls these functions to describe its events, so they must not raise for any value that the

@@ -1,7 +1,6 @@
 """The `load` of an experiment: requests that raftchaos sends to a service while the experiment runs.
 
-A *task* is an experiment that a cluster has accepted. A *traffic probe* is a health check that evaluates observed
-requests, such as those of a load.
+A *traffic probe* is a health check that evaluates observed requests, such as those of a load.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """The `safety` section of an experiment: limits on its blast radius and duration, and safeguards.
 
 The *blast radius* is the set of targets that may be affected at the same time. A *safeguard* is a built-in protection
-that an experiment can disable. A *peer* is a running raftchaos instance, and a *task* is an
-experiment that a cluster of peers has accepted.
+that an experiment can disable.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The `steps` of an experiment: which faults are injected, for how long, and under which condition.
 
-A *task* is an experiment that a cluster has accepted. A *scenario* is a named group of faults. A *one-shot* fault is a
-single event, such as killing a process.
+A *scenario* is a named group of faults. A *one-shot* fault is a single event, such as killing a process.
 """
 
 from __future__ import annotations

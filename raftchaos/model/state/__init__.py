@@ -1,9 +1,9 @@
 """The records of a cluster's replicated state, and the values that they contain.
 
-A *resolved experiment* is self-contained: it has no references and no missing defaults. A *task* is an experiment that
-the cluster has accepted, and a *run* is one step of a task on one node. The records are immutable, and only the
-commands of `raftchaos.core` replace them. They are serialized into the log and into snapshots, so their fields are part
-of the storage format. Fields that end in `_ms` and denote a point in time are milliseconds since the Unix epoch.
+A *resolved experiment* is self-contained: it has no references and no missing defaults. The records are immutable, and
+only the commands of `raftchaos.core` replace them. They are serialized into the log and into snapshots, so their fields
+are part of the storage format. Fields that end in `_ms` and denote a point in time are milliseconds since the Unix
+epoch.
 
 - `resolved` defines the resolved experiment with its steps, faults, probes and loads. Start reading here.
 - `tasks` and `runs` record the progress of an experiment.

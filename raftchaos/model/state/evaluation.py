@@ -2,7 +2,7 @@
 
 The *steady state* is the set of conditions that a healthy service meets, and a *breach* is a violation of these
 conditions. A *probe* is a repeated check of the steady state. A *traffic probe* evaluates observed requests instead of
-sending its own. A *task* is an experiment that the cluster has accepted.
+sending its own.
 """
 
 from __future__ import annotations

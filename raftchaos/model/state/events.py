@@ -1,8 +1,7 @@
 """The events of a cluster.
 
 Events are derived from *commands*, the entries of the replicated log. Every peer (member of the cluster) therefore
-reports the same sequence. A *task* is an experiment that the cluster has accepted, and a *run* is one step of a task on
-one node.
+reports the same sequence.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""The nodes of a cluster.
-
-A *peer* is a running raftchaos instance. A *node* is the record that represents a peer in the cluster's replicated
-registry. A *run* is one step of an experiment on one node.
-"""
+"""The nodes of a cluster."""
 
 from __future__ import annotations
 

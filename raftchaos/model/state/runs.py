@@ -1,4 +1,4 @@
-"""The replicated state of a run, which is one step of a task (an accepted experiment) on one node.
+"""The replicated state of a run, which is one step of a task on one node.
 
 The Raft leader *plans* a run, and *grants* it to a node as soon as the limits on simultaneous faults permit. The run is
 *active* while its faults are in effect. `raftchaos.core.apply.transitions` lists the allowed status changes.

@@ -1,7 +1,7 @@
 """The replicated state of schedules and freezes.
 
-A *schedule* starts an experiment automatically, and each such execution is a *task*. A *freeze* is a period in which
-the cluster accepts no tasks.
+A *schedule* starts an experiment automatically, and each such execution is a task. A *freeze* is a period in which the
+cluster accepts no tasks.
 """
 
 from __future__ import annotations

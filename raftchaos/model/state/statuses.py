@@ -1,7 +1,6 @@
 """The modes, statuses and verdicts of tasks, with the values that the API uses.
 
-A *task* is an experiment that the cluster has accepted, and a *run* is one of its steps on one node. The *steady state*
-is the set of conditions that a healthy service meets. A *halt* is an emergency stop of all faults.
+The *steady state* is the set of conditions that a healthy service meets. A *halt* is an emergency stop of all faults.
 
 This module imports only the standard library, so that clients can use it.
 """

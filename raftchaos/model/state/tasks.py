@@ -1,8 +1,7 @@
 """The replicated state of a task, which is an experiment that the cluster has accepted.
 
-A *run* is one step of a task on one node. The Raft leader *grants* a run to allow the node to start it. A *hook* is an
-action before the first fault or after the last one. A *rollout* repeats the steps in *stages*, each on more nodes than
-the previous one.
+The Raft leader *grants* a run to allow the node to start it. A *hook* is an action before the first fault or after the
+last one. A *rollout* repeats the steps in *stages*, each on more nodes than the previous one.
 """
 
 from __future__ import annotations

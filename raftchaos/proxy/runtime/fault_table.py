@@ -133,7 +133,7 @@ class FaultTable:
         return [part for fault in sorted(faults, key=lambda fault: fault.order) for part in fault.parts_on(proxy, now)]
 
     def faults_of_run(self, key_prefix: str) -> list[ActiveFault]:
-        """Return the active faults of a *run*, which is one step of an experiment on this node.
+        """Return the active faults of a run.
 
         Their keys have the form `<key_prefix>@<proxy>`.
         """

@@ -1,7 +1,6 @@
 """Metrics about the cluster's nodes and leader, and about this peer's readiness, certificate and lease.
 
-A *peer* is a running `raftchaos peer`. A *node* is a peer's entry in the cluster's registry. A *drained* node gets no
-new work.
+A *drained* node gets no new work.
 
 A peer's *lease* is the time until which the peer may keep faults active without hearing from the leader. The peer
 renews its lease by sending heartbeats, called *pings*, to the leader. A *halt* is an emergency stop that reverts all

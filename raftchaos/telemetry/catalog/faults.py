@@ -1,8 +1,6 @@
 """Metrics about the faults that this peer injects and reverts, and about the results of its drift checks.
 
-A *peer* is a running `raftchaos peer`. A *task* is an accepted experiment, and a *run* is one step of a task on one
-peer. A peer's *lease* is the time until which the peer may keep faults active without hearing from the cluster's
-leader.
+A peer's *lease* is the time until which the peer may keep faults active without hearing from the cluster's leader.
 
 The *undo journal* is the file that records how to revert each active fault. A periodic *drift check* compares the
 journal with the faults that are actually active on the machine.

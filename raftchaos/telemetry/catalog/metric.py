@@ -1,7 +1,6 @@
 """The declaration of a metric, including the values that its labels can take.
 
-A *peer* is the running `raftchaos peer` that exports the metrics. A *task* is an accepted experiment. An *operation* is
-a kind of database or broker request that passes through a proxy, such as `GET` or `update orders`.
+An *operation* is a kind of database or broker request that passes through a proxy, such as `GET` or `update orders`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Metrics about tasks, their steps and their blast radius.
 
-A *peer* is the running `raftchaos peer` that exports the metrics. A *task* is an accepted experiment, which some metric
-names call an *orchestration*. A *run* is one step of a task on one node of the cluster. An *iteration* is one pass
-through all steps of a task. The *blast radius* is the set of nodes that may have faults at the same time.
+Some metric names call a task an *orchestration*. An *iteration* is one pass through all steps of a task. The *blast
+radius* is the set of nodes that may have faults at the same time.
 """
 
 from __future__ import annotations

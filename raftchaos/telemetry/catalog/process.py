@@ -1,4 +1,4 @@
-"""Metrics about the resource usage of the processes of a *peer* (a running `raftchaos peer`)."""
+"""Metrics about the resource usage of the processes of a peer."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Metrics about the Raft replica of this *peer* (a running `raftchaos peer`).
+"""Metrics about the Raft replica of this peer.
 
 They cover the quorum, the log, latencies, and the hash of the replicated state.
 """

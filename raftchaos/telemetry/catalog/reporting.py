@@ -1,7 +1,7 @@
 """Metrics about the delivery of notifications, and about lines that could not be written to the audit trail.
 
 A *notice* is a notification about an event, such as the end of an experiment. It is sent to *receivers*, which are
-webhooks or Slack channels. A *peer* is the running `raftchaos peer` that exports the metrics.
+webhooks or Slack channels.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Find confounders: events other than the intended fault that could explain a breach of a service's objectives.
 
-A *breach* is a violation of an objective, a *task* is an accepted experiment, and a *run* is one step of a task on one
-node. A breach with a confounder proves nothing about the service. These events are confounders:
+A *breach* is a violation of an objective. A breach with a confounder proves nothing about the service. These events are
+confounders:
 
-- A node was *absent*: its raftchaos process (the *peer*) restarted, it was lost, drained or removed, or it never
+- A node was *absent*: its raftchaos process (the peer) restarted, it was lost, drained or removed, or it never
   started its run.
 - A target node reported a problem of its own, unless the experiment's faults may have caused that problem.
 - Pods became unready because a fault also affected the kubelet's health probes.

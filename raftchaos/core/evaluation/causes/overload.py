@@ -15,8 +15,7 @@ experiments often run on busy machines. It explains a breach of an objective onl
 A service may also be short of resources on a machine that raftchaos does not see. The sign of this is that it was too
 slow too often before the faults, which explains a proportionate delay in the same way.
 
-A *task* is an accepted experiment, and a *run* is one of its steps on one node. The *baseline* is the time before the
-first fault. A request is *bad* if it failed or was too slow.
+The *baseline* is the time before the first fault. A request is *bad* if it failed or was too slow.
 """
 
 from __future__ import annotations

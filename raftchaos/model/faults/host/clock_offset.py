@@ -1,6 +1,6 @@
 """The `clock_offset` fault: a command runs with a clock that is ahead or behind.
 
-The command is started by the *peer*, the raftchaos process on the target machine.
+The command is started by the peer on the target machine.
 """
 
 from __future__ import annotations

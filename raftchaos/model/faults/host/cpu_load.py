@@ -1,7 +1,7 @@
 """The `cpu_load` fault: worker processes keep the node's CPUs busy.
 
-The workers are started by the *peer*, the raftchaos process on that node. If a control group limits the peer's CPU
-time, the workers count toward the same limit. They leave part of it unused, so that the peer is not throttled.
+The workers are started by the peer on that node. If a control group limits the peer's CPU time, the workers count
+toward the same limit. They leave part of it unused, so that the peer is not throttled.
 """
 
 from __future__ import annotations

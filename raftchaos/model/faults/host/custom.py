@@ -1,7 +1,6 @@
 """The `custom` fault: one executable injects the fault, and another reverts it.
 
-Together, the two executables form a *plug-in*. It is provided by the operator of the *peer*, the raftchaos process on
-the target machine.
+Together, the two executables form a *plug-in*. It is provided by the operator of the peer on the target machine.
 """
 
 from __future__ import annotations

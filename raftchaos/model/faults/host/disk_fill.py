@@ -1,7 +1,7 @@
 """The `disk_fill` fault: a file system on the node runs low on space.
 
-A safety check named `selfHarm` protects the root file system, and those on which the *peer* (the raftchaos process on
-the node) keeps its data and logs. An experiment can disable that check.
+A safety check named `selfHarm` protects the root file system, and those on which the peer keeps its data and logs. An
+experiment can disable that check.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The `memory_pressure` fault: the node runs low on memory.
 
-The fault is injected by the *peer*, the raftchaos process on that node.
+The fault is injected by the peer on that node.
 """
 
 from __future__ import annotations

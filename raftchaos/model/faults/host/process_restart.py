@@ -1,6 +1,6 @@
 """The `process_restart` fault: a service is restarted by systemd or by a command.
 
-The command must be allowed by the operator of the *peer*, the raftchaos process on the target machine.
+The command must be allowed by the operator of the peer on the target machine.
 """
 
 from __future__ import annotations
