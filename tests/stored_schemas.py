@@ -207,9 +207,7 @@ def _commands() -> dict[str, str]:
 
 
 def _undo_journal() -> dict[str, str]:
-    record = journal_records.UndoRecord(
-        "run", 0, "continuous", ({"do": "step"},), done=True, effects=({"affected": 1},)
-    )
+    record = journal_records.UndoRecord("run", 0, "continuous", ({"do": "step"},), done=True, effects=({"counter": 1},))
     parts: dict[str, str] = {}
     for _, body in checksummed.iter_records(journal_records.encode_record(record), 0):
         entry = msgpack.unpackb(body)

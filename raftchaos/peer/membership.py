@@ -34,6 +34,7 @@ from raftchaos.model.state.nodes import Node
 from raftchaos.network.address import format_address, parse_address
 from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.peer.security.join import join_with_token
+from raftchaos.records.formats import PEER_PROTOCOL
 from raftchaos.system.clock import Clock
 
 _JOIN_RETRY_SECONDS: Final = 3.0  # A peer that has not been admitted by then asks again.
@@ -248,6 +249,7 @@ async def _request_join(
         raft_address=advertised_address(settings.raft_listen, settings.advertise),
         api_address=advertised_address(settings.listen, settings.advertise),
         version=VERSION,
+        protocol=PEER_PROTOCOL,
         observer=settings.observer,
         hosts=tuple(tls_identity.hosts) if tls_identity is not None else (),
         csr=tls_identity.certificate_request() if tls_identity is not None and needs_certificate else "",

@@ -169,7 +169,7 @@ def test_a_snapshot_or_command_of_an_earlier_version_is_refused() -> None:
 
 @pytest.mark.parametrize("release", sorted({VERSION, *(file.parent.name for file in DATA.glob("*/expected.json"))}))
 def test_the_data_of_every_release_can_be_opened(tmp_path: Path, release: str) -> None:
-    ReplicatedState().restore(read_backup(DATA / release / "cluster.backup").snapshot)
+    ReplicatedState().restore(read_backup(DATA / release / "cluster.backup").state)
     for kind in ("log", "snapshot"):
         folder = shutil.copytree(DATA / release / kind, tmp_path / kind)
         folder.chmod(0o700)

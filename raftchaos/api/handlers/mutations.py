@@ -164,7 +164,7 @@ async def join(context: Context, request: web.Request) -> web.StreamResponse:
     """Add a new peer to the cluster, using a join token."""
     body = await parse_body(request, JoinBody)
     _check_may_join(context, body)
-    if body.protocol != PEER_PROTOCOL:
+    if body.protocol not in (None, PEER_PROTOCOL):
         raise Refused(
             f"{body.name} runs an incompatible release: found raftchaos {body.version} with protocol {body.protocol}, "
             f"expected protocol {PEER_PROTOCOL}",

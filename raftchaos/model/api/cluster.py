@@ -27,7 +27,6 @@ from raftchaos.model.api.base import (
 from raftchaos.model.api.faults import ActiveFault
 from raftchaos.model.state.nodes import NodeStatus
 from raftchaos.network.address import parse_address
-from raftchaos.records.formats import PEER_PROTOCOL
 
 
 class Quorum(ApiObject, frozen=True, omit_defaults=True):
@@ -204,9 +203,10 @@ class JoinBody(ApiRequestBody, frozen=True):
     proof: Annotated[
         str, Meta(max_length=2 * limits.MAX_NAME_LENGTH, description="a base64 signature made with the join token")
     ] = ""
-    protocol: Annotated[int, Meta(ge=0, le=1_000_000, description="the version of the protocol between peers")] = (
-        PEER_PROTOCOL
-    )
+    protocol: Annotated[
+        Annotated[int, Meta(ge=0, le=1_000_000)] | None, Meta(description="the version of the protocol between peers")
+    ] = None
+    """If it is omitted, an incompatible peer is refused only when it connects to the Raft port."""
 
     def __post_init__(self) -> None:
         parse_address(self.raft_address, what="the field 'raftAddress'")

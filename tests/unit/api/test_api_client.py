@@ -321,7 +321,6 @@ async def test_join(served: ServedPeers) -> None:
 
 async def test_a_peer_with_another_protocol_is_refused_before_it_becomes_a_member(served: ServedPeers) -> None:
     body = JoinBody("node-9", "e" * 32, "127.0.0.1:8001", "127.0.0.1:8000", version="9.0.0", protocol=99)
-    assert "protocol" in JoinBody(body.name, body.directory_id, body.raft_address, body.api_address).signed_fields()
     with pytest.raises(Refused, match=r"incompatible release: found raftchaos 9\.0\.0 with protocol 99"):
         await served.client.join(body)
     with pytest.raises(NotFound):

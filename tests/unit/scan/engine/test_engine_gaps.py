@@ -84,7 +84,7 @@ async def test_a_request_without_calls_has_cases(
     assert {case.reason for case in result.cases if case.site.request} == {reason}
 
 
-async def test_a_canceled_scan_reverts_its_faults_and_lists_the_rest(dependencies: Dependencies) -> None:
+async def test_a_cancelled_scan_reverts_its_faults_and_lists_the_rest(dependencies: Dependencies) -> None:
     has_begun_holding = False
 
     def note_progress(event: object) -> None:
@@ -99,9 +99,9 @@ async def test_a_canceled_scan_reverts_its_faults_and_lists_the_rest(dependencie
     scanner = engine_for(dependencies, [Endpoint("GET /cart", cart)], on_event=note_progress)
     result = await scanner.run()
 
-    assert result.stopped_by is Gap.CANCELED
+    assert result.stopped_by is Gap.CANCELLED
     assert dependencies.faults == ()
-    assert ("timeout", Gap.CANCELED) in {(entry.check, entry.reason) for entry in result.not_tested}
+    assert ("timeout", Gap.CANCELLED) in {(entry.check, entry.reason) for entry in result.not_tested}
 
 
 async def test_an_outage_without_effect_passes_nothing(dependencies: Dependencies) -> None:
