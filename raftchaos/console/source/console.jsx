@@ -256,7 +256,7 @@ function BrokenServicesBanner({ exceptTaskId }) {
 }
 
 /** A banner that says that the cluster is halted and why, and lets an admin resume. */
-function HaltBanner({ status: { name, quorum, halts, faulty: nodesWithFaults } }) {
+function HaltBanner({ status: { name, quorum, halts, nodesWithFaults } }) {
   const isAdmin = useHasRole("admin");
   const confirmation = {
     title: "Resume experiments?",

@@ -248,7 +248,7 @@ function Impact({ task: { breach, steps }, report: { traffic, probes } }) {
 }
 
 const latestState = (probe) => probe.states.findLast((state) => state) ?? "unknown";
-const describeProbeTotals = ({ type, asked: requestCount, bad: failedCount }) =>
+const describeProbeTotals = ({ type, total: requestCount, failed: failedCount }) =>
   requestCount
     ? `${formatCount(requestCount, type === "traffic" ? "request" : "check")}, ${failedCount ? formatNumber(failedCount) : "none"} failed`
     : "nothing is known";
