@@ -239,7 +239,7 @@ def keep_ledger(write: Callable[[str], object], read: CompletedJobs, settings: J
     if settings.max_drain_seconds is not None:
         results.append(evaluate_drain(name, [findings], settings.max_drain_seconds))
     for result in results:
-        if result.held is False:
+        if result.passed is False:
             raise JobsFailed(describe(result.reason))
     if findings.failure is not None:
         raise JobLedgerError(findings.failure)

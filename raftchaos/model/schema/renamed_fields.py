@@ -1,8 +1,12 @@
 """The former names of document fields. They are not aliases: each is refused with an error that gives the new name."""
 
+from collections.abc import Collection
 from typing import Final
 
-RENAMED_FIELDS: Final = {
+RENAMED_FIELD: Final = "a field that was renamed"
+"""What an error says it has found."""
+
+_NEW_NAMES: Final = {
     "answer": "rejectWith",
     "belowMs": "maxLatencyMs",
     "breakerOpensWithinSeconds": "maxBreakerTripSeconds",
@@ -28,4 +32,9 @@ RENAMED_FIELDS: Final = {
     "search": "bisect",
     "unexpectedAnomaliesAtMost": "maxUnexpectedAnomalies",
 }
-"""The new name for each old one. An entry applies to every mapping that has a field with the new name."""
+
+
+def replacement_of(key: str, valid_keys: Collection[str]) -> str | None:
+    """Return the new name of an unknown field, or None unless one of the valid fields once had that name."""
+    new_name = _NEW_NAMES.get(key)
+    return new_name if new_name in valid_keys else None

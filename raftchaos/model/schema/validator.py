@@ -27,7 +27,7 @@ from raftchaos.model.schema.base import (
     document_keys,
 )
 from raftchaos.model.schema.errors import Origin, Path, Problems, format_value
-from raftchaos.model.schema.renamed_fields import RENAMED_FIELDS
+from raftchaos.model.schema.renamed_fields import RENAMED_FIELD, replacement_of
 from raftchaos.model.schema.violations import (
     Comparison,
     InvalidValue,
@@ -116,8 +116,8 @@ def _parse_fields(data: object, model_class: type[SpecModel], path: Path, report
     for key in (key for key in normalized if key not in valid_keys):
         if replacement := model_class.removed_fields.get(key):
             report((*path, key), "a field that was removed", UnknownField((), replacement))
-        elif RENAMED_FIELDS.get(key) in valid_keys:
-            report((*path, key), "a field that was renamed", UnknownField((RENAMED_FIELDS[key],)))
+        elif new_name := replacement_of(key, valid_keys):
+            report((*path, key), RENAMED_FIELD, UnknownField((new_name,)))
         else:
             report((*path, key), "an unknown field", UnknownField(valid_keys), word=str(key))
         has_errors = True

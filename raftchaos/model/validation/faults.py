@@ -29,6 +29,7 @@ from raftchaos.model.schema.errors import (
     format_value,
     quote_name,
 )
+from raftchaos.model.schema.renamed_fields import RENAMED_FIELD, replacement_of
 from raftchaos.model.schema.validator import ProblemReporter, parse_model
 from raftchaos.model.schema.violations import FieldConflict, InvalidValue, UnknownField, UnknownReference
 from raftchaos.model.spec.targets import POD_TARGET_FIELDS
@@ -226,6 +227,8 @@ def _check_unknown_parameters(
             actual = f"an unknown parameter of {' and '.join(dict.fromkeys(types))}"
             if key in location_hints:
                 context.problems.add(context.origin, (*path, key), actual, UnknownField((), location_hints[key]))
+            elif new_name := replacement_of(key, valid_keys):
+                context.problems.add(context.origin, (*path, key), RENAMED_FIELD, UnknownField((new_name,)))
             else:
                 context.problems.add(context.origin, (*path, key), actual, UnknownField(valid_keys), word=key)
 

@@ -199,7 +199,7 @@ def test_a_function_that_meets_no_fault_does_not_pass_silently(raftchaos: Chaos,
     with pytest.raises(ScanFailed, match=r"reached no proxy .* a \(127"):
         raftchaos.scan(lambda: None)
     with pytest.warns(NoEffectWarning, match=r"a\.down affected nothing"):
-        assert raftchaos.scan(lambda: next(calls) or get(proxy), faults=DOWN).held == []
+        assert raftchaos.scan(lambda: next(calls) or get(proxy), faults=DOWN).passed == []
 
     async def never_awaited() -> None:
         get(proxy)

@@ -114,7 +114,7 @@ def test_a_pass_needs_all_evidence_and_a_failure_only_its_own(
 ) -> None:
     result = evaluate_jobs("mail", findings, allows_duplicates=False)
 
-    assert (result.reason.code, result.held) == (code, held)
+    assert (result.reason.code, result.passed) == (code, held)
 
 
 def test_repeated_jobs_can_be_allowed_but_a_lost_ledger_never_passes() -> None:

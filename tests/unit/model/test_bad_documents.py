@@ -527,14 +527,14 @@ CASES: list[tuple[str, str | bytes, str, int, str, str, str | None]] = [
         None,
     ),
     (
-        "a search in iterations",
+        "a bisection in iterations",
         HEAD
         + STEP
         + "      bisect: {parameter: latencyMs, from: 1, to: 9}\n  steadyState: [{name: a, type: traffic, expect: {maxErrorRate: 0.1}}]\n  maxIterations: 2",
         "spec.maxIterations",
         10,
         "conflict",
-        "a search runs only once",
+        "a bisection runs only once",
         None,
     ),
     (

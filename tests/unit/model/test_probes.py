@@ -129,7 +129,7 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({**HTTP, "from": {"names": []}}, "from: names, one, targets, {names"),
     ({**HTTP, "during": ["befor"]}, 'during[0]: the text "befor", before, chaos or after; before?'),
     ({**HTTP, "during": []}, "during: an empty list, at least one entry"),
-    ({**HTTP, "successThreshold": 90}, "successThreshold: 90, which takes 90 s at this interval, but recoverWithin"),
+    ({**HTTP, "successThreshold": 90}, "successThreshold: 90, which takes 90 s at this interval, but recoveryTimeout"),
     ({**HTTP, "intervalSeconds": 90, "during": ["after"]}, "successThreshold: 1, which takes 90 s at this interval"),
     ({**HTTP, "intervalSeconds": 90, "during": ["chaos"]}, "too short to see whether the service survives it"),
     ({**PROMETHEUS}, "expect: an empty mapping, above, below or equals"),
