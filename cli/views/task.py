@@ -231,8 +231,9 @@ def latency_part(probes: Sequence[ProbeOutcome]) -> list[RenderableType]:
     numeric_columns = ["p50", "p95", "p99", "limit"]
     rows = table("response time", "", *numeric_columns, right=numeric_columns)
     for probe in probes:
+        latencies = {"before": probe.latency_before, "faults": probe.latency_during, "after": probe.latency_after}
         for phase, label in _PHASE_LABELS.items():
-            if latency := getattr(probe, phase):
+            if latency := latencies[phase]:
                 objective = f"< {probe.max_latency_ms} ms" if probe.max_latency_ms else ""
                 percentiles = (f"{milliseconds} ms" for milliseconds in (latency.p50, latency.p95, latency.p99))
                 rows.add_row(escape(probe.name), label, *percentiles, objective)

@@ -125,8 +125,8 @@ PROBES = [
         "total": 40,
         "failed": 2,
         "notRun": 1,
-        "before": {"p50": 4, "p95": 6, "p99": 9},
-        "faults": {"p50": 204, "p95": 340, "p99": 990},
+        "latencyBefore": {"p50": 4, "p95": 6, "p99": 9},
+        "latencyDuring": {"p50": 204, "p95": 340, "p99": 990},
         "maxLatencyMs": 1000,
     }
 ]
