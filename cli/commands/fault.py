@@ -95,7 +95,10 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
         mark = {"": "active", ObservedFault.UNREADABLE: "cannot be read back"}.get(fault.drift_state, fault.drift_state)
         rows.add_row(*cells, "yes" if fault.in_journal else "no", escape(mark), str(affected_count))
     error_lines = [f"{escape(node)} did not respond: {escape(problem)}" for node, problem in errors_by_node.items()]
-    data = {"faults": [{"node": node, **to_builtins(fault)} for node, fault in active_faults], "silent": errors_by_node}
+    data = {
+        "faults": [{"node": node, **to_builtins(fault)} for node, fault in active_faults],
+        "unreachableNodes": errors_by_node,
+    }
     if active_faults:
         show(output, data, rows, *error_lines)
     else:

@@ -65,7 +65,7 @@ def remove(id_: str, peers: str, output: str) -> None:
     Example:
       raftchaos freeze remove freeze-1a2b3c4d
     """
-    call_peer(peers, lambda client: client.thaw(id_))
+    call_peer(peers, lambda client: client.remove_freeze(id_))
     show(output, {"removed": id_}, f"removed {escape(id_)}")
 
 

@@ -62,7 +62,12 @@ def command(files: tuple[Path, ...], output: str) -> None:
     if output == "json":
         show(
             "json",
-            {"documents": documents, "lost": lost_remarks, "decided": approximated_remarks, "ignored": ignored_remarks},
+            {
+                "documents": documents,
+                "lost": lost_remarks,
+                "approximated": approximated_remarks,
+                "ignored": ignored_remarks,
+            },
         )
     elif documents:
         emit(as_yaml(documents))

@@ -84,7 +84,8 @@ def status_parts(status: ClusterStatus) -> list[Any]:
     notification_counts = status.notifications
     if notification_counts.pending or notification_counts.dropped:
         rows.add_row(
-            "notices", f"{notification_counts.pending} waiting for their receivers, {notification_counts.dropped} lost"
+            "notifications",
+            f"{notification_counts.pending} waiting for their receivers, {notification_counts.dropped} lost",
         )
     rows.add_row("index", f"{status.index}{_staleness_suffix(status)}")
     start_blockers = "; ".join(status.unsafe_reasons)

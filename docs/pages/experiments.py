@@ -392,7 +392,7 @@ spec:
     ),
     _Section("steps: faults", "One of several faults of a step or scenario.", ScenarioFault, ""),
     _Section(
-        "steps: search",
+        "steps: bisect",
         "Finds the strongest fault that the service survives, in at most ten stages. The verdict says `survives "
         "latencyMs 340, breaks at 390`.",
         StrengthRange,

@@ -128,18 +128,18 @@ ROWS: Final = (
         ),
     ),
     Row(
-        "Do notices reach their receivers?",
+        "Do notifications reach their receivers?",
         (
             number(
                 "Notifications pending",
-                "Are there notices that a receiver has not confirmed?",
+                "Are there notifications that a receiver has not confirmed?",
                 Query(f"sum({cluster('raftchaos_notifications_pending')})"),
                 thresholds=((None, GREEN), (1, YELLOW)),
                 height=8,
             ),
             number(
                 "Notifications lost",
-                "Were notices dropped for newer ones before every receiver had them?",
+                "Were notifications dropped for newer ones before every receiver had them?",
                 Query(f"sum({cluster_increase('raftchaos_notifications_dropped_total')})"),
                 thresholds=BAD_IF_ANY,
                 height=8,
@@ -152,8 +152,8 @@ ROWS: Final = (
                 height=8,
             ),
             lines(
-                "Notices sent",
-                "Do receivers accept the leader's notices?",
+                "Notifications sent",
+                "Do receivers accept the leader's notifications?",
                 Query(
                     f"sum by (notifier, result) ({growth('raftchaos_notification_attempts_total')})",
                     "{{notifier}} {{result}}",

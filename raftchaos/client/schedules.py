@@ -69,6 +69,6 @@ class ScheduleCalls(ClientBase):
         """Return the current and future freezes."""
         return (await self._get("/freezes", Freezes, fresh=True)).freezes
 
-    async def thaw(self, freeze: str) -> None:
+    async def remove_freeze(self, freeze: str) -> None:
         """Delete the freeze with the given id."""
         await self._delete(f"/freezes/{path_segment(freeze)}", RemovalResponse)

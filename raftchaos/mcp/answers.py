@@ -24,7 +24,7 @@ class FaultSummary:
 
     type: str
     summary: str
-    lacks: str
+    unsupported_reason: str
     """The reason why the responding peer's machine cannot inject this fault, or empty if it can."""
 
     @classmethod
@@ -37,7 +37,7 @@ class Parameter:
     """A parameter of a fault."""
 
     name: str
-    meaning: str
+    description: str
     required: bool
     default: Any
 
@@ -109,7 +109,7 @@ class Problem:
 
 
 @dataclass(frozen=True)
-class Checked:
+class ValidationResult:
     """The result of validating a document without contacting the cluster."""
 
     valid: bool
@@ -157,7 +157,7 @@ class Preview:
     """The result of a dry run of an experiment. Nothing was submitted."""
 
     accepted: bool
-    nodes_asked: bool
+    checked_by_nodes: bool
     """Whether the nodes were asked if they can run the experiment. Only a caller with the operator role can ask."""
     refusals: list[str]
     ends_within_seconds: float
@@ -169,7 +169,7 @@ class Preview:
     def from_view(cls, preview: PreviewResponse) -> Preview:
         return cls(
             accepted=preview.accepted,
-            nodes_asked=preview.checked_by_nodes,
+            checked_by_nodes=preview.checked_by_nodes,
             refusals=[
                 f"{refusal.error} ({refusal.hint})" if refusal.hint else refusal.error for refusal in preview.refusals
             ],
@@ -191,7 +191,7 @@ class Task:
 
     `observed` means that the experiment defines no steady state (health conditions) to check.
     """
-    why: str
+    reason: str
     """The explanation of the verdict or, until the task ends, of the task's current status."""
     progress: float
     """The completed fraction of the task, from 0 to 1."""
@@ -211,7 +211,7 @@ class Status:
 
     leader: str
     """The name of the leader, or empty if there is none."""
-    unsafe: list[str]
+    unsafe_reasons: list[str]
     """The reasons why no experiment should start now. The list is empty if it is safe."""
     halts: list[str]
     """The reasons for the halts in force. No experiment starts until a person lifts the halts."""
@@ -224,5 +224,5 @@ class Halted:
     """A halt is in force: all faults are being reverted, and nothing starts until a person resumes."""
 
     id: str
-    told: list[str]
+    notified_peers: list[str]
     """The peers that have already received the halt."""

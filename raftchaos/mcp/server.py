@@ -22,7 +22,6 @@ from raftchaos._version import VERSION
 from raftchaos.client import Client
 from raftchaos.errors import InvalidDocument, NotFound, RaftchaosError, UsageError
 from raftchaos.mcp.answers import (
-    Checked,
     FaultExplained,
     FaultSummary,
     Halted,
@@ -33,6 +32,7 @@ from raftchaos.mcp.answers import (
     Scenario,
     Status,
     Task,
+    ValidationResult,
 )
 from raftchaos.mcp.scans import ScanTools
 from raftchaos.model.catalog_text import fault_type_to_dict
@@ -82,8 +82,8 @@ def make_server(client: Client, *, allow_run: bool, scan_tools: ScanTools | None
         tools.list_nodes,
         tools.list_faults,
         tools.explain_fault,
-        tools.list_scenarios,
-        tools.show_scenario,
+        tools.list_templates,
+        tools.show_template,
         tools.validate,
         tools.preview,
         tools.watch,
@@ -136,20 +136,20 @@ class Tools:
             description["type"], description["kind"], description["summary"], parameters, description["example"]
         )
 
-    async def list_scenarios(self) -> list[Scenario]:
+    async def list_templates(self) -> list[Scenario]:
         """List the built-in experiments, such as zone-outage, each with the question that it answers."""
         return [Scenario(name, question) for name, question in scenarios.descriptions().items()]
 
-    async def show_scenario(
-        self, name: Annotated[str, Field(description="a scenario name from list_scenarios")]
+    async def show_template(
+        self, name: Annotated[str, Field(description="a template name from list_templates")]
     ) -> str:
         """Return a built-in experiment as commented YAML, with variables for adapting it."""
         text = scenarios.read_yaml(name)
         if text is None:
-            raise NotFound(f"there is no scenario {name!r}", hint="list_scenarios lists all scenarios")
+            raise NotFound(f"there is no template {name!r}", hint="list_templates lists all templates")
         return text
 
-    async def validate(self, experiment: Experiment, variables: Variables | None = None) -> Checked:
+    async def validate(self, experiment: Experiment, variables: Variables | None = None) -> ValidationResult:
         """Validate an experiment without contacting the cluster, and return all its problems."""
         try:
             _load_experiment(experiment, variables)
@@ -158,8 +158,8 @@ class Tools:
             problems = [
                 Problem(**{name: problem[name] for name in field_names}) for problem in error.details["problems"]
             ]
-            return Checked(valid=False, problems=problems)
-        return Checked(valid=True, problems=[])
+            return ValidationResult(valid=False, problems=problems)
+        return ValidationResult(valid=True, problems=[])
 
     async def preview(self, experiment: Experiment, variables: Variables | None = None) -> Preview:
         """Show what an experiment would do, on which nodes, and whether it would be accepted. Changes nothing."""

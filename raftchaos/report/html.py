@@ -145,7 +145,7 @@ def _timeline_section(report: TaskReport) -> Markup | None:
             "p50": traffic.p50,
             "p95": traffic.p95,
             "p99": traffic.p99,
-            "hung": traffic.stalled_intervals,
+            "stalled": traffic.stalled_intervals,
         },
     }
     instructions = "Hover over the chart, or focus it and use the arrow keys, to see the values."

@@ -25,11 +25,11 @@ if (data !== null) {
       line.setAttribute("x2", position);
       line.setAttribute("visibility", "visible");
     }
-    const { requests, failed, p50, p95, p99, hung } = data.series;
+    const { requests, failed, p50, p95, p99, stalled } = data.series;
     const clock = new Date(data.start + index * data.step).toISOString().slice(11, 19);
     const description = requests[index] === null
       ? "nothing was measured"
-      : hung.includes(index) ? "requests were waiting, but none got a response"
+      : stalled.includes(index) ? "requests were waiting, but none got a response"
       : `${requests[index]} requests, ${failed[index]} failed; response time p50 ${latency(p50[index])}, `
         + `p95 ${latency(p95[index])}, p99 ${latency(p99[index])}`;
     readout.textContent = `${clock} UTC: ${description}`;

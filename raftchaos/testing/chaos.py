@@ -137,7 +137,7 @@ class Chaos(FaultInjector):
         self,
         call: Callable[[], Coroutine[Any, Any, object]],
         *,
-        at_once: int = ...,
+        max_faults: int = ...,
         proxies: Iterable[Proxy] | None = ...,
         faults: Mapping[str, ProxyFaultFactory] | None = ...,
         known: Iterable[Iterable[str]] = ...,
@@ -149,7 +149,7 @@ class Chaos(FaultInjector):
         self,
         call: Callable[[], object],
         *,
-        at_once: int = ...,
+        max_faults: int = ...,
         proxies: Iterable[Proxy] | None = ...,
         faults: Mapping[str, ProxyFaultFactory] | None = ...,
         known: Iterable[Iterable[str]] = ...,
@@ -160,7 +160,7 @@ class Chaos(FaultInjector):
         self,
         call: Callable[[], object],
         *,
-        at_once: int = 2,
+        max_faults: int = 2,
         proxies: Iterable[Proxy] | None = None,
         faults: Mapping[str, ProxyFaultFactory] | None = None,
         known: Iterable[Iterable[str]] = (),
@@ -173,7 +173,7 @@ class Chaos(FaultInjector):
         No fault remains active afterward, even after an error. Errors from injecting a fault are propagated.
 
         Args:
-            at_once: The largest number of faults in a set.
+            max_faults: The largest number of faults in a set.
             proxies: The proxies at which to inject faults. The default is all open proxies, including those of
                 the programs that `exec` is running.
             faults: The faults to try at each proxy, by name, such as
@@ -193,14 +193,14 @@ class Chaos(FaultInjector):
         # Imported lazily because that module imports pytest, which the rest of this class does not need.
         from raftchaos.testing.function_scan import FunctionScan, FunctionScanSettings
 
-        if at_once < 1:
-            raise ValueError(f"at_once must be at least 1, got {at_once}")
+        if max_faults < 1:
+            raise ValueError(f"max_faults must be at least 1, got {max_faults}")
         self._revert_abandoned_tasks()
         settings = FunctionScanSettings(
             proxies=list(self._open_proxies if proxies is None else proxies),
             commands=list(self._running_commands) if proxies is None else [],
             factories=faults,
-            at_once=at_once,
+            max_faults=max_faults,
             known_weak_spots=[[names] if isinstance(names, str) else list(names) for names in known],
             recovery_seconds=recovery_timeout_seconds,
         )

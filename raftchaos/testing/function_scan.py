@@ -103,7 +103,7 @@ class FunctionScanSettings:
     commands: Sequence[CapturedCommand]
     """The running programs whose proxies get faults, too. The last one may get further proxies during the search."""
     factories: Mapping[str, ProxyFaultFactory] | None
-    at_once: int
+    max_faults: int
     known_weak_spots: Sequence[Sequence[str]]
     recovery_seconds: float
 
@@ -379,7 +379,7 @@ class _Search(Workload[BaseCheck, _FaultSetTrial, _FaultSetHistory]):
             for names in self._settings.known_weak_spots
             if self._faults.keys() >= set(names)
         ]
-        if untried := search_minimal_sets(proxy_by_fault, self._results, self._settings.at_once, known_sets).untried:
+        if untried := search_minimal_sets(proxy_by_fault, self._results, self._settings.max_faults, known_sets).untried:
             trial = _FaultSetTrial(untried[0])
             self._trials[trial.site] = trial
 

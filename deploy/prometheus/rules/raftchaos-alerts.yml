@@ -92,5 +92,5 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} notices of {{ $labels.job }} have not reached their receivers for ten minutes."
+          summary: "{{ $value }} notifications of {{ $labels.job }} have not reached their receivers for ten minutes."
           runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks/notifications-pending.md

@@ -297,7 +297,7 @@ tests:
     alert_rule_test:
       - {eval_time: 400s, alertname: RaftchaosForecastBreach, exp_alerts: []}
 
-  - name: a receiver of notices does not answer
+  - name: a receiver of notifications does not answer
     interval: 1m
     input_series:
       - {series: 'raftchaos_notifications_pending{job="j", instance="a"}', values: "0 2x20"}
@@ -309,9 +309,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: j}
             exp_annotations:
-              summary: "2 notices of j have not reached their receivers for ten minutes."
+              summary: "2 notifications of j have not reached their receivers for ten minutes."
               runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks/notifications-pending.md
-  - name: notices come and are delivered
+  - name: notifications come and are delivered
     interval: 1m
     input_series:
       - {series: 'raftchaos_notifications_pending{job="j", instance="a"}', values: "0 3x6 0 2x6 0x6"}

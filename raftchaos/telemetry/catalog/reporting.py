@@ -1,6 +1,6 @@
 """Metrics about the delivery of notifications, and about lines that could not be written to the audit trail.
 
-A *notice* is a notification about an event, such as the end of an experiment. It is sent to *receivers*, which are
+A *notification* reports an event, such as the end of an experiment. It is sent to *receivers*, which are
 webhooks or Slack channels.
 """
 
@@ -20,21 +20,21 @@ METRICS: Final = (
         "raftchaos_notification_attempts_total",
         "counter",
         "attempts",
-        "Attempts by this peer, as the leader, to deliver a notice to a receiver",
+        "Attempts by this peer, as the leader, to deliver a notification to a receiver",
         {"notifier": NOTIFIER_TYPES, "result": (SENT, FAILED)},
     ),
     Metric(
         "raftchaos_notifications_pending",
         "gauge",
-        "notices",
-        f"Notices not yet confirmed by every receiver; {limits.MAX_PENDING_NOTICES} at most",
+        "notifications",
+        f"Notifications not yet confirmed by every receiver; {limits.MAX_PENDING_NOTICES} at most",
         cluster_wide=True,
     ),
     Metric(
         "raftchaos_notifications_dropped_total",
         "counter",
-        "notices",
-        "Notices that were dropped in favor of newer ones before reaching every receiver",
+        "notifications",
+        "Notifications that were dropped in favor of newer ones before reaching every receiver",
         cluster_wide=True,
     ),
     Metric(

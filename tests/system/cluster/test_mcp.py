@@ -16,7 +16,7 @@ from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
 from raftchaos.testing.chaos import Chaos
 
 READ_TOOLS = {
-    *("status", "list_nodes", "list_faults", "explain_fault", "list_scenarios", "show_scenario"),
+    *("status", "list_nodes", "list_faults", "explain_fault", "list_templates", "show_template"),
     *("validate", "preview", "watch", "report"),
 }
 WRITE_TOOLS = {"run", "cancel", "halt"}
@@ -71,8 +71,8 @@ async def test_read_only_tools(raftchaos: Chaos) -> None:
         assert "latencyMs" in [parameter["name"] for parameter in fault["parameters"]]
         assert "list_faults" in await tool_error(client, "explain_fault", type="slowness")
 
-        for scenario in await call_tool(client, "list_scenarios"):
-            text = await call_tool(client, "show_scenario", name=scenario["name"])
+        for scenario in await call_tool(client, "list_templates"):
+            text = await call_tool(client, "show_template", name=scenario["name"])
             assert scenario["question"] in " ".join(text.split())
 
         assert await call_tool(client, "validate", experiment=EXPERIMENT) == {"valid": True, "problems": []}

@@ -118,7 +118,7 @@ def test_a_dependency_behind_a_pooled_connection_is_explored(
                 get(banner)
             carts.ping()
 
-        weak_spots = raftchaos.scan(page, at_once=1, known=[["redis.slow"], ["banner.slow"]])
+        weak_spots = raftchaos.scan(page, max_faults=1, known=[["redis.slow"], ["banner.slow"]])
     assert weak_spots == [("redis.down",)]
 
 
@@ -144,7 +144,7 @@ def test_a_service_with_grpc_can_be_down(raftchaos: Chaos) -> None:
 def test_explore_follows_fallbacks_up_to_the_allowed_depth(raftchaos: Chaos, web: ProxyOpener) -> None:
     chain = [web(name) for name in "abc"]
     assert raftchaos.scan(lambda: get(*chain), faults=DOWN) == []
-    assert raftchaos.scan(lambda: get(*chain), faults=DOWN, at_once=3, known=[["c.down", "a.down", "b.down"]]) == []
+    assert raftchaos.scan(lambda: get(*chain), faults=DOWN, max_faults=3, known=[["c.down", "a.down", "b.down"]]) == []
     only_a: dict[str, ProxyFaultFactory] = {"gone": lambda proxy: proxy.reset_peer() if proxy is chain[0] else None}
     assert raftchaos.scan(lambda: get(*chain), faults=only_a, proxies=chain[:2]).passed == [("a.gone",)]
     with pytest.raises(ValueError, match=r"found 'a\.dwon' in known, expected PROXY\.FAULT: one of a\.down"):

@@ -50,7 +50,7 @@ OVERVIEW: Final[dict[str, Fact]] = {
     "Notifications pending": lambda data, record: data.last == 0 and data.peak >= 1,
     "Notifications lost": lambda data, record: data.last == 0,
     "Audit lines lost": lambda data, record: data.last == 0,
-    "Notices sent": lambda data, record: (
+    "Notifications sent": lambda data, record: (
         data.of(notifier="webhook", result="sent").peak >= 1 and data.of(notifier="webhook", result="failed").peak >= 1
     ),
     "Peers": lambda data, record: data.names("node") == NODE_NAMES,

@@ -104,7 +104,7 @@ def test_a_pod_sees_its_provider_fail(shop: PodShop, pods: PodCluster) -> None:
         wait_until(lambda: shop.ask(pod)[0] == 503, 10, "its kept connection is closed", 0.2)
         listed = json.loads(pods.peer("fault", "list", "-o", "json"))  # The command runs in a voter's pod.
         target = f"proxy:{pod['metadata']['name']}.{NAMESPACE}:{HOST}"
-        assert ([fault["target"] for fault in listed["faults"]], listed["silent"]) == ([target], {})
+        assert ([fault["target"] for fault in listed["faults"]], listed["unreachableNodes"]) == ([target], {})
         (effect,) = shop.end(task)["steps"][0]["effects"]
         assert (effect["affected"] > 0, effect["closed_before"], "not_redirected" in effect) == (True, 1, False)
         assert shop.ask(pod)[0] == 200
