@@ -1,6 +1,6 @@
 """The `raftchaos` command line, built with click.
 
-Most commands are thin clients: they call the API of a *peer* (a running `raftchaos peer`) and print its response,
+Most commands are thin clients: they call the API of a peer and print its response,
 as a table for people or as JSON or YAML for programs. Results go to stdout; progress, notes and errors go to stderr.
 Modules defer slow imports to the functions that need them, because imports take most of the time of a short command.
 

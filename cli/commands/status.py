@@ -102,7 +102,6 @@ def status_notes(status: ClusterStatus) -> list[Any]:
     ]
     if status.halts:
         parts.append("`raftchaos resume` lifts the halt")
-    # `reasons` explains why the peer is not ready or not healthy.
     parts += [f"[yellow]note[/] {escape(reason)}" for reason in status.reasons]
     parts += [f"[yellow]warning[/] {escape(warning.recommendation)}" for warning in status.warnings]
     parts += [

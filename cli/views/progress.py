@@ -162,7 +162,6 @@ def run_progress(run: RunView, now_ms: float) -> float:
     """Return a run's progress from 0 to 1."""
     if run.ended_ms:
         return 1.0
-    # `active_ms` is the time at which the run's faults became active, or 0 if they have not.
     if not run.active_ms or run.duration_seconds <= 0:
         return 0.0
     fraction: float = (now_ms - run.active_ms) / 1000 / run.duration_seconds

@@ -80,20 +80,21 @@ class ScanRelay:
         proxy: ProxyControl,
         *,
         is_halted: Callable[[], bool],
-        mitm_proxies: Callable[[], Collection[str]],
+        proxies_with_own_certificate: Callable[[], Collection[str]],
         keep_result: Callable[[str, ScanReport], None],
     ) -> None:
         """Create the relay.
 
         Args:
             is_halted: Returns whether this node obeys a halt, which may not have reached the replicated log.
-            mitm_proxies: Returns the proxies that terminate TLS with a certificate that the peer has issued.
+            proxies_with_own_certificate: Returns the proxies that terminate TLS with a certificate that the peer has
+            issued.
             keep_result: Receives a task's ID and result, for the task's report.
         """
         self._peer = peer
         self._proxy = proxy
         self._is_halted = is_halted
-        self._mitm_proxies = mitm_proxies
+        self._proxies_with_own_certificate = proxies_with_own_certificate
         self._keep_result = keep_result
         self._clients: dict[str, _Client] = {}  # By task.
         self._tasks_changed = watch_state(peer, lambda state: state.tasks)
@@ -165,7 +166,7 @@ class ScanRelay:
 
     def _encode(self, fault: TrialFault) -> TrialFault:
         parameters = parse_trial_fault(fault)
-        if parameters.needs_issued_certificate and fault.proxy not in self._mitm_proxies():
+        if parameters.needs_issued_certificate and fault.proxy not in self._proxies_with_own_certificate():
             raise UsageError(f"the fault {fault.id!r} needs a proxy whose certificate the peer has issued")
         return replace(fault, parameters=encode_for_proxy(parameters))
 

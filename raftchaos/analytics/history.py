@@ -47,7 +47,7 @@ class History:
             NotFound: The metric is unknown.
             UsageError: The range or the step is invalid.
         """
-        series = self.recording.series(metric, start, end, step, whole=True, excluded=self.excluded)
+        series = self.recording.series(metric, start, end, step, complete_steps_only=True, excluded=self.excluded)
         series = series.between(0, self.recording.complete_until(step))
         if unit_of(metric) == PER_MINUTE:
             return Series(series.times, series.values * (_MINUTE / step), step)

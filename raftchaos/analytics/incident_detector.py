@@ -107,9 +107,11 @@ class IncidentDetector:
 
     def _analyze_hour(self, start: float, end: float) -> Iterable[Anomaly]:
         detectors = self._refresh_detectors()
-        # `whole` turns partly recorded minutes into gaps, since their counts would be too low.
+        # The counts of partly recorded minutes would be too low.
         values_by_metric = {
-            metric: self._analytics.series(metric, start, end, MINUTE, whole=metric in self._count_detectors).values
+            metric: self._analytics.series(
+                metric, start, end, MINUTE, complete_steps_only=metric in self._count_detectors
+            ).values
             for metric in detectors
         }
         for metric in CLUSTER_EVENT_METRICS.intersection(self._analytics.metrics()):

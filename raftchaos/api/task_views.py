@@ -194,7 +194,6 @@ def _summary_view(task: FinishedTask, now_ms: int) -> TaskView:
 def _summary_row(task: FinishedTask) -> TaskRow:
     """Return the row of a finished task."""
     started_step_numbers = [step.index + 1 for step in task.steps if step.status not in NOT_STARTED_STATUSES]
-    # `granted_ms` is the time at which a run was allowed to start, or 0 if it never was.
     started_step_numbers += [run.id.step + 1 for run in task.runs if run.granted_ms]
     steps_omitted = "steps" in task.omitted_details  # If steps were omitted, their number is unknown.
     return TaskRow(

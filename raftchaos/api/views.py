@@ -60,9 +60,8 @@ def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> Clus
     replica = services.status()
     state = services.state
     health = services.health()
-    # `unexplained=True` scores only the time during which no fault was active on this node. Otherwise, the effects of
-    # one experiment could block the next.
-    score = services.health_score(unexplained=True)
+    # The effects of one experiment must not block the next.
+    score = services.health_score(exclude_faults=True)
     local_halts = [halt for halt in services.local_halts() if halt.id not in state.halts]
     halts = sorted([*state.halts.values(), *local_halts], key=lambda halt: (halt.wall_ms, halt.id))
     node = state.nodes.get(services.name)

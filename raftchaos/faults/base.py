@@ -69,7 +69,7 @@ class Host:
 
     A fault that would cut this peer off from one of them is refused, unless the experiment disables that safeguard.
     """
-    mitm_proxies: Callable[[], frozenset[str]] = frozenset
+    proxies_with_own_certificate: Callable[[], frozenset[str]] = frozenset
     """Returns the proxies that terminate TLS with certificates issued by this peer."""
     upstream_cluster_proxies: Callable[[], Mapping[str, tuple[str, ...]]] = dict
     """Returns a mapping from each proxy whose upstream is a cluster to the proxies for that cluster's servers."""

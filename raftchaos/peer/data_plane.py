@@ -75,7 +75,7 @@ class DataPlane:
             plugins=settings.plugins,
             own_pids=own_pids,
             cluster_addresses=cluster_addresses,
-            mitm_proxies=lambda: self.proxies.names_with_own_certificate(),
+            proxies_with_own_certificate=lambda: self.proxies.names_with_own_certificate(),
             upstream_cluster_proxies=lambda: self.proxies.clusters(),
             proxy_route=lambda name: self.proxies.route(name),
             meter=meter,

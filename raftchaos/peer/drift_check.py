@@ -52,11 +52,11 @@ class DriftChecker:
             types = self._types_in_use()
             if types is None or seconds_since_full_scan >= _FULL_SCAN_INTERVAL_SECONDS:
                 # `effects=False` skips the counters of what each fault has done.
-                self.record_scan(await self._executor.inventory(effects=False))
+                self.record_scan(await self._executor.inventory(include_effects=False))
                 seconds_since_full_scan = 0.0
             elif types | self._faults_by_type.keys():
                 types |= self._faults_by_type.keys()
-                self.record_scan(await self._executor.inventory(effects=False, types=types), types)
+                self.record_scan(await self._executor.inventory(include_effects=False, types=types), types)
             await asyncio.sleep(limits.DRIFT_CHECK_INTERVAL)
             seconds_since_full_scan += limits.DRIFT_CHECK_INTERVAL
 
@@ -75,7 +75,6 @@ class DriftChecker:
         """Record the faults found by a scan. `types` holds the scanned fault types, or is None for a full scan."""
         faults_by_type: dict[str, list[ObservedFault]] = {}
         for fault in faults:
-            # `fault.fault` is the fault's type.
             faults_by_type.setdefault(fault.fault, []).append(fault)
         has_lease = self._has_lease()
         confirmed_mismatches = set[_FaultKey]()

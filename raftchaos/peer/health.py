@@ -74,14 +74,15 @@ class NodeHealth:
         """The latest health sample, which this node reports to the leader."""
         return self._spans.reading
 
-    def score(self, *, unexplained: bool = False) -> HealthScore | None:
+    def score(self, *, exclude_faults: bool = False) -> HealthScore | None:
         """Return the score of the last minute, or None without data.
 
         Args:
-            unexplained: Whether to count only spans without active faults, so that the score shows only problems that
+            exclude_faults: Whether to count only spans without active faults, so that the score shows only problems
+            that
                 no fault explains.
         """
-        spans = self._spans.without_faults() if unexplained else self._spans
+        spans = self._spans.without_faults() if exclude_faults else self._spans
         return spans.score(self._baseline_latency, self._non_traffic_inputs())
 
     def forget(self, run: str) -> None:

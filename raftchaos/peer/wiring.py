@@ -156,7 +156,7 @@ class Peer:
             peer_context,
             data_plane.proxy,
             is_halted=lambda: self.halts.halted,
-            mitm_proxies=self.proxies.names_with_own_certificate,
+            proxies_with_own_certificate=self.proxies.names_with_own_certificate,
             keep_result=monitoring.report_store.keep_scan,
         )
         self.membership = MembershipManager(peer_context)

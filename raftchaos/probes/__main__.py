@@ -52,13 +52,13 @@ def main() -> None:
     parser.add_argument("--secrets", type=Path, help="folder of the secrets that probes and loads may send")
     parser.add_argument("--link-local", action="store_true", help="allow link-local and metadata addresses")
     parser.add_argument(
-        "--closed", type=int, action="append", default=[], help="local port that probes may not connect to"
+        "--blocked-port", type=int, action="append", default=[], help="local port that probes may not connect to"
     )
     arguments = parser.parse_args()
     process_name = "load" if arguments.load else "probes"
     for signal_number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(signal_number, signal.SIG_IGN)  # Only the main process decides when this process exits.
-    policy = ProbePolicy(arguments.plugins, arguments.link_local, arguments.secrets, frozenset(arguments.closed))
+    policy = ProbePolicy(arguments.plugins, arguments.link_local, arguments.secrets, frozenset(arguments.blocked_port))
     if not portability.IS_LINUX:
         logs.set_up_child(process_name)
         portability.raise_open_file_limit()  # A load generator needs thousands of connections.

@@ -40,8 +40,7 @@ class _OnDemandProcess(ChildProcess):
             options = [*options, f"--plugins={policy.plugin_dir.absolute()}"]
         if policy.secret_dir is not None:
             options = [*options, f"--secrets={policy.secret_dir.absolute()}"]
-        # `--closed` names a local port to which the child process must not connect.
-        options = [*options, *(f"--closed={port}" for port in sorted(policy.blocked_ports))]
+        options = [*options, *(f"--blocked-port={port}" for port in sorted(policy.blocked_ports))]
         command = spawn.python_command("-m", "raftchaos.probes", *options)
         # Each assignment replaces the previous one, so the queue needs to hold only the latest.
         super().__init__(name, command, max_queued=1, environment=spawn.sandbox_environment())

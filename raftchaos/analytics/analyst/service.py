@@ -75,11 +75,10 @@ class AnalystService:
         """Load the previous recording from `folder`, if any. Raises HostEnvironmentError if it cannot be read."""
         self._folder = folder
         self._clock = clock
-        # `_analytics` holds the recording.
-        self._analytics = storage.load(folder, clock)
+        self._recording = storage.load(folder, clock)
         self._statistics = OnDemandStatistics(clock)
         self._engine = AdvancedAnalyticsEngine(
-            self._analytics, node, objectives=objectives, run_analysis=self._statistics.call
+            self._recording, node, objectives=objectives, run_analysis=self._statistics.call
         )
         self._insight_updater = InsightUpdater(self._engine)
         self._node = node
@@ -92,7 +91,7 @@ class AnalystService:
         # A histogram of the delays, in milliseconds, from the start of a fault to the detection of its anomaly.
         self._detection_delays = LogHistogram()
         engine = self._engine
-        recording = self._analytics
+        recording = self._recording
         tracker = engine.insight_tracker
         common_fields = self._common_fields
         self._query_handlers: dict[str, Callable[..., AnalyticsResponse]] = {
@@ -122,16 +121,16 @@ class AnalystService:
             match message:
                 case TrafficUpdate():
                     bucket = TrafficBucket.decode(message.bucket)
-                    self._analytics.record_bucket(bucket, self._node)
+                    self._recording.record_bucket(bucket, self._node)
                     if not message.from_load:
-                        self._analytics.record_reading(
+                        self._recording.record_reading(
                             bucket.at, oldest_request_seconds=bucket.waiting.oldest_age_seconds
                         )
                         self._engine.control_groups.add(bucket)
                 case ClusterEvent():
-                    self._analytics.record_event(message.kind, at=message.at, node=message.node, error=message.error)
+                    self._recording.record_event(message.kind, at=message.at, node=message.node, error=message.error)
                 case FaultUpdate(complete=True):
-                    self._analytics.faults.set_active(message.faults, self._analytics.present)
+                    self._recording.faults.set_active(message.faults, self._recording.present)
                 case FaultUpdate():
                     self._engine.register_faults(message.faults)
                 case Query():
@@ -142,7 +141,7 @@ class AnalystService:
 
     def sample_host(self, sampler: HostSampler) -> None:
         """Record the host's current resource usage."""
-        self._analytics.record_reading(self._clock.wall(), **sampler.read())
+        self._recording.record_reading(self._clock.wall(), **sampler.read())
 
     def tick(self) -> AnalystReport:
         """Analyze completed minutes and return the current report. Also save the recording and forecast when due."""
@@ -160,7 +159,7 @@ class AnalystService:
         """Write the recording. A failure, such as a full disk, is logged, and the next save tries again."""
         self._saved_at = self._clock.boot()
         try:
-            storage.save(self._analytics, self._folder)
+            storage.save(self._recording, self._folder)
         except RaftchaosError as error:
             log.error("could not save the recording: %s", error)
 
@@ -223,7 +222,7 @@ class AnalystService:
             insights=tuple(tracker.current),
             components=self._insight_updater.components,
             forecast_failures=dict(self._insight_updater.failure_counts),
-            dropped_events=self._analytics.dropped,
+            dropped_events=self._recording.dropped,
             detection_delays=self._detection_delays.pack(),
         )
 
@@ -234,7 +233,7 @@ class AnalystService:
         """
         wall = self._clock.wall()
         if abs(wall - self._last_wall_time) > CLOCK_JUMP_SECONDS:
-            self._analytics.mark_gap()
+            self._recording.mark_gap()
         self._last_wall_time = wall
 
     def _count_new_anomalies(self, anomalies: list[Anomaly]) -> None:
@@ -250,6 +249,6 @@ class AnalystService:
                 continue
             severity_label = next(label for threshold, label in SEVERITY_LABELS if anomaly.severity >= threshold)
             self._anomaly_counts[(str(anomaly.type), severity_label, anomaly.expected)] += 1
-            fault_start_times = [fault.start for fault in self._analytics.faults if fault.id in anomaly.explained_by]
+            fault_start_times = [fault.start for fault in self._recording.faults if fault.id in anomaly.explained_by]
             if fault_start_times:
                 self._detection_delays.add(1000 * max(0.0, self._clock.wall() - max(fault_start_times)))

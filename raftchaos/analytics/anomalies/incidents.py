@@ -164,7 +164,6 @@ def _new_incident(signal: Signal, causes: tuple[str, ...], node: str, service: s
         severity=signal.severity,
         expected=bool(causes),
         explained_by=causes,
-        # `affected` lists the services of a cascade, or else the signal's metric.
         affected=signal.affected or (signal.metric,),
         evidence=dict(signal.evidence),
         actions=SUGGESTED_ACTIONS[signal.type],

@@ -78,7 +78,12 @@ class AffectedPeriods:
         recent_periods = [period for period in earlier_periods if period[1] > baseline_start]
         deadline = end + MAX_RECOVERY_SECONDS
         series = self._recording.series(
-            metric, baseline_start, min(observed_until, deadline), step, whole=True, excluded=[*recent_periods, fault]
+            metric,
+            baseline_start,
+            min(observed_until, deadline),
+            step,
+            complete_steps_only=True,
+            excluded=[*recent_periods, fault],
         )
         baseline = series.between(baseline_start, start).values
         if np.isnan(baseline).all():

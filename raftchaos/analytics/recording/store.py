@@ -192,7 +192,7 @@ class ChaosAnalytics:
         end: float,
         step: int = 60,
         *,
-        whole: bool = False,
+        complete_steps_only: bool = False,
         excluded: Sequence[TimeRange] = (),
     ) -> Series:
         """Return a metric as a series with a step of `step` seconds.
@@ -201,8 +201,8 @@ class ChaosAnalytics:
         the coarsest ring whose step divides `step`.
 
         A count is 0 where nothing happened, and NaN where nothing was being recorded or the bucket has expired. Ratios,
-        quantiles and gauges are NaN where there was nothing to measure. If `whole` is true, steps that were only partly
-        recorded are NaN too, since their counts would be too low.
+        quantiles and gauges are NaN where there was nothing to measure. If `complete_steps_only` is true, steps that
+        were only partly recorded are NaN too, since their counts would be too low.
 
         The `excluded` periods, which must be sorted and disjoint, are left out at the finest resolution that is still
         stored. Counts are scaled up to the whole step. A step is NaN if less than a third of it is left.
@@ -229,7 +229,7 @@ class ChaosAnalytics:
         is_bucket_known = was_recorded | (slots >= 0)
         is_step_known = is_bucket_known.reshape(-1, buckets_per_step).any(axis=1)
         values[~is_step_known] = np.nan
-        if whole:
+        if complete_steps_only:
             values[~self._uptime.covers_completely(step_starts, step, present)] = np.nan
         return Series.regular(float(bucket_numbers[0] * ring.step) if len(bucket_numbers) else start, step, values)
 

@@ -134,7 +134,6 @@ async def authority(context: Context, request: web.Request) -> web.StreamRespons
             outdated_nodes[name] = "does not trust the newest CA"
         elif identity.issuer != newest_fingerprint:
             outdated_nodes[name] = "has an old certificate"
-    # `access.signer` is the fingerprint of the CA that signs new certificates.
     views = [
         AuthorityView(fingerprint, ca.certificate, fingerprint == access.signer)
         for fingerprint, ca in access.authorities.items()

@@ -185,7 +185,6 @@ def merge_report(
     spans = SpanGrid(0, 1000, 0) if task_with_runs is None else SpanGrid.for_task(task_with_runs.task, summary.ended_ms)
     scan = next((record.scan for record in records if record.scan is not None), None)
     task = replace(finished_task_view(summary, task_with_runs, now_ms), scan=scan)
-    # `granted_ms` is the time at which a run was allowed to start, or 0 if it never was.
     faults_end_ms = max((run.ended_ms for step in task.steps for run in step.runs if run.granted_ms), default=0)
     return _assemble_report(task, task_with_runs, spans, faults_end_ms, records, missing_reasons)
 

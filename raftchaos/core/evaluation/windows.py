@@ -31,8 +31,8 @@ from raftchaos.model.state.statuses import CoordinationMode
 from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import MAX_INT64
 
-WindowKey = tuple[int, int, str, tuple[int, ...]]
-"""Identifies a fault window by its iteration, step, node and pulse timing."""
+WindowKey = tuple[int, int, str, tuple[int, ...], int]
+"""Identifies a fault window by its iteration, step, node, pulse timing and `one_shot_start_ms`."""
 
 _REVERT_MARGIN_MS: Final = 250
 """The margin before the recorded end of a fault, within which the fault may already have been reverted."""
@@ -66,11 +66,14 @@ class FaultWindow(NamedTuple):
     """The pulse pattern that all faults of the step share, if there is one."""
     pulses: tuple[Pulse, ...] = ()
     """The pulse patterns of the individual faults. They are used if there is no shared pattern."""
+    one_shot_start_ms: int = 0
+    """The start of a `window_since_one_shot`, which tells such windows apart."""
 
     @property
     def key(self) -> WindowKey:
         """The key that distinguishes this window from the others of its task."""
-        return self.iteration, self.step, self.node, pulse_timing_ms(self.pulse) if self.pulse else ()
+        pulse_timing = pulse_timing_ms(self.pulse) if self.pulse else ()
+        return self.iteration, self.step, self.node, pulse_timing, self.one_shot_start_ms
 
     @property
     def end_ms(self) -> int:
@@ -149,8 +152,7 @@ def window_since_one_shot(task: Task, runs: Sequence[Run]) -> FaultWindow:
     start_ms = max((run.active_ms for run in runs if not steps[run.id.step].runs_full_duration), default=0) or MAX_INT64
     if all(task.awaiting_health_since_ms > run.ended_ms for run in runs):
         start_ms = max(start_ms, task.awaiting_health_since_ms)
-    # `iteration` is part of the key, so storing the start time there gives each such window its own key.
-    return window_since(start_ms)._replace(iteration=start_ms)
+    return window_since(start_ms)._replace(one_shot_start_ms=start_ms)
 
 
 def parallel_steps_windows(task: Task, runs: Iterable[Run]) -> list[FaultWindow]:

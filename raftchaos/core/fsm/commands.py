@@ -14,9 +14,9 @@ Terms:
 - A *lease* is the time until which a node is allowed to keep faults active without hearing from the leader.
 
 Once a kind of command is released, its meaning and its fields never change. A change needs a new kind, whose attribute
-`since` names the first release that has it. A new kind can be used only when all nodes are known to support it. Three
-kinds can therefore never be replaced: `Halt`, which must always work, and `RegisterNode` and `AdmitNode`, which are
-sent before the cluster knows the node's release.
+`min_release` names the first release that has it. A new kind can be used only when all nodes are known to support it.
+Three kinds can therefore never be replaced: `Halt`, which must always work, and `RegisterNode` and `AdmitNode`, which
+are sent before the cluster knows the node's release.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class Command(Record, frozen=True):
     """The base class of all commands. `kind` identifies a command's class on the wire, and is derived from its name."""
 
     kind: ClassVar[str]
-    since: ClassVar[str] = FIRST_RELEASE
+    min_release: ClassVar[str] = FIRST_RELEASE
     """The release that introduced this kind. No node proposes the command until all nodes run at least that release."""
 
     def __init_subclass__(cls, **options: Any) -> None:

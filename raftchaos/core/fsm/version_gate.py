@@ -29,15 +29,14 @@ def check(command: bytes, nodes: Mapping[str, Node]) -> None:
         Refused: If a node runs a release that is too old.
     """
     command_type = commands.kind_of(command)
-    # `since` is the release that introduced the command.
-    if command_type.since == commands.FIRST_RELEASE:
+    if command_type.min_release == commands.FIRST_RELEASE:
         return
     outdated_nodes = sorted(
-        name for name, node in nodes.items() if _parse_version(node.version) < _parse_version(command_type.since)
+        name for name, node in nodes.items() if _parse_version(node.version) < _parse_version(command_type.min_release)
     )
     if outdated_nodes:
         raise Refused(
-            f"{command_type.kind} needs release {command_type.since}; these nodes run an older one, "
+            f"{command_type.kind} needs release {command_type.min_release}; these nodes run an older one, "
             f"or have not reported theirs yet: {join_names(outdated_nodes)}",
             hint="upgrade them first (`raftchaos node list -o json` shows the version of each), "
             "or use `raftchaos node remove` for a node that is permanently gone",

@@ -413,11 +413,11 @@ class PeerServices(Protocol):
         """Return the peer's liveness and readiness, for /healthz and /readyz."""
         ...
 
-    def health_score(self, *, unexplained: bool = False) -> HealthScore | None:
+    def health_score(self, *, exclude_faults: bool = False) -> HealthScore | None:
         """Return the health of this node's services in the last minute, or None if there is no data.
 
         Args:
-            unexplained: Whether to count only the time during which no fault was active on this node.
+            exclude_faults: Whether to count only the time during which no fault was active on this node.
         """
         ...
 

@@ -174,7 +174,8 @@ class JobLedger:
         return sum(job.is_in_backlog for job in self.jobs(numbers))
 
     def drain_seconds(self, since: float, numbers: range | None = None) -> float | None:
-        """Return how long after `since` the last accepted job was done: 0 if before, and None if one is not done."""
+        """Return how long after `min_release` the last accepted job was done: 0 if before, and None if one is not
+        done."""
         if self.backlog(numbers):
             return None
         done_times = [job.done_at for job in self.jobs(numbers) if job.reply == "accepted" and job.done_at is not None]

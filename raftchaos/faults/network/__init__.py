@@ -1,7 +1,7 @@
 """Network faults, injected through the Linux kernel's nftables and traffic control (tc).
 
 A fault selects packets in a network namespace and applies an *action* to them: it drops them, rejects them, or sends
-them through a queueing discipline (qdisc) that limits or delays them. Each peer (the raftchaos daemon on a node) has
+them through a queueing discipline (qdisc) that limits or delays them. Each peer has
 its own nftables table and qdisc, so the host's existing rules are never changed.
 
 A node may keep faults active only until a deadline, the end of its *lease*. Every rule matches only while an nftables

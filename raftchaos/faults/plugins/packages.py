@@ -72,7 +72,6 @@ def _load_fault_type(entry_point: EntryPoint) -> FaultType:
     fault_type.parameters.field_names()  # This raises TypeError if a parameter has no description.
     if fault_type.type in FAULTS and PLUGIN_MODULES.get(fault_type.type) != entry_point.value:
         raise ValueError(f"the type {fault_type.type} is taken by {PLUGIN_MODULES.get(fault_type.type, 'raftchaos')}")
-    # `needs` lists what the fault requires of the machine, such as tools or capabilities.
     unknown_needs = sorted(set(fault_type.needs) - set(REQUIREMENTS))
     if unknown_needs:
         raise ValueError(

@@ -41,7 +41,7 @@ class ProxyFault(CatalogFault[ProxyParameters]):
         assert issubclass(catalog.parameters, ProxyParameters)
         super().__init__(catalog, catalog.parameters, host)
         self._proxy = host.proxy
-        self._mitm_proxies = host.mitm_proxies
+        self._proxies_with_own_certificate = host.proxies_with_own_certificate
         self._upstream_cluster_proxies = host.upstream_cluster_proxies
         self._active: set[tuple[str, str]] = set()
         self._pod_redirector = PodRedirector(host, catalog.type)
@@ -75,8 +75,7 @@ class ProxyFault(CatalogFault[ProxyParameters]):
                 ),
             )
         without_certificate = (
-            # `_mitm_proxies` returns the proxies that terminate TLS with a certificate that raftchaos has issued.
-            sorted(set(selected) - self._mitm_proxies()) if parameters.needs_issued_certificate else []
+            sorted(set(selected) - self._proxies_with_own_certificate()) if parameters.needs_issued_certificate else []
         )
         if without_certificate:
             proxy = without_certificate[0]

@@ -38,7 +38,7 @@ async def take_inventory(
     faults: Mapping[str, Fault],
     injections_by_run: Mapping[str, Sequence[Injection]],
     records: Iterable[UndoRecord],
-    effects: bool = True,
+    include_effects: bool = True,
     types: frozenset[str] | None = None,
 ) -> tuple[ObservedFault, ...]:
     """Return every fault that is active or should be, sorted by run, type and target.
@@ -47,7 +47,7 @@ async def take_inventory(
         faults: The implementation of each fault type, by the type's name.
         injections_by_run: The injections that the current process has started.
         records: The open records of the undo journal.
-        effects: Whether to include each injection's *effect*, the counters that record what it did.
+        include_effects: Whether to include each injection's *effect*, the counters that record what it did.
         types: The fault types to read back, or None for all.
     """
     fault_types = sorted(faults if types is None else types & faults.keys())
@@ -60,7 +60,9 @@ async def take_inventory(
     }
     records = list(records)
     injections_to_count = (
-        [injection for record in records for injection in injections_by_run.get(record.run, ())] if effects else []
+        [injection for record in records for injection in injections_by_run.get(record.run, ())]
+        if include_effects
+        else []
     )
     current_effects = await asyncio.gather(*map(_current_effect, injections_to_count))
     effect_by_id = dict(zip(map(id, injections_to_count), current_effects, strict=True))

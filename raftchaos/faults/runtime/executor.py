@@ -262,11 +262,11 @@ class FaultExecutor:
             self.on_run_state_changed()
 
     async def inventory(
-        self, *, effects: bool = True, types: frozenset[str] | None = None
+        self, *, include_effects: bool = True, types: frozenset[str] | None = None
     ) -> tuple[ObservedFault, ...]:
         """Read back the active faults of the given types (default: all), and compare them with the undo journal."""
         return await take_inventory(
-            self._faults, self._injections, self._journal.contents.unfinished.values(), effects, types
+            self._faults, self._injections, self._journal.contents.unfinished.values(), include_effects, types
         )
 
     # ---- injecting

@@ -88,7 +88,7 @@ class ExpressionError(Exception):
         super().__init__(format_problem(actual, violation))
         self.found = actual
         self.violation = violation
-        self.word = word
+        self.misspelled_word = word
 
 
 class Origin(Struct, frozen=True):

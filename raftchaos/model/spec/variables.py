@@ -185,7 +185,7 @@ class _Renderer(Struct):
                     if closing_braces
                     else error.found
                 )
-                self.problems.add(self.origin, path, actual, error.violation, word=error.word)
+                self.problems.add(self.origin, path, actual, error.violation, word=error.misspelled_word)
                 self.unreadable_paths.add(path)
                 return text
             if not (prefix or suffix) and len(segments) == 1:

@@ -168,8 +168,7 @@ def check_load_reference(context: ValidationContext, probe: ResolvedProbe, loads
 
 def _min_stage_seconds(probe: ResolvedProbe) -> float:
     """Return how long a stage must last for this probe to determine whether the service survives it."""
-    # `max_outage_seconds` is the longest burst of failures that the probe tolerates. A burst is measured from its first
-    # failed sample to its last, so the probe needs extra time to detect a longer burst.
+    # A burst is measured from its first failed sample to its last, so detecting a longer one takes extra time.
     return probe.max_outage_seconds + (
         _TRAFFIC_MARGIN_SECONDS if probe.type == "traffic" else 2 * probe.interval_seconds
     )

@@ -89,10 +89,9 @@ def check_conditions(context: ValidationContext, spec: Mapping[str, Any], resolv
                 placeholder_probe_results,
             )
         except ExpressionError as error:
-            # `error.found` describes the invalid value, and `error.word` is a name that may be misspelled.
             actual = f"{condition.expression[:MAX_EXPRESSION_CHARS_SHOWN]}: {error.found}"
             path = (*context.path, *step_path, "when")
-            context.problems.add(context.origin, path, actual, error.violation, word=error.word)
+            context.problems.add(context.origin, path, actual, error.violation, word=error.misspelled_word)
 
 
 class NestedExperiment(NamedTuple):

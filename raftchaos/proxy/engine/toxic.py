@@ -80,7 +80,7 @@ class ClientInfo(NamedTuple):
     """Whether the connection is just opening. It is false if the connection was open before the fault's injection."""
     host: str = ""
     """The server name that the client sent in its TLS handshake (SNI)."""
-    sampled: dict[TrafficFault, bool] | None = None
+    in_sample_by_fault: dict[TrafficFault, bool] | None = None
     """An output parameter: each fault with a `sample` records here whether this connection is in its sample."""
     calls: ConnectionCalls | None = None
     """The calls of the connection, or None if it has not been accepted yet."""
@@ -412,8 +412,8 @@ class TrafficFault(ABC):
         if self.sample is None:
             return True
         is_in_sample = self.sample.contains(client.address, connection_number)
-        if client.sampled is not None:
-            client.sampled[self] = is_in_sample
+        if client.in_sample_by_fault is not None:
+            client.in_sample_by_fault[self] = is_in_sample
         if not is_in_sample:
             self.effect.add("control")
         return is_in_sample
@@ -440,7 +440,7 @@ class TrafficFault(ABC):
             return True
         is_in_sample = self.sample.contains(client.address, connection_number, exchange.head)
         # Record whether the request is in the sample of at least one fault.
-        exchange.sampled = is_in_sample or bool(exchange.sampled)
+        exchange.is_in_sample = is_in_sample or bool(exchange.is_in_sample)
         if not is_in_sample:
             self.effect.add("control")
         return is_in_sample

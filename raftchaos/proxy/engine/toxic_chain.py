@@ -117,8 +117,7 @@ class ToxicChain:
         in_sample_flags = [
             is_in_sample for fault, is_in_sample in self._in_sample.items() if fault in self._toxic_by_fault
         ]
-        # `sampled` is whether the connection is in any active fault's sample, or None if none samples connections.
-        self._tracker.sampled = any(in_sample_flags) if in_sample_flags else None
+        self._tracker.is_in_sample = any(in_sample_flags) if in_sample_flags else None
 
     def close(self) -> None:
         """Detach all toxics because the connection has closed."""

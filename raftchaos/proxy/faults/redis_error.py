@@ -130,7 +130,7 @@ class RedisError(RefusingFault):
             self._open_queries[_HELLO_QUERY] = ServerQuery(_HELLO_QUERY, self._on_hello_reply)
 
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
-        if not self.samples_connection(connection_number, client._replace(sampled=None)):
+        if not self.samples_connection(connection_number, client._replace(in_sample_by_fault=None)):
             return None
         return _RedisErrorToxic(self, connection_number, client)
 
@@ -165,18 +165,18 @@ class RedisError(RefusingFault):
 
     def hides_key(self, request: RedisCommand) -> bool:
         """Return whether the fault forges misses, and `match` selects this lookup."""
-        conditions = ((self._command_globs, request.name), (self._key_globs, request.argument))
+        conditions = ((self._command_globs, request.name), (self._key_globs, request.first_argument))
         return (
             self._forges_misses
-            and bool(request.argument)
+            and bool(request.first_argument)
             and all(not globs or any(glob.matches(text) for glob in globs) for globs, text in conditions)
         )
 
     def error_reply(self, request: RedisCommand) -> bytes | None:
         if self._forges_misses:
             return None
-        # `request.argument` is the command's first argument, which is nearly always its key.
-        if self._key_globs and not any(glob.matches(request.argument) for glob in self._key_globs):
+        # A command's first argument is nearly always its key.
+        if self._key_globs and not any(glob.matches(request.first_argument) for glob in self._key_globs):
             error = None
         elif request.name in self._error_by_command:
             error = self._error_by_command[request.name]
@@ -192,7 +192,7 @@ class RedisError(RefusingFault):
 
     def _find_error(self, request: RedisCommand) -> bytes | None:
         name = request.name
-        flags = self._table.look_up(name, request.argument)
+        flags = self._table.look_up(name, request.first_argument)
         if self._command_globs:
             is_rejected = any(glob.matches(name) for glob in self._command_globs)
         elif self.call_selector is not None:  # Only the selected calls get here.
@@ -240,7 +240,7 @@ class RedisError(RefusingFault):
         """
         name = request.name
         replacements = {} if self._command_globs or self._key_globs else self._state.info_replacements
-        if replacements and (name == "info" or (name, request.argument.lower()) == ("cluster", "info")):
+        if replacements and (name == "info" or (name, request.first_argument.lower()) == ("cluster", "info")):
             return partial(_rewrite_info_reply, replacements)
         return _rewrite_role_reply if name in ("role", "hello") and b"role:master" in replacements else None
 

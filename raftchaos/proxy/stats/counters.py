@@ -168,9 +168,10 @@ class SecondCounters:
         else:
             self.record_opaque_failure("tcp")
 
-    def record_sample_membership(self, sampled: bool, status: int, seconds: float) -> None:
-        """Record a finished request under a fault's sample if `sampled` is true, or else under its control group."""
-        outcomes = self.by_sample_membership.setdefault(sampled, defaultdict(int))
+    def record_sample_membership(self, is_in_sample: bool, status: int, seconds: float) -> None:
+        """Record a finished request under a fault's sample if `is_in_sample` is true, or else under its control
+        group."""
+        outcomes = self.by_sample_membership.setdefault(is_in_sample, defaultdict(int))
         outcomes[status * STATUS_STRIDE + bucket_index(seconds * 1e3)] += 1
 
     def record_upgrade(self, protocol: str) -> None:

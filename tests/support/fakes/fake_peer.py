@@ -219,7 +219,7 @@ class FakePeer:
             leader_ready=self.quorum and self._name == voters[0],
         )
 
-    def health_score(self, *, unexplained: bool = False) -> HealthScore | None:
+    def health_score(self, *, exclude_faults: bool = False) -> HealthScore | None:
         return compute_health(self.name, self.measured)
 
     def health(self) -> PeerHealth:

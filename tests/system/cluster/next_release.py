@@ -34,7 +34,7 @@ from raftchaos.core.ports.components import ProposalResult  # noqa: E402
 class NoteNode(commands.Command, frozen=True):
     """A command that puts a label on a node."""
 
-    since: ClassVar[str] = VERSION
+    min_release: ClassVar[str] = VERSION
     name: str
     note: str
 

@@ -244,7 +244,7 @@ def test_a_fault_whose_end_was_missed_is_ended_by_a_complete_update(tmp_path: Pa
     service.handle_message(FaultUpdate((first_fault, second_fault)))
     clock.now += 60.0
     service.handle_message(FaultUpdate((second_fault,), complete=True))
-    assert {fault.id: fault.end for fault in service._analytics.faults} == {"one": began + 60.0, "two": None}
+    assert {fault.id: fault.end for fault in service._recording.faults} == {"one": began + 60.0, "two": None}
 
 
 def test_an_answer_that_is_too_large_is_refused_and_ends_nothing() -> None:

@@ -32,7 +32,7 @@ def record_minutes(service: AnalystService, clock: FakeClock, minutes: int, *, f
     for _ in range(minutes):
         for offset in arrivals_in_a_minute(generator, int(generator.poisson(50))):
             at = clock.now + float(offset)
-            service._analytics.record_event("request", at=at, endpoint="/cart", latency_ms=40.0, error=failing)
+            service._recording.record_event("request", at=at, endpoint="/cart", latency_ms=40.0, error=failing)
         clock.now += 60.0
 
 
@@ -46,7 +46,7 @@ def report_after_update(service: AnalystService) -> AnalystReport:
 def test_forecasts_are_reported_with_their_outcomes_and_failures(tmp_path: Path) -> None:
     clock = FakeClock(traffic.START + 6 * 60)
     with closing(AnalystService(tmp_path, "node-1", clock)) as service:
-        record_traffic(service._analytics, 0, 6)
+        record_traffic(service._recording, 0, 6)
         report = report_after_update(service)
         assert {insight.metric for insight in report.insights} == set(report.components) == set(TRAFFIC_METRICS)
         assert report.due_insights == {}
@@ -55,7 +55,7 @@ def test_forecasts_are_reported_with_their_outcomes_and_failures(tmp_path: Path)
         latest = report.components["requests"]
         assert 200 < latest.trend < 280
         clock.now += 7 * 60
-        record_traffic(service._analytics, 6, 13)
+        record_traffic(service._recording, 6, 13)
         report = service.tick()
     due = report.due_insights["requests"]
     assert due.low < due.predicted < due.high
@@ -67,7 +67,7 @@ def test_forecasts_are_reported_with_their_outcomes_and_failures(tmp_path: Path)
 def test_a_warning_is_back_at_once_after_a_restart(tmp_path: Path) -> None:
     clock = FakeClock(traffic.START + 10 * 60)
     with closing(AnalystService(tmp_path, "node-1", clock)) as service:
-        record_traffic(service._analytics, 0, 10)
+        record_traffic(service._recording, 0, 10)
         service.save()
     clock.now += 30
     with closing(AnalystService(tmp_path, "node-1", clock, {"latency_p95": 50})) as restarted:

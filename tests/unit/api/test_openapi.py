@@ -140,7 +140,7 @@ def _analyst_with_history(folder: Path) -> FakeAnalyst:
     timestamps = np.repeat(np.arange(now - 3600, now, 10.0), 16)
     failed = (generator.random(len(timestamps)) < 0.05) | ((now - 600 < timestamps) & (timestamps < now - 300))
     latency = generator.lognormal(4, 0.2, len(timestamps))
-    analyst.desk._analytics.record_events(timestamps, "request", endpoint="/cart", latency_ms=latency, error=failed)
+    analyst.desk._recording.record_events(timestamps, "request", endpoint="/cart", latency_ms=latency, error=failed)
     analyst.desk._engine.generate_insights()
     return analyst
 

@@ -19,7 +19,7 @@ from raftchaos.model.state.nodes import Node
 class NoteNode(c.Command, frozen=True):
     """A command that a later release might add."""
 
-    since: ClassVar[str] = "0.10.0"
+    min_release: ClassVar[str] = "0.10.0"
     name: str
 
 
@@ -50,7 +50,7 @@ def test_commands_of_the_first_release_are_never_held_back() -> None:
 
 
 def test_every_command_says_which_release_brought_it() -> None:
-    assert {kind for kind, cls in c.KINDS.items() if cls.since == c.FIRST_RELEASE} == set(c.KINDS), (
+    assert {kind for kind, cls in c.KINDS.items() if cls.min_release == c.FIRST_RELEASE} == set(c.KINDS), (
         "and no release did yet"
     )
     for kind, cls in c.KINDS.items():

@@ -20,9 +20,9 @@ class FakeExecutor:
         self.scans: asyncio.Queue[frozenset[str] | None] = asyncio.Queue()
 
     async def inventory(
-        self, *, effects: bool = True, types: frozenset[str] | None = None
+        self, *, include_effects: bool = True, types: frozenset[str] | None = None
     ) -> tuple[ObservedFault, ...]:
-        assert not effects
+        assert not include_effects
         self.scans.put_nowait(types)
         return self.observed
 

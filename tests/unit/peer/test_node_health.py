@@ -48,7 +48,7 @@ async def test_errors_during_a_fault_are_explained_by_it(tmp_path: Path) -> None
         health.tick()
 
     def scores() -> list[float | None]:
-        results = health.score(), health.score(unexplained=True)
+        results = health.score(), health.score(exclude_faults=True)
         return [None if health_score is None else health_score.score for health_score in results]
 
     for status in (RunStatus.ACTIVE, RunStatus.SUCCEEDED):

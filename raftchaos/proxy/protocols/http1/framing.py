@@ -61,13 +61,13 @@ class Exchange:
         "editors",
         "head",
         "is_affected",
+        "is_in_sample",
         "local_reply",
         "local_reply_at",
         "number",
         "replying_toxic",
         "request_complete",
         "response",
-        "sampled",
         "started_at",
         "status",
     )
@@ -75,7 +75,7 @@ class Exchange:
     def __init__(self, number: int, head: RequestHead) -> None:
         self.started_at: float
         """The time at which the request's head was complete."""
-        self.sampled: bool | None
+        self.is_in_sample: bool | None
         """Whether the request comes from a client that a fault has sampled, that is, chosen to affect.
 
         The value is None if no fault that samples clients has seen the request. This attribute and `started_at` are not

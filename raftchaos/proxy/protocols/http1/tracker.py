@@ -72,9 +72,9 @@ class Http1Tracker:
         "_stats",
         "client_closed_at",
         "host",
+        "is_in_sample",
         "non_http_counter",
         "pending_replies",
-        "sampled",
         "undelivered_exchanges",
         "unparsed_counter",
     )
@@ -113,7 +113,7 @@ class Http1Tracker:
         """The time at which the client closed. It is 0 if the client has not closed, or if the server closed first."""
         self.pending_replies = 0
         """The number of local replies, or of frames delayed by the protocol filter, that have not been sent yet."""
-        self.sampled: bool | None = None
+        self.is_in_sample: bool | None = None
         """Whether this connection's client is among those that an active fault has sampled (chosen to affect).
 
         The value is None if no active fault samples connections.
@@ -176,7 +176,7 @@ class Http1Tracker:
     def _start_exchange(self, exchange: Exchange, now: float) -> None:
         self._stats.requests += 1
         exchange.started_at = now
-        exchange.sampled = self.sampled
+        exchange.is_in_sample = self.is_in_sample
         exchanges = self._exchanges
         exchanges.append(exchange)
         if len(exchanges) > 1:
@@ -200,8 +200,8 @@ class Http1Tracker:
             return
         counts = self._stats.current_second
         counts.record_request(exchange.head, status, seconds)
-        if exchange.sampled is not None:
-            counts.record_sample_membership(exchange.sampled, status, seconds)
+        if exchange.is_in_sample is not None:
+            counts.record_sample_membership(exchange.is_in_sample, status, seconds)
 
     def _track_requests(self, data: bytes, now: float) -> None:
         for fragment in self._requests.feed(data):
@@ -264,10 +264,11 @@ class Http1Tracker:
         self._requests.request_count += count
 
     def is_idle(self) -> bool:
-        """Return whether the connection appears to be HTTP/1.1, has no message in progress, and `sampled` is None."""
+        """Return whether the connection appears to be HTTP/1.1, has no message in progress, and `is_in_sample` is
+        None."""
         return (
             not (self._exchanges or self.undelivered_exchanges or self.non_http_counter or self._abandoned)
-            and self.sampled is None
+            and self.is_in_sample is None
             and self._requests.is_idle
             and self._responses.is_idle
         )

@@ -160,11 +160,9 @@ class Http2Filter(ProtocolFilter):
             self._calls.complete(stream.call, self._now, status=status)
         if not stream.cancelled_by_client:
             self.stats.current_second.record_request(stream.head, status, self._now - stream.started_at)
-            # `sampled` says whether the stream is in the share of clients that a fault selects. It is None if no fault
-            # that selects such a share has seen the stream.
-            if stream.sampled is not None:
+            if stream.is_in_sample is not None:
                 self.stats.current_second.record_sample_membership(
-                    stream.sampled, status, self._now - stream.started_at
+                    stream.is_in_sample, status, self._now - stream.started_at
                 )
             if stream.action is not None or (stream.call is not None and stream.call.affected_by):
                 self.stats.current_second.record_affected(stream.head)

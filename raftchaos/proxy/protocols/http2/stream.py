@@ -125,13 +125,13 @@ class Http2Stream:
         "closed",
         "delay_queues",
         "head",
+        "is_in_sample",
         "message_counters",
         "messages_since_action",
         "number",
         "offered_to_toxics",
         "request_ended_at",
         "response_header_blocks",
-        "sampled",
         "started_at",
         "status",
         "stream_id",
@@ -165,7 +165,7 @@ class Http2Stream:
         """The number of header blocks received from the server."""
         self.offered_to_toxics = False
         """Whether it is too late to offer the stream to toxics as a new request."""
-        self.sampled: bool | None = None
+        self.is_in_sample: bool | None = None
         """Whether the stream is in a fault's *sample*, the share of clients to which that fault is limited.
 
         The value is None if no fault with a sample has seen the stream.

@@ -250,7 +250,7 @@ class RedisAddressRewriter(AddressRewriter):
             self.report_problem("a client sent an invalid Redis command, so it may see the servers' real addresses")
 
     def _on_command(self, command: RedisCommand) -> None:
-        words = command.name, command.argument.lower()
+        words = command.name, command.first_argument.lower()
         if words in _TOPOLOGY_QUERIES:
             self._pending_queries.append((self._command_count, _TOPOLOGY_QUERIES[words]))
         elif command.name in _UNPAIRED_REPLY_COMMANDS or words == ("client", "reply"):

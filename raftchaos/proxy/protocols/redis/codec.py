@@ -39,7 +39,7 @@ class RedisCommand(Struct, frozen=True):
 
     name: str
     """The name in lowercase, such as `set`."""
-    argument: str
+    first_argument: str
     """The first argument, which is nearly always a key, or "" if there is none or it is very long."""
     options: tuple[bytes, ...] = ()
     """The next two arguments of the command CLIENT. Those of other commands are not read."""

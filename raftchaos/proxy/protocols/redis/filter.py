@@ -485,7 +485,7 @@ class RedisFilter(RequestResponseFilter):
             ProtocolError: After this command, replies can no longer be paired with commands.
         """
         name = request.name
-        if name in _UNPAIRED_REPLY_COMMANDS and (name != "client" or request.argument.lower() == "reply"):
+        if name in _UNPAIRED_REPLY_COMMANDS and (name != "client" or request.first_argument.lower() == "reply"):
             if name == "client":
                 raise ProtocolError
             raise ProtocolError(SUBSCRIBED_COUNTER)
@@ -493,7 +493,7 @@ class RedisFilter(RequestResponseFilter):
             self._expect_confirmations(request)
             return
         if name == "client":
-            self._latest_client_subcommand = request.argument[:_MAX_NAME_LENGTH].lower()
+            self._latest_client_subcommand = request.first_argument[:_MAX_NAME_LENGTH].lower()
             if self._latest_client_subcommand == "setinfo":
                 self._record_client_library(request.options)
         if name == "multi":
@@ -505,7 +505,9 @@ class RedisFilter(RequestResponseFilter):
             and not self.toxics
             and len(self._queued_commands) < _MAX_QUEUED_COMMANDS
         ):
-            self._queued_commands.append(RedisCommand(name[:_MAX_NAME_LENGTH], request.argument[:_MAX_ARGUMENT_LENGTH]))
+            self._queued_commands.append(
+                RedisCommand(name[:_MAX_NAME_LENGTH], request.first_argument[:_MAX_ARGUMENT_LENGTH])
+            )
         if name:
             self.command_timer.on_request(_display_name(name.encode()))
         # A fault can rewrite the reply to a query about the server's state, such as INFO.
