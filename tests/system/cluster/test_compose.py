@@ -17,6 +17,7 @@ from typing import Any, Final
 import pytest
 import yaml
 
+from raftchaos._version import VERSION
 from raftchaos.subprocesses.local_peer import responds_ok
 from tests.support.doc_pages import read_page, shell_commands
 from tests.support.paths import REPOSITORY_ROOT
@@ -24,7 +25,7 @@ from tests.support.processes.cluster_driver import wait_until
 from tests.support.terminal import UserTerminal, accepts_connections
 
 EXAMPLE: Final = REPOSITORY_ROOT / "examples" / "compose"
-PROGRAMS: Final = {"redis:7": "redis-server --port 6379 --save ''", "raftchaos": "raftchaos"}
+PROGRAMS: Final = {"redis:7": "redis-server --port 6379 --save ''", f"raftchaos:{VERSION}": "raftchaos"}
 """The entry point of each image. The service's command is appended to it."""
 PORTS: Final = {"redis": "6379", "chaos": "16379", "shop": "8080"}
 
