@@ -36,6 +36,7 @@ CHECK = DeploymentCheck(
     judge=judge,
     describe=describe,
     needs_reproduction=False,
+    judges_aftermath=True,
     judges_verification=True,
     required_option="--verify",
 )

@@ -121,7 +121,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 def _is_query_of_readers(write: Call, knowledge: Knowledge) -> bool:
     """Return whether a request that only reads makes the same HTTP call, which suggests that the call only reads."""
     readers = (other for other in knowledge.working_profiles if other.is_concurrent and not other.writes)
-    return traits_of(write.protocol).is_http and any(reader.distinct_call(write) for reader in readers)
+    may_be_query = traits_of(write.protocol).is_http and not write.idempotency_key_digest
+    return may_be_query and any(reader.distinct_call(write) for reader in readers)
 
 
 def _further_attempts(write: Call, history: History) -> list[Call]:

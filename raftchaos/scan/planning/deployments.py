@@ -111,7 +111,7 @@ def overall_need(dependency: str, knowledge: Knowledge) -> Need:
     if needs - {Need.UNUSED} == {Need.OPTIONAL}:
         return Need.OPTIONAL
     if any(traits_of(call.protocol).is_database for profile in profiles for call in profile.calls_to(dependency)):
-        needs.discard(Need.UNUSED)
+        needs -= {Need.UNUSED, Need.FALLBACK}
     return Need.REQUIRED if needs == {Need.REQUIRED} else Need.UNKNOWN
 
 

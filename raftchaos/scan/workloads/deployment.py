@@ -45,6 +45,7 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
         self.tracer = service.tracer
         self._service = service
         self._stopped_by = stopped_by
+        self._revisions: list[DeploymentHistory] = []
         self._timelines: dict[bytes, Sequence[TimelineEvent]] = {}
         self._plans = plan_trials(service.knowledge, sorted(self.tracer.clients), sequences)
         if isinstance(target, ServiceTarget):
@@ -70,11 +71,11 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
 
     def attempts_allowed(self, trial: DeploymentTrial) -> int:
         """Allow a second attempt, which knows the values that any start changes, or may have more luck in timing."""
-        return 2
+        verifier = self._service.verifier
+        return 2 if verifier is None or verifier.latest.is_good else 1  # A second history would replace the evidence.
 
     async def run(self, batch: Sequence[DeploymentTrial]) -> Sequence[DeploymentHistory]:
         (trial,) = batch
-        await self._verify(trial)  # Otherwise this trial would get the blame for the repetition of an earlier one.
         history = await self._run(trial, 0.0)
         self._timelines[trial.key] = self.tracer.timeline()
         return [replace(history, verification=await self._verify(trial))]
@@ -101,7 +102,9 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
                 return await self._stop.stop_during_request(trial)
 
     def judge(self, check: DeploymentCheck, history: DeploymentHistory) -> Judgment:
-        exemption = self._why_not_applicable(check, history.trial.site) or history.gap
+        exemption = self._why_not_applicable(check, history.trial.site)
+        if exemption is None and not check.judges_aftermath:
+            exemption = history.gap
         return exemption or check.judge(history, self._service.knowledge.settings)
 
     async def passes_control(self, history: DeploymentHistory) -> bool:
@@ -113,7 +116,16 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
         return True
 
     async def repeat(self, history: DeploymentHistory, grace_seconds: float) -> DeploymentHistory:
-        return await self._run(history.trial, grace_seconds)
+        repetition = await self._run(history.trial, grace_seconds)
+        verification = await self._verify(history.trial)
+        if verification is not None and verification.before.is_good and not verification.after.is_good:
+            self._revisions.append(replace(repetition, verification=verification))
+        return repetition
+
+    def take_revisions(self) -> Sequence[DeploymentHistory]:
+        revisions = self._revisions
+        self._revisions = []
+        return revisions
 
     def timelines(self, history: DeploymentHistory) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
         trial = history.trial

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.model.calls import Call
@@ -23,6 +23,8 @@ from raftchaos.scan.tracer import now
 
 _MAX_WORK_SECONDS: Final = 5.0
 """How long the writes that follow a response are watched."""
+_IDLE_PERIODS: Final = 2
+"""A write is taken for a heartbeat if it recurs in this many further periods of that length, without any request."""
 _MAX_SIGNAL_DELAY_SECONDS: Final = 0.3
 """The time in which accepted work begins, and makes the write that marks it as running."""
 
@@ -33,6 +35,8 @@ class _AcceptedWork(NamedTuple):
     writes: Sequence[Call]
     seconds: float
     """The time from the response to the last write."""
+    heartbeats: Collection[tuple[str, str]]
+    """The destinations of the periodic writes, which do not belong to the work."""
 
     def is_finished_by(self, writes: Sequence[Call]) -> bool:
         """Return whether the last write is among these as often as usual."""
@@ -120,8 +124,6 @@ class StopProcedure:
         is_waiting = is_held and not send.has_ended
         if is_waiting and sends_signal:
             await self._signal()
-            # Finding the processes takes time, in which the client may have given up and responded.
-            is_waiting = send.response().outcome.status is None
         await sends.wait([send], max(release_at - now(), hold_seconds / 2))
         await tracer.revert_all()
         return send if is_waiting else None
@@ -155,10 +157,12 @@ class StopProcedure:
         restarted_at = now()
         await tracer.refresh()
         resources = set(map(resource_of, work.writes))
-        destinations = set(map(_destination, work.writes))
 
         def was_written() -> bool:
-            return not destinations.isdisjoint(map(_destination, self._writes_since(signaled_at)))
+            return any(
+                resource_of(write) in resources and _destination(write) not in work.heartbeats
+                for write in self._writes_since(signaled_at)
+            )
 
         if not was_written():
             if work.is_finished_by(self._writes_since(sent_at)):
@@ -190,14 +194,15 @@ class StopProcedure:
         await self._service.send(name)
         responded_at = now()
         await self._tracer.watch(work_seconds)
-        idle_since = now()
-        if self._writes_since(responded_at):  # Writes that go on without a request are periodic ones.
-            await self._tracer.watch(work_seconds)
-        heartbeats = set(map(_destination, self._writes_since(idle_since)))
+        heartbeats = set(map(_destination, self._writes_since(responded_at)))
+        for _ in range(_IDLE_PERIODS):
+            idle_since = now()
+            await self._tracer.watch(work_seconds if heartbeats else 0.0)
+            heartbeats &= set(map(_destination, self._writes_since(idle_since)))
         writes = [write for write in self._writes_since(sent_at) if _destination(write) not in heartbeats]
         if not writes or writes[-1].started_at <= responded_at:
             return None
-        return _AcceptedWork(writes, writes[-1].started_at - responded_at)
+        return _AcceptedWork(writes, writes[-1].started_at - responded_at, heartbeats)
 
     def _writes_since(self, start: float) -> list[Call]:
         """Return the stored writes, without those whose names suggest that they may be lost."""
