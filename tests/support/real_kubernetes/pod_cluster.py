@@ -23,6 +23,7 @@ from typing import Final
 
 import yaml
 
+from raftchaos._version import VERSION
 from raftchaos.faults.network import netns
 from raftchaos.faults.process.pods import pod_pids
 from raftchaos.faults.process.procfs import oldest_pid
@@ -119,7 +120,7 @@ class PodCluster(Kubectl):
 
     def install_with_helm(self, image: str = images.RAFTCHAOS_IMAGE) -> None:
         """Install raftchaos with Helm, and wait until all its pods are ready."""
-        helm_commands = _commands_of("Install with Helm").replace("REGISTRY/raftchaos", image)
+        helm_commands = _commands_of("Install with Helm").replace(f"REGISTRY/raftchaos:{VERSION}", image)
         self._run_script(_commands_of("Install").replace(_KUSTOMIZE_COMMAND, helm_commands))
 
     def upgrade_with_helm(self, image: str) -> None:
