@@ -39,13 +39,13 @@ from raftchaos.faults.network import netns as network_netns
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 from raftchaos.faults.network.nftables import install_rules
 from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
-from raftchaos.faults.network.sock_diag import PROXY_SOCKET_MARK
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.identity import pod_certificates
 from raftchaos.model.kubelet_probes import KubeletProbe
 from raftchaos.model.state.resolved import Pod
 from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
 from raftchaos.network.address import HTTPS_PREFIX, format_address, parse_service
+from raftchaos.network.redirect import PROXY_SOCKET_MARK
 from raftchaos.system.threads import run_blocking
 
 _MANGLE_PRIORITY: Final = -150

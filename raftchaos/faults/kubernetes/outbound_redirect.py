@@ -23,9 +23,10 @@ from raftchaos.faults.network import sock_diag
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
 from raftchaos.faults.network.ruleset import Network
-from raftchaos.faults.network.sock_diag import PROXY_SOCKET_MARK, TcpSocket
+from raftchaos.faults.network.sock_diag import TcpSocket
 from raftchaos.model.state.coverage import MissCause
 from raftchaos.model.state.resolved import Pod
+from raftchaos.network.redirect import REDIRECT_PRIORITY, new_connections, own_connections, redirect_to, to_port
 from raftchaos.system.threads import run_blocking
 
 KUBELET_PODS_DIRECTORY = Path("/var/lib/kubelet/pods")
@@ -35,11 +36,6 @@ _PRIORITY_BEFORE_MESH = -150
 """The priority of the chain that runs before a service mesh's NAT rules.
 
 This chain makes the proxy's own connections bypass the mesh's sidecar.
-"""
-_PRIORITY_AFTER_MESH = -50
-"""The priority of the redirect chain, which runs after a service mesh's NAT rules.
-
-The mesh's sidecar thus receives a connection before the proxy does, so the sidecar's policies still apply.
 """
 _DRAIN_TIMEOUT_SECONDS: Final = 1.0
 """How long to wait for busy connections to become idle."""
@@ -82,13 +78,10 @@ def add_rules(builder: NftScriptBuilder, port: int, proxy_port: int) -> None:
     """Add rules that redirect new connections for `port` of any remote host to the local `proxy_port`."""
     # The chain `pass` translates the proxy's own connections to their unchanged destination, so that the mesh's NAT
     # rules skip them. The chain `turn` redirects the pod's connections until the set `live` expires.
-    bypass_mesh = [f"meta mark {PROXY_SOCKET_MARK} dnat {family} to {family} daddr" for family in ("ip", "ip6")]
+    bypass_mesh = [f"{own_connections().text} dnat {family} to {family} daddr" for family in ("ip", "ip6")]
     builder.add_chain("pass", bypass_mesh, base_chain_spec("nat", "output", _PRIORITY_BEFORE_MESH))
-    # Match only SYN packets, so that existing connections are not redirected. If connection tracking was off until now,
-    # the kernel would otherwise treat them as new.
-    new_connection = f'oifname != "lo" tcp dport {port} tcp flags & (syn | ack) == syn'
-    redirect = f"meta nfproto @{builder.qualified_name('live')} {new_connection} redirect to :{proxy_port}"
-    builder.add_chain("turn", [redirect], base_chain_spec("nat", "output", _PRIORITY_AFTER_MESH))
+    redirect = new_connections(builder.qualified_name("live")) + to_port(port) + redirect_to(proxy_port)
+    builder.add_chain("turn", [redirect.text], base_chain_spec("nat", "output", REDIRECT_PRIORITY))
 
 
 async def existing_connections(netns: NetNamespace, port: int) -> list[TcpSocket]:

@@ -16,9 +16,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.faults.network.netlink import parse_attributes, parse_messages
 from raftchaos.faults.network.netns import COMMAND_TIMEOUT_SECONDS, CommandError
-
-PROXY_SOCKET_MARK: Final = 0x72616670
-"""The mark (SO_MARK) on the sockets of the raftchaos proxy that intercepts a pod's outgoing connections."""
+from raftchaos.network.redirect import PROXY_SOCKET_MARK
 
 _IN_FLIGHT_SECONDS: Final = 0.25
 """Data that arrives this soon after a point in time may have been on its way already, so it does not show later use."""

@@ -25,15 +25,12 @@ from raftchaos import limits
 from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.network.address import parse_service
 from raftchaos.network.forward_proxy import ForwardProxy
+from raftchaos.network.redirect import destination_before_nat
 from raftchaos.system.portability import nonblocking_unix_socket, short_socket_path
 
 _SIOCGSKNS: Final = 0x894C
 """The ioctl that returns a descriptor for the network namespace of a socket (linux/sockios.h)."""
 _CLONE_NEWNET: Final = 0x4000_0000
-_SO_ORIGINAL_DST: Final = 80
-"""The socket option for the destination before NAT (linux/netfilter_ipv4.h). IPv6 uses the same number."""
-_SOCKADDR_IN_BYTES: Final = 16
-_SOCKADDR_IN6_BYTES: Final = 28
 _FULL_BACKLOG_RETRY_SECONDS: Final = 0.01
 
 AddressCheck = Callable[[Sequence[AddrInfoType]], Awaitable[None]]
@@ -152,7 +149,7 @@ async def open_original_destination(client: socket.socket, port: int, *, outgoin
         OSError: The destination is unreachable, or the client connected to the proxy's own port.
         TimeoutError: Connecting took longer than `limits.PROXY_CONNECT_TIMEOUT`.
     """
-    destination = _destination_before_nat(client) if outgoing else client.getsockname()
+    destination = destination_before_nat(client) if outgoing else client.getsockname()
     _, destination_port, *_ = destination
     if destination_port != port:  # The client was not redirected, so the proxy would connect to itself.
         raise ConnectionRefusedError("the client connected directly to the proxy's own port")
@@ -165,17 +162,6 @@ async def open_original_destination(client: socket.socket, port: int, *, outgoin
         async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
             await asyncio.get_running_loop().sock_connect(sock, destination)
     return sock
-
-
-def _destination_before_nat(client: socket.socket) -> tuple[str, int]:
-    """Return the address to which a client connected before NAT, in the family of its socket. Raises OSError."""
-    # NAT redirects IPv4 clients to 127.x.x.x, which a dual-stack socket reports with the prefix "::ffff:".
-    mapped_prefix, ipv4_loopback, _ = client.getsockname()[0].partition("127.")
-    if not ipv4_loopback:
-        sockaddr = client.getsockopt(socket.IPPROTO_IPV6, _SO_ORIGINAL_DST, _SOCKADDR_IN6_BYTES)
-        return socket.inet_ntop(socket.AF_INET6, sockaddr[8:24]), int.from_bytes(sockaddr[2:4])
-    sockaddr = client.getsockopt(socket.IPPROTO_IP, _SO_ORIGINAL_DST, _SOCKADDR_IN_BYTES)
-    return mapped_prefix + socket.inet_ntoa(sockaddr[4:8]), int.from_bytes(sockaddr[2:4])
 
 
 def _socket_in_namespace_of(other: socket.socket) -> socket.socket:
