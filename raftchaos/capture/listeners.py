@@ -141,12 +141,14 @@ def refuses_at_once(address: str) -> bool:
 
 def is_local_host(host: str) -> bool:
     """Return whether an IP address belongs to this machine. No packet is sent."""
-    if host.startswith("127.") or host == "::1":
-        return True
+    return host.startswith("127.") or host == "::1" or source_host(host) == host
+
+
+def source_host(host: str) -> str:
+    """Return the address from which this machine would reach an IP address, or an empty string if it cannot."""
     try:
         with socket.socket(family_of(host), socket.SOCK_DGRAM) as probe:
             probe.connect((host, 1))
-            source_host: str = probe.getsockname()[0]
+            return str(probe.getsockname()[0])
     except OSError:  # There is no route to it.
-        return False
-    return source_host == host
+        return ""

@@ -60,6 +60,8 @@ _INTERPRETERS: Final = re.compile(r"(python|pypy|ruby|perl|node|java|beam)[.\w]*
 _CONTAINER_FORWARDER: Final = "docker-proxy"
 _CONTAINER_ENGINE: Final = "dockerd"
 _CONTAINER_API_PORTS: Final = (2375, 2376)
+_TESTCONTAINERS_REAPER: Final = "ryuk"
+"""It removes all containers of a test run when its connection breaks."""
 _DNS_PORT: Final = 53
 _WEB_PORTS: Final = (80, 443)
 _AMBIGUOUS_SERVICE: Final = "S3"
@@ -88,6 +90,11 @@ class Program:
         """The well-known service that the program provides, or an empty string."""
         return service_for_server(self.names, self.arguments)
 
+    @property
+    def is_tunnel(self) -> bool:
+        """Whether the program is known to forward connections to other machines."""
+        return self.matches(_TUNNEL_PROGRAMS)
+
     def matches(self, pattern: re.Pattern[str]) -> bool:
         """Return whether one of the program's names matches."""
         return any(pattern.fullmatch(name) for name in self.names)
@@ -99,6 +106,19 @@ class Program:
     def option(self, name: str) -> str:
         """Return the argument that follows an option, or an empty string."""
         return dict(zip(self.arguments, self.arguments[1:], strict=False)).get(name, "")
+
+
+@dataclass(frozen=True, slots=True)
+class ContainerPort:
+    """A port inside a container on this machine."""
+
+    name: str
+    """The container's Compose service, or else its image. Unlike its own name, that is the same in each run."""
+    port: int
+    program: Program
+    container_id: str = ""
+    session: str = ""
+    """The run of Testcontainers that has started it, if any."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +144,8 @@ class Destination:
     """Whether the command has started the owner."""
     is_command: bool = False
     """Whether the owner is the command itself."""
+    container: ContainerPort | None = None
+    """Where the address leads, if an engine on this machine says that it belongs to a container."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,7 +165,8 @@ def decide(destination: Destination) -> ProxyDecision | UntouchedReason:
     if reason is not None and not (destination.named_as and reason in OVERRIDABLE_REASONS):
         return reason
     service = _identify_service(destination)
-    may_move = bool(service) and (destination.is_descendant or is_container(destination))
+    is_started_anew = destination.is_descendant or is_container(destination)
+    may_move = destination.container is not None or (bool(service) and is_started_anew)
     return ProxyDecision(_choose_name(destination, service), service, may_move)
 
 
@@ -156,6 +179,10 @@ def _find_objection(destination: Destination) -> UntouchedReason | None:
     owner = destination.owner
     if destination.port == _DNS_PORT:
         return UntouchedReason.SYSTEM_SOCKET
+    if (container := destination.container) is not None:
+        if container.name == _TESTCONTAINERS_REAPER:
+            return UntouchedReason.SYSTEM_SOCKET
+        return UntouchedReason.TUNNEL if container.program.is_tunnel else None
     if not destination.is_local:
         return UntouchedReason.REMOTE
     if owner is not None and (reason := _object_to_owner(destination, owner)) is not None:
@@ -168,7 +195,7 @@ def _find_objection(destination: Destination) -> UntouchedReason | None:
 
 
 def _object_to_owner(destination: Destination, owner: Program) -> UntouchedReason | None:
-    if owner.matches(_TUNNEL_PROGRAMS):
+    if owner.is_tunnel:
         return UntouchedReason.TUNNEL
     if _is_raftchaos(owner):
         return UntouchedReason.RAFTCHAOS
@@ -191,7 +218,7 @@ def _is_evidently_a_server(destination: Destination) -> bool:
     if is_container(destination):
         return True
     programs = destination.possible_owners
-    tunnels = [program for program in programs if program.matches(_TUNNEL_PROGRAMS)]
+    tunnels = [program for program in programs if program.is_tunnel]
     if not tunnels:
         # Without any candidate, the owner is in another container, as the tunnel in a pod's sidecar is.
         return any(not program.matches(_SYSTEM_PROGRAMS) for program in programs)
@@ -202,6 +229,8 @@ def _is_evidently_a_server(destination: Destination) -> bool:
 
 def _container_port(destination: Destination) -> int | None:
     """Return the port inside the container, if the destination is a port that Docker has published."""
+    if destination.container is not None:
+        return destination.container.port
     # Without its forwarding process, Docker itself holds each published port, and a DNAT rule does the rest.
     is_engine = destination.owner is not None and _CONTAINER_ENGINE in destination.owner.names
     if is_engine and not destination.path and destination.port not in _CONTAINER_API_PORTS:
@@ -231,6 +260,8 @@ def _usual_service(destination: Destination) -> str:
 
 
 def _identify_service(destination: Destination) -> str:
+    if destination.container is not None and destination.container.program.service:
+        return destination.container.program.service
     if destination.owner is not None and destination.owner.service:
         return destination.owner.service
     if service := _hidden_service(destination):
@@ -250,6 +281,8 @@ def _choose_name(destination: Destination, service: str) -> str:
         return format_address(destination.named_as, destination.port)
     if service:
         return service.lower().replace(" ", "-")
+    if destination.container is not None:
+        return f"{destination.container.name}:{destination.container.port}"
     if destination.path:
         return PurePosixPath(destination.path.lstrip("\0")).stem or "socket"
     return format_address("localhost" if is_loopback(destination.host) else destination.host, destination.port)

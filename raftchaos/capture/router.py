@@ -16,6 +16,7 @@ from weakref import WeakValueDictionary
 
 from raftchaos.capture import policy
 from raftchaos.capture.addresses import canonical_host, split_address
+from raftchaos.capture.containers import find_container_port
 from raftchaos.capture.hosts import HostPattern, HostResolver, Prober, Reachability
 from raftchaos.capture.https import HttpsPlan, https_upstream
 from raftchaos.capture.listeners import Listener, ListenerTable, is_local_host
@@ -47,7 +48,7 @@ _PEER_RETRY_SECONDS: Final = 15.0
 _MAX_UNTOUCHED_PER_REASON: Final = 50
 """The limit applies to each reason, so that the many ports of a test suite do not displace a remote database."""
 _MAX_CACHED_OWNERS: Final = 256
-_DATABASE_PROTOCOLS: Final[dict[str, DatabaseProtocol]] = {"PostgreSQL": "postgresql", "MySQL": "mysql"}
+DATABASE_PROTOCOLS: Final[dict[str, DatabaseProtocol]] = {"PostgreSQL": "postgresql", "MySQL": "mysql"}
 _LOCALHOST: Final = frozenset({"127.0.0.1", "::1"})
 _NO_PROXY: Final = Route(reason=UntouchedReason.NO_PROXY)
 
@@ -74,6 +75,26 @@ CaptureEvent = CapturedDependency | UntouchedDestination
 """The first connection to a dependency or to an untouched destination."""
 
 
+class UntouchedCounter:
+    """The number of connections without a proxy, by destination and reason."""
+
+    def __init__(self, on_event: Callable[[CaptureEvent], None]) -> None:
+        self._counts: Counter[tuple[str, UntouchedReason]] = Counter()
+        self._on_event = on_event
+
+    def record(self, destination: str, reason: UntouchedReason) -> None:
+        """Count a connection, and report the first one to each destination."""
+        if (destination, reason) not in self._counts:
+            if sum(known_reason == reason for _, known_reason in self._counts) >= _MAX_UNTOUCHED_PER_REASON:
+                return
+            self._on_event(UntouchedDestination(destination, reason, 1))
+        self._counts[destination, reason] += 1
+
+    def destinations(self) -> tuple[UntouchedDestination, ...]:
+        """Return the destinations in the order of their first connections."""
+        return tuple(UntouchedDestination(address, reason, count) for (address, reason), count in self._counts.items())
+
+
 class Router:
     """Chooses the routes for the commands of one `Capture`, and records the results."""
 
@@ -87,8 +108,7 @@ class Router:
     ) -> None:
         self.dependencies: dict[str, CapturedDependency] = {}
         """The dependencies by the name of their proxy."""
-        self.untouched: Counter[tuple[str, UntouchedReason]] = Counter()
-        """The number of connections by destination and reason."""
+        self.untouched = UntouchedCounter(on_event)
         self._client = client
         self._proxies = proxies
         self._hosts = hosts
@@ -150,11 +170,7 @@ class Router:
 
     def record_untouched(self, destination: str, reason: UntouchedReason) -> None:
         """Count a connection that got no proxy."""
-        if (destination, reason) not in self.untouched:
-            if sum(known_reason == reason for _, known_reason in self.untouched) >= _MAX_UNTOUCHED_PER_REASON:
-                return
-            self._on_event(UntouchedDestination(destination, reason, 1))
-        self.untouched[destination, reason] += 1
+        self.untouched.record(destination, reason)
 
     async def route(self, address: str) -> Route:
         """Return where a connection to an address goes."""
@@ -264,7 +280,8 @@ class Router:
             destination = policy.Destination(path=path)
         else:
             host, port = split_address(address)
-            destination = policy.Destination(host, port, is_local=is_local_host(host))
+            container = await asyncio.to_thread(find_container_port, address)
+            destination = policy.Destination(host, port, is_local=is_local_host(host), container=container)
         if not destination.is_local and not self._named_as(address) and self._find_configured_proxy(address) is None:
             await self._resolver.refresh()
         exact_hosts = (pattern for pattern in self._hosts if pattern.port is not None or destination.path)
@@ -307,17 +324,18 @@ class Router:
         self, address: str, destination: policy.Destination, decision: policy.ProxyDecision
     ) -> ProxyView:
         """Return the temporary proxy for a dependency, and create it if necessary."""
-        upstream = address if destination.is_local else format_address(destination.named_as, destination.port)
+        is_here = destination.is_local or destination.container is not None
+        upstream = address if is_here else format_address(destination.named_as, destination.port)
         if (proxy := self._proxies.get(upstream)) is not None:
             return proxy
         async with self._waiting_for_peer(), self._creation_locks.setdefault(decision.name, asyncio.Lock()):
             proxy = self._proxies.get(upstream) or await self._find_proxy_of_same_server(address, destination)
             if proxy is not None:
                 return proxy
-            if (name := self._find_vacant_proxy(destination, decision)) is not None:
+            if (name := await self._find_vacant_proxy(destination, decision)) is not None:
                 proxy = await self._proxies.redirect(name, upstream)
             else:
-                database = "" if self._verifies_database_tls else _DATABASE_PROTOCOLS.get(decision.service, "")
+                database = "" if self._verifies_database_tls else DATABASE_PROTOCOLS.get(decision.service, "")
                 proxy = await self._proxies.open(decision.name, upstream, database=database)
             self._decisions[proxy.name] = decision
             self._record_dependency(proxy)
@@ -348,15 +366,26 @@ class Router:
                 return proxy
         return None
 
-    def _find_vacant_proxy(self, destination: policy.Destination, decision: policy.ProxyDecision) -> str | None:
+    async def _find_vacant_proxy(self, destination: policy.Destination, decision: policy.ProxyDecision) -> str | None:
         """Return the name of the proxy that an earlier, now stopped instance of this server had, if there is one."""
         if not decision.may_move:
             return None
         for proxy in self._open_proxies():
             is_same_kind = (unix_socket_name(proxy.upstream) is not None) == bool(destination.path)
-            if is_same_kind and self._decisions[proxy.name] == decision and not self._listeners.find(proxy.upstream):
+            if is_same_kind and self._decisions[proxy.name] == decision and await self._is_vacant(proxy, destination):
                 return proxy.name
         return None
+
+    async def _is_vacant(self, proxy: ProxyView, successor: policy.Destination) -> bool:
+        if successor.container is not None:
+            earlier = await asyncio.to_thread(find_container_port, proxy.upstream)
+            if earlier is not None:
+                # Testcontainers removes a container only some seconds after its run.
+                is_of_earlier_run = earlier.session not in ("", successor.container.session)
+                return is_of_earlier_run or earlier.container_id == successor.container.container_id
+            if not _connectable_address(proxy.upstream):
+                return True
+        return not self._listeners.find(proxy.upstream)
 
     async def _route_through(self, proxy: ProxyView, *, is_reusable: bool) -> Route:
         listen = proxy.listen if proxy.temporary else _connectable_address(proxy.listen)

@@ -61,8 +61,7 @@ class Capture:
     @property
     def untouched(self) -> tuple[UntouchedDestination, ...]:
         """The destinations whose connections got no proxy."""
-        counts = {} if self._router is None else self._router.untouched
-        return tuple(UntouchedDestination(address, reason, count) for (address, reason), count in counts.items())
+        return () if self._router is None else self._router.untouched.destinations()
 
     async def start(self, command: Sequence[str], options: ProcessOptions | None = None) -> SupervisedProcess:
         """Start a command, and capture its connections and those of its descendants.

@@ -109,7 +109,9 @@ class Namespace(SpecModel):
         Annotated[int, Meta(ge=1, le=_MAX_PID)] | None,
         "ID of a process in the namespace, such as the first process of a container.",
     ] = None
-    container: Annotated[Word | None, "Name of a container on this host, or at least 12 characters of its ID."] = None
+    container: Annotated[
+        Word | None, "Name of a container or Compose service on this host, or at least 12 characters of its ID."
+    ] = None
 
     def validate(self) -> Violation | None:
         if len(self.to_document()) != 1:

@@ -76,7 +76,8 @@ class ProcessSelection(Parameters):
     ] = None
     container: Annotated[
         Word | None,
-        "Selects all processes of a container: the name of a Docker or Podman container on this host, or at least 12 "
+        "Selects all processes of a container: the name of a Docker or Podman container or of a Compose service "
+        "on this host, or at least 12 "
         "characters of any container's ID.",
     ] = None
 

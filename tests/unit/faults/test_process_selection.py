@@ -174,7 +174,7 @@ def engine(data_dir: Path) -> Iterator[str]:
 
 
 def test_a_container_name_is_resolved_through_the_engine(engine: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert containers.list_engine_containers(engine) == {"web": CONTAINER_ID}
+    assert containers.list_engine_containers(engine) == [containers.RunningContainer(CONTAINER_ID, ("web",))]
     monkeypatch.setattr(containers, "ENGINE_SOCKETS", (engine,))
     groups = {10: f"0::/system.slice/docker-{CONTAINER_ID}.scope", 11: "0::/"}
     monkeypatch.setattr(containers, "read_cgroup_file", lambda pid: groups.get(pid))

@@ -9,7 +9,7 @@ import pytest
 
 from raftchaos.identity.certificates import create_server_certificate
 from raftchaos.subprocesses.host_override import _override_hosts
-from raftchaos.subprocesses.trust_stores import _extend_java_keystore
+from raftchaos.subprocesses.trust_stores import extend_java_keystore
 from tests.support.requirements import require_programs
 
 _QUICK_JVM_START = ("-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC")
@@ -46,7 +46,7 @@ def test_java_reads_its_store_with_and_without_the_usual_password(tmp_path: Path
         return subprocess.run(command, input="\n", capture_output=True, text=True, timeout=60, check=True).stdout
 
     keytool("-importcert", "-noprompt", "-storetype", before, "-alias", "first", "-file", str(file))
-    store.write_bytes(_extend_java_keystore(store.read_bytes(), public, second))
+    store.write_bytes(extend_java_keystore(store.read_bytes(), public, second))
     for password in (True, False):
         listing = keytool("-list", password=password)
         assert "contains 2 entries" in listing
