@@ -15,7 +15,9 @@ from raftchaos.capture.process import ProcessOptions, SupervisedProcess
 from raftchaos.capture.router import CapturedDependency, CaptureEvent
 from raftchaos.capture.session import Capture
 from raftchaos.capture.supervisor import FORWARDED_SIGNALS, become_subreaper
+from raftchaos.cli.compose_options import STEP_DESCRIPTIONS
 from raftchaos.client import Client
+from raftchaos.compose.options import ComposeOptions, ComposeStep
 from raftchaos.model.untouched import OVERRIDABLE_REASONS, UntouchedReason, describe_untouched
 
 _SIGNAL_EXIT_BASE: Final = 128
@@ -44,6 +46,22 @@ async def run_captured(client: Client, program: Sequence[str], hosts: Sequence[s
             forwarding.cancel()
 
 
+async def run_compose_service(
+    client: Client, options: ComposeOptions, hosts: Sequence[str], ca_files: Sequence[Path]
+) -> int:
+    """Run a Compose service under capture until a signal arrives or it exits for good, and return its exit code."""
+    from raftchaos.cli.runner import cancel_on_signal
+    from raftchaos.compose.project import Project
+    from raftchaos.compose.session import ComposeCapture
+
+    async def run() -> int:
+        capture = ComposeCapture(client, await Project.load(options), hosts, ca_files, _print_event)
+        async with capture.running(checks_health=True):
+            return await capture.serve()
+
+    return await cancel_on_signal(run())
+
+
 async def _forward_signals(signals: asyncio.Queue[int], process: SupervisedProcess) -> None:
     while True:
         process.forward_signal(await signals.get())
@@ -70,8 +88,10 @@ def note(message: str) -> None:
         print(f"raftchaos: {message}\n", end="", file=sys.stderr, flush=True)
 
 
-def _print_event(event: CaptureEvent) -> None:
-    if isinstance(event, CapturedDependency):
+def _print_event(event: CaptureEvent | ComposeStep) -> None:
+    if isinstance(event, ComposeStep):
+        note(STEP_DESCRIPTIONS[event])
+    elif isinstance(event, CapturedDependency):
         if event.is_temporary:  # The user already knows the names of the other proxies.
             note(f'connections to {event.address} go through the proxy "{event.proxy}"')
     elif event.reason not in _UNREMARKABLE_REASONS:

@@ -270,8 +270,10 @@ def check_report(file: Path, report_format: str | None = None) -> None:
     """Raise `UsageError` if a report cannot be written to `file`. Call this before the experiment starts."""
     if report_format is None:
         format_for_path(file)
-    if file.is_dir() or not file.parent.is_dir():
+    if os.path.isdir(file) or not os.path.isdir(file.parent):
         raise UsageError(f"{file} cannot be written: it is a folder, or the folder {file.parent} does not exist")
+    if not os.access(file if os.path.exists(file) else file.parent, os.W_OK):
+        raise UsageError(f"{file} cannot be written: it is read-only for this user", hint="name another file")
 
 
 def report_text(reports: Sequence[TaskReport | ScanReport | MissingReport], report_format: str) -> str:

@@ -15,7 +15,9 @@ from raftchaos.errors import UsageError
 
 DEFAULT_CONFIG: Final = Path("chaos/scan.yaml")
 COMMAND_KEY: Final = "command"
-_COMMAND_LINE_ONLY: Final = frozenset({"config", "peer", "insecure", "output", "replay", "dry-run", "update-accepted"})
+_COMMAND_LINE_ONLY: Final = frozenset(
+    {"config", "peer", "insecure", "output", "replay", "dry-run", "docker-host", "update-accepted"}
+)
 """The options that concern a single run. A saved `peer` could also send the user's token to someone else."""
 
 
@@ -27,7 +29,8 @@ class CommandWithConfig(click.Command):
             typed = click.Context(self, parent=ctx.parent, **self.context_settings)
             typed.info_name = ctx.info_name
             super().parse_args(typed, list(args))
-            file = typed.params["config"] or (None if typed.params["program"] else _project_config())
+            has_subject = typed.params["program"] or typed.params["compose"]
+            file = typed.params["config"] or (None if has_subject else _project_config())
             if file is not None:
                 ctx.default_map = {**_read_defaults(file, ctx), "config": str(file)}
         return super().parse_args(ctx, args)

@@ -24,7 +24,18 @@ _OMITTED_OPTIONS: Final = frozenset(
     {"replay", "reports", "accepted", "update_accepted", "fail_on", "output", "program"}
 )
 _PUBLIC_OPTIONS: Final = frozenset(
-    {"checks", "skipped_checks", "trials", "hosts", "proxies", "included", "excluded", "stop_signal"}
+    {
+        "checks",
+        "skipped_checks",
+        "trials",
+        "hosts",
+        "proxies",
+        "included",
+        "excluded",
+        "stop_signal",
+        "compose",
+        "compose_options",
+    }
 )
 """The options whose values the report shows anyway."""
 _PLAIN_REQUEST: Final = re.compile(r"([A-Z]+ )?(https?://)?[\w.:-]*(/[\w./-]*)?( \{\})?")

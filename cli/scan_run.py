@@ -9,9 +9,11 @@ from typing import TYPE_CHECKING, Final, assert_never
 
 import click
 
+from raftchaos.cli.compose_options import STEP_DESCRIPTIONS
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import duration_seconds
 from raftchaos.cli.views.output import print_note
+from raftchaos.compose.options import ComposeStep
 
 if TYPE_CHECKING:
     from raftchaos.scan.plan import ScanNotice, ScanPlan
@@ -65,7 +67,7 @@ def run_scan(
     from raftchaos.cli.local_peer import temporary_peer
 
     project_files = [] if plan.application is None else [plan.application.file]
-    with temporary_peer(peers, project_files, needs_proxies=bool(plan.proxies) or not plan.command) as addresses:
+    with temporary_peer(peers, project_files, needs_proxies=bool(plan.proxies) or not plan.starts_program) as addresses:
         from raftchaos.scan.workflow import Scan
 
         scan = Scan(plan)
@@ -127,5 +129,7 @@ def _describe_notice(notice: ScanNotice) -> str:
             )
         case plan.TeardownFailed(test):
             return f"note: the teardown of {test} failed, and may have left data behind."
+        case ComposeStep():
+            return STEP_DESCRIPTIONS[notice]
         case _:
             assert_never(notice)

@@ -298,6 +298,11 @@ def sanitize_name(text: str) -> str:
     return re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")[: limits.MAX_NAME_LENGTH].strip("-")
 
 
+def state_home() -> Path:
+    """Return the user's XDG state directory. Raises `HostEnvironmentError` if the user has no home directory."""
+    return absolute_path(os.environ.get("XDG_STATE_HOME") or "~/.local/state")
+
+
 def default_data_dir(name: str, project_config: Path | None = None) -> Path:
     """Return the default data directory of a peer, which lies in the user's XDG state directory.
 
@@ -306,12 +311,11 @@ def default_data_dir(name: str, project_config: Path | None = None) -> Path:
     Raises:
         HostEnvironmentError: The user has no home directory.
     """
-    state_home = os.environ.get("XDG_STATE_HOME") or "~/.local/state"
     folder_name = name
     if project_config is not None:
         digest = hashlib.sha256(os.fsencode(os.path.realpath(project_config))).hexdigest()
         folder_name += f"@{digest[:_PROJECT_DIGEST_DIGITS]}"
-    return absolute_path(state_home) / "raftchaos" / folder_name
+    return state_home() / "raftchaos" / folder_name
 
 
 def find_local_data_dir() -> Path:

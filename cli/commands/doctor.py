@@ -14,9 +14,11 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from raftchaos.cli.compose_options import parse_compose_options, with_compose_options
 from raftchaos.cli.contexts import credentials_for, require_addresses
 from raftchaos.cli.options import client_options, is_peer_named
 from raftchaos.cli.views.output import colorize, escape, show, table
+from raftchaos.compose.options import ComposeOptions, has_compose_file
 from raftchaos.config import peer_settings, read_config
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, Unreachable
 from raftchaos.identity.unix_socket import find_socket, local_peers
@@ -37,8 +39,9 @@ _AFFECTED_WITHOUT_PEER: Final = ("commands that contact it",)
     type=click.Path(path_type=Path),
     help="Config file of the peer to check for; default: the default settings.",
 )
+@with_compose_options
 @client_options
-def command(config: Path | None, peers: str, output: str) -> int:
+def command(config: Path | None, compose: str, compose_options: str, docker_host: str, peers: str, output: str) -> int:
     """Check whether a peer can run on this machine, and show what does not work and how to fix it. Changes nothing.
 
     The checks run as the current user; root can inject more faults. The exit code is 0 if a peer can run here and the
@@ -48,9 +51,11 @@ def command(config: Path | None, peers: str, output: str) -> int:
     Examples:
       raftchaos doctor
       raftchaos doctor --config chaos/peer.yaml
+      raftchaos doctor --compose shop
     """
     from raftchaos.onboarding.preflight import Check, check_disk, check_machine
 
+    service = parse_compose_options(compose, compose_options, docker_host)
     config_values = read_config(config) if config is not None else {}
     try:
         settings = peer_settings({}, config_values, config)
@@ -76,6 +81,8 @@ def command(config: Path | None, peers: str, output: str) -> int:
     checks = [] if uses_other_data_dir else [disk_check]
     checks += check_machine(settings, running=peer_is_running)
     checks += peer_checks
+    if service is not None or has_compose_file():
+        checks.append(asyncio.run(_check_compose(service or ComposeOptions())))
     rows = table("check", "", "found", "does not work", "how to fix it", no_wrap=["check", ""])
     for check in checks:
         if check.state != "ok":
@@ -88,6 +95,26 @@ def command(config: Path | None, peers: str, output: str) -> int:
     data = {"usable": not any_failed, "checks": [check._asdict() for check in checks]}
     show(output, data, f"ok: {escape(passed_names)}", rows)
     return HostEnvironmentError.spec.exit_code if any_failed else 0
+
+
+async def _check_compose(options: ComposeOptions) -> Check:
+    """Make the checks that precede a scan with `--compose`. A problem is a failure only if a service is named."""
+    from raftchaos.compose.project import Project
+    from raftchaos.compose.session import running_originals
+    from raftchaos.compose.sidecar_client import check_sidecar, sidecar_image
+    from raftchaos.onboarding.preflight import Check
+
+    name = "Docker Compose"
+    try:
+        project = await Project.load(options)
+        await running_originals(project)
+        if await project.engine.docker.image_config(sidecar_image()) is None:
+            found = "the engine's kernel was not checked, because the sidecar's image is missing"
+            return Check(name, "limited", found, ("--compose without a registry",), f"docker pull {sidecar_image()}")
+        await check_sidecar(project.engine.docker)
+    except RaftchaosError as error:
+        return Check(name, "failed" if options.service else "limited", error.message, ("--compose",), str(error.hint))
+    return Check(name, "ok", f"the project {project.name}, on Docker {project.engine.version}")
 
 
 async def _check_peers(peers: Sequence[str], required: bool, start_command: str) -> list[Check]:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NoReturn
 
 import click
 
+from raftchaos.cli.compose_options import parse_compose_options, with_compose_options
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import peer_option
 from raftchaos.errors import UsageError
@@ -34,7 +35,7 @@ _SHARED_LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 
 
 @click.command("exec", context_settings={"allow_interspersed_args": False})
-@click.argument("program", metavar="COMMAND [ARGUMENTS]...", nargs=-1, required=True, type=click.UNPROCESSED)
+@click.argument("program", metavar="COMMAND [ARGUMENTS]...", nargs=-1, type=click.UNPROCESSED)
 @click.option(
     "--ca-file",
     "ca_files",
@@ -50,8 +51,17 @@ _SHARED_LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
     multiple=True,
     help="Also put a proxy in front of this host, although it is remote or behind a tunnel. May be repeated.",
 )
+@with_compose_options
 @peer_option
-def command(program: tuple[str, ...], ca_files: tuple[Path, ...], hosts: tuple[str, ...], peers: str) -> int:
+def command(
+    program: tuple[str, ...],
+    ca_files: tuple[Path, ...],
+    hosts: tuple[str, ...],
+    compose: str,
+    compose_options: str,
+    docker_host: str,
+    peers: str,
+) -> int:
     """Run a program whose connections go through the proxies of the peer on this machine.
 
     The program needs no changes. Each server on this machine gets a proxy when the program first connects to it, and
@@ -59,18 +69,28 @@ def command(program: tuple[str, ...], ca_files: tuple[Path, ...], hosts: tuple[s
     machines pass untouched, unless you name them with --allow-host or have added a proxy for them. The program
     is made to trust the certificates with which the proxies read its HTTPS calls to those hosts.
 
+    With --compose, a service of your Compose project runs in this way until you press Ctrl-C.
+
     \b
     Examples:
       raftchaos exec -- python shop.py
+      raftchaos exec --compose shop
       raftchaos exec --allow-host api.stripe.com -- npm start
       raftchaos exec --allow-host '*.s3.amazonaws.com' -- python backup.py
     """
     from raftchaos.capture.unavailable import CaptureUnavailable
-    from raftchaos.cli.captured_command import exit_like, note, run_captured
+    from raftchaos.cli.captured_command import exit_like, note, run_captured, run_compose_service
     from raftchaos.cli.contexts import credentials_for
     from raftchaos.cli.local_peer import ensure_peer, keep_peer_after_exec
 
+    service = parse_compose_options(compose, compose_options, docker_host, program)
+    if service is None and not program:
+        raise UsageError("there is nothing to run", hint="put a command after `--`, or add --compose SERVICE")
     peers = ensure_peer(peers, (), for_capture=True)
+    if service is not None:
+        return call_peer(
+            peers, lambda client: run_compose_service(client, service, hosts, ca_files), allow_fallback=False
+        )
     # The program will trust the certificates that the peer returns. If no local peer runs, the call must therefore not
     # fall back to a stored login, which may be for another cluster.
     try:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from click.core import ParameterSource
 
+from raftchaos.cli.compose_options import parse_compose_options, with_compose_options
 from raftchaos.cli.options import client_options
 from raftchaos.cli.scan_config import DEFAULT_CONFIG, CommandWithConfig
 from raftchaos.cli.scan_run import (
@@ -65,6 +66,9 @@ class _Options:
 
     program: tuple[str, ...]
     config: Path | None
+    compose: str
+    compose_options: str
+    docker_host: str
     urls: tuple[str, ...]
     headers: tuple[str, ...]
     application: Path | None
@@ -111,6 +115,7 @@ class _Options:
     metavar="FILE",
     help=f"Saved options and command, as `init` writes them; default without COMMAND: {DEFAULT_CONFIG}.",
 )
+@with_compose_options
 @click.option(
     "--url",
     "urls",
@@ -273,6 +278,8 @@ def command(**values: Any) -> int:
     command is run again for each trial. Without COMMAND, the scan repeats the saved one, or else uses the configured
     proxies of a service that is already running.
 
+    With --compose, a service of your unchanged Compose project takes the place of COMMAND.
+
     With --enqueue, COMMAND is the worker of a job queue. The scan keeps it busy, disturbs its connections, kills it,
     and counts the jobs that are not done or are done twice.
 
@@ -283,6 +290,7 @@ def command(**values: Any) -> int:
       raftchaos scan --url http://localhost:8000/cart --url /orders -- uvicorn shop:app
       raftchaos scan --url 'POST http://localhost:8000/orders {"id": "${unique}"}' -- npm start
       raftchaos scan --openapi http://localhost:8000/openapi.json -- uvicorn shop:app
+      raftchaos scan --compose shop --url http://localhost:8080/cart
       raftchaos scan -- pytest tests/integration/test_checkout.py
       raftchaos scan --enqueue ./enqueue.py --done done.log -- celery -A shop worker
     """
@@ -336,7 +344,9 @@ def _worker_plan(options: _Options) -> WorkerPlan | None:
 
     if options.enqueue is None:
         return None
-    if not options.program:
+    if options.compose and options.fault_producer:
+        raise UsageError("--fault-producer does not apply to --compose", hint="scan the producing service with --url")
+    if not (options.program or options.compose):
         raise UsageError("--enqueue needs a worker", hint="put the command that starts it after `--`")
     done: Path | str | tuple[str, ...]
     if options.done_command is not None and options.done is None:
@@ -408,7 +418,7 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
         raise UsageError("found a URL in the place of the command", hint="put --url before it")
     if options.headers and not (options.urls or options.openapi):
         raise UsageError("--header applies only to --url and --openapi")
-    if options.hosts and not options.program:
+    if options.hosts and not (options.program or options.compose):
         raise UsageError("--allow-host applies only to the connections of a command", hint="put the command after `--`")
     headers = dict(map(parse_header, options.headers))
     worker = _worker_plan(options)
@@ -431,6 +441,9 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
         verify=verify,
         worker=worker,
         command=options.program,
+        compose=parse_compose_options(options.compose, options.compose_options, options.docker_host, options.program),
+        has_stop_signal=_is_chosen("stop_signal"),
+        has_stop_grace_period=_is_chosen("stop_grace_period"),
         hosts=options.hosts,
         ca_files=options.ca_files,
         proxies=options.proxies,
@@ -452,13 +465,22 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
         locates=not options.no_locations,
         is_dry_run=options.dry_run,
     )
-    if not plan.has_requests and not plan.command:
+    if plan.compose is not None and not (plan.has_requests or worker):
+        raise UsageError(
+            f"found no request to send to {plan.compose.service}",
+            hint="add a request such as --url http://localhost:8080/cart, or --enqueue for a worker",
+        )
+    if not plan.has_requests and not plan.starts_program:
         raise UsageError(
             "there is nothing to scan",
             hint="name a request and the command that starts your service: "
             "`raftchaos scan --url http://localhost:8000/cart -- uvicorn shop:app`",
         )
     return plan
+
+
+def _is_chosen(parameter: str) -> bool:
+    return click.get_current_context().get_parameter_source(parameter) is not ParameterSource.DEFAULT
 
 
 def _read_application(options: _Options) -> ApplicationFile | None:

@@ -12,6 +12,7 @@ class UntouchedReason(StrEnum):
     """A reason why the connections to a destination get no faults."""
 
     REMOTE = "remote"
+    OUTSIDE_PROJECT = "outsideProject"
     TUNNEL = "tunnel"
     UNKNOWN_OWNER = "unknownOwner"
     SYSTEM_SOCKET = "systemSocket"
@@ -24,7 +25,9 @@ class UntouchedReason(StrEnum):
     NO_PROXY = "noProxy"
 
 
-OVERRIDABLE_REASONS: Final = frozenset({UntouchedReason.REMOTE, UntouchedReason.TUNNEL, UntouchedReason.UNKNOWN_OWNER})
+OVERRIDABLE_REASONS: Final = frozenset(
+    {UntouchedReason.REMOTE, UntouchedReason.OUTSIDE_PROJECT, UntouchedReason.TUNNEL, UntouchedReason.UNKNOWN_OWNER}
+)
 """The reasons that no longer apply if the user names the destination."""
 
 CAPTURE_FAILURES: Final = frozenset({UntouchedReason.NO_PROXY, UntouchedReason.NOT_REDIRECTABLE})
@@ -32,6 +35,7 @@ CAPTURE_FAILURES: Final = frozenset({UntouchedReason.NO_PROXY, UntouchedReason.N
 
 _DESCRIPTIONS: Final = {
     UntouchedReason.REMOTE: "it is on another machine",
+    UntouchedReason.OUTSIDE_PROJECT: "it is not a container of the Compose project",
     UntouchedReason.TUNNEL: "it is a tunnel, which may lead to another machine",
     UntouchedReason.UNKNOWN_OWNER: "the program that listens there cannot be identified, and may be a tunnel",
     UntouchedReason.SYSTEM_SOCKET: "it is a service of the operating system",

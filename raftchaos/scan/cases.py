@@ -105,6 +105,8 @@ class Gap(StrEnum):
     """The trial of a replay has neither passed nor failed."""
     CHECK_FAILED = "check_failed"
     """The code of a check has raised an exception."""
+    SIDECAR_FAILED = "sidecar_failed"
+    """The sidecar of a Compose service has failed, which looks like a failure of the service."""
     OUT_OF_TIME = "out_of_time"
     CANCELLED = "cancelled"
     """The user interrupted the scan, or its task was cancelled or halted."""

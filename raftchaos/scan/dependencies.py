@@ -16,7 +16,7 @@ from raftchaos.model.scan.trials import Trace, TrialFault
 from raftchaos.model.schema.errors import spelling_hint
 from raftchaos.model.untouched import UntouchedDestination
 from raftchaos.network.address import is_loopback, matches_host, parse_service
-from raftchaos.scan.targets.process import ScannedCommand
+from raftchaos.scan.targets.compose_service import ScannedProgram
 from raftchaos.scan.tracer import now
 
 _CLOCK_TOLERANCE_SECONDS: Final = 1.0
@@ -63,7 +63,7 @@ def _leads_to(proxy: ProxyView, origin: URL) -> bool:
 class DependencyProxies:
     """The proxies of a scan. A captured command adds one whenever it connects to a further dependency."""
 
-    def __init__(self, configured: Sequence[ProxyView], selected: Sequence[ProxyView], command: ScannedCommand | None):
+    def __init__(self, configured: Sequence[ProxyView], selected: Sequence[ProxyView], command: ScannedProgram | None):
         """Start with the peer's `configured` proxies, of which only the `selected` ones may get faults."""
         self._configured_names = {proxy.name for proxy in configured}
         self._selected = selected

@@ -67,7 +67,7 @@ class DetailCollector:
                 history, weakness = self._sightings[fingerprint]
                 self._stacks[fingerprint] = await self._workload.waiting_stacks(history, weakness.call, self._inspector)
         finally:
-            self._inspector.end_snapshots()
+            await self._inspector.end_snapshots()
 
     def details(self) -> dict[str, FindingDetails]:
         """Return the details of each finding, by its fingerprint."""

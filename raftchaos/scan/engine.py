@@ -96,7 +96,11 @@ class Engine:
         """Scan, revert all faults, and return the result. It is partial after a cancellation, a halt or a timeout."""
         started_at = now()
         stopped_by = await self._run_within(self.remaining_seconds, self._scan())
-        self._judge_last_revisions()
+        try:
+            await self._workload.tracer.verify()
+            self._judge_last_revisions()
+        except ScanStopped as stop:
+            stopped_by = stop.reason
         self._agenda.plan()  # After an early end, the trials that would have followed must count as not tested.
         cases = self._coverage.cases(stopped_by or Gap.CANCELLED)
         dependencies = self._workload.dependencies()
@@ -106,7 +110,7 @@ class Engine:
         if stopped_by is None and self._has_unexplained_damage(cases):
             stopped_by = Gap.UNEXPLAINED_DAMAGE
         self.remaining_seconds = max(0.0, self.remaining_seconds - (now() - started_at))
-        if findings and stopped_by is not Gap.CANCELLED:
+        if findings and stopped_by not in (Gap.CANCELLED, Gap.SIDECAR_FAILED):
             await self._run_within(_LOCATING_SECONDS, self._locate(findings))
         result = ScanResult(
             dependencies=dependencies,
@@ -191,6 +195,7 @@ class Engine:
         try:
             self._collector.note_output(())
             histories = await self._workload.run(batch)
+            await self._workload.tracer.verify()
             self._collector.note_output(batch)
             for history in histories:
                 await self._conclude(history)
@@ -219,6 +224,7 @@ class Engine:
 
     async def _judge_late_damage(self, upcoming: Sequence[AnyTrial]) -> None:
         await self._workload.look_for_late_damage(upcoming)
+        await self._workload.tracer.verify()
         for check, history in self._revisions():
             self._revise(check, history, await self._confirmed_judgment(check, history))
 
@@ -275,6 +281,7 @@ class Engine:
         deadline = now() + _REPLAY_REPRODUCTION_SECONDS
         for _ in range(self._max_reproductions):
             reproduction = await self._reproduce(check, history, judgment)
+            await self._workload.tracer.verify()
             if reproduction is _Reproduction.CONFIRMED:
                 return judgment
             if now() >= deadline:

@@ -8,6 +8,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Final
 
+from raftchaos.compose.options import ComposeOptions, ComposeStep
 from raftchaos.errors import ErrorSpec, RaftchaosError
 from raftchaos.model.api.scan_report import AcceptedFinding, Severity
 from raftchaos.model.spec.application import ApplicationSpec
@@ -66,6 +67,11 @@ class ScanPlan:
     """The jobs of the command, if that is a worker. The plan then has no requests."""
     command: tuple[str, ...] = ()
     """The command that starts the service or the worker. If the plan has neither requests nor jobs, it runs tests."""
+    compose: ComposeOptions | None = None
+    """The Compose service that takes the place of a command."""
+    has_stop_signal: bool = False
+    has_stop_grace_period: bool = False
+    """Whether the user has chosen these settings. Otherwise a Compose service keeps its own."""
     hosts: tuple[str, ...] = ()
     """The destinations on other machines that may get faults."""
     ca_files: tuple[Path, ...] = ()
@@ -106,11 +112,16 @@ class ScanPlan:
         return option == "--verify" and self.verify is None
 
     @property
+    def starts_program(self) -> bool:
+        """Whether the scan starts its subject, and so sees its connections."""
+        return bool(self.command or self.compose)
+
+    @property
     def start_timeout(self) -> float:
         """The seconds for which the scan waits for the service to respond."""
         if self.start_timeout_seconds is not None:
             return self.start_timeout_seconds
-        return START_TIMEOUT_SECONDS if self.command else RUNNING_SERVICE_TIMEOUT_SECONDS
+        return START_TIMEOUT_SECONDS if self.starts_program else RUNNING_SERVICE_TIMEOUT_SECONDS
 
     @property
     def start_error_seconds(self) -> float:
@@ -164,7 +175,13 @@ class TeardownFailed:
 
 
 ScanNotice = (
-    CaptureSkipped | StillWaitingForService | RequestStillFails | ApplicationIgnored | PluginNotLoaded | TeardownFailed
+    CaptureSkipped
+    | StillWaitingForService
+    | RequestStillFails
+    | ApplicationIgnored
+    | PluginNotLoaded
+    | TeardownFailed
+    | ComposeStep
 )
 """Something that the user should know about the command or the service of a scan."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import Callable, Iterable
-from typing import Final
+from typing import Final, Protocol, runtime_checkable
 
 from msgspec.structs import replace
 
@@ -25,6 +25,14 @@ _MAX_CALLS: Final = 100_000
 _FIRST_POLL_SECONDS: Final = 0.005
 _MAX_POLL_SECONDS: Final = 0.1
 """Most waits end within milliseconds, so polling starts fast. It then slows down to leave the service the processor."""
+
+
+@runtime_checkable
+class FallibleSession(Protocol):
+    """A session whose traffic passes through a relay of raftchaos, which may fail."""
+
+    async def verify(self) -> None:
+        """Raise `ScanStopped` unless the relay has worked until now."""
 
 
 class Tracer:
@@ -79,6 +87,11 @@ class Tracer:
         self.clients.update((client.proxy, client) for client in trace.clients)
         self._open_connections = trace.open_connections
         self.background.update(trace.calls, set(itertools.chain(*trace.open_connections.values())))
+
+    async def verify(self) -> None:
+        """Raise `ScanStopped` if a failure of raftchaos itself may explain what has been observed."""
+        if isinstance(self._session, FallibleSession):
+            await self._session.verify()
 
     def open_connections(self, dependency: str) -> tuple[int, ...]:
         """Return the numbers of the connections that were open at the latest refresh."""

@@ -26,6 +26,7 @@ from msgspec.structs import replace
 
 from raftchaos.client import Client
 from raftchaos.client.scans import ScanSession
+from raftchaos.compose.project import Project
 from raftchaos.errors import RaftchaosError, UsageError
 from raftchaos.model.api.scan_report import AcceptedFinding, ScanReport
 from raftchaos.model.http_requests import split_origin
@@ -57,6 +58,8 @@ from raftchaos.scan.report.wording import describe_outcome
 from raftchaos.scan.results import ScannedRequest, ScanResult, SkippedRequest
 from raftchaos.scan.secrets import known_secrets
 from raftchaos.scan.targets.base import Target
+from raftchaos.scan.targets.compose_service import ComposeService, RelayedSession, ScannedProgram
+from raftchaos.scan.targets.container_inspector import ContainerInspector
 from raftchaos.scan.targets.http_service import (
     RestartableService,
     already_running_error,
@@ -129,6 +132,7 @@ class Scan:
         self._proxies = DependencyProxies((), (), None)
         self._on_notice: Callable[[ScanNotice], None] = lambda _: None
         self._suite: CommandSuite | PytestSuite | None = None
+        self._compose: ComposeService | None = None
         self._inspector: Inspector | None = None
         self._started_at = datetime.now(UTC)
         self._suite_cleanup = contextlib.AsyncExitStack()
@@ -177,17 +181,11 @@ class Scan:
         self._on_notice = on_notice
         proxies = await client.proxies()
         selected = select_proxies(proxies, plan.proxies, self._origins)
-        if not selected and not plan.command:
+        if not selected and not plan.starts_program:
             raise self._no_dependency_error(None)
         async with contextlib.AsyncExitStack() as stack:
-            command = None
-            if plan.command:
-                command = ScannedCommand(client, plan, on_notice)
-                self._inspector = inspector = ProcessInspector(command)
-                if plan.locates and plan.worker is None:
-                    stack.enter_context(inspector.hooks_installed())
-                await stack.enter_async_context(command)
-                await stack.enter_async_context(self._suite_cleanup)
+            command = await self._open_program(client, stack)
+            plan = self._plan
             configured = [proxy for proxy in proxies if not proxy.temporary or proxy in selected]
             self._proxies = DependencyProxies(configured, selected, command)
             if plan.is_dry_run:
@@ -201,18 +199,20 @@ class Scan:
             await stack.enter_async_context(session)
             self.task_id = session.task_id
             named_session = NamedSession(session, self._proxies, self._created_at)
+            trial_session = named_session if self._compose is None else RelayedSession(named_session, self._compose)
             if plan.worker is None:
                 service = self._select_requests(await self._prepare(command))
                 # The start of pytest is a part of a test's set-up, which has its own limit.
                 startup_seconds = plan.start_timeout if self._suite is None else plan.settings.timeout_seconds
                 settings = dataclasses.replace(plan.settings, startup_seconds=startup_seconds)
-                requests = RequestWorkload(named_session, service, settings, on_event)
+                requests = RequestWorkload(trial_session, service, settings, on_event)
                 result = await self._run_engine(session, self._service_phases(requests, on_event))
                 keeps_log = self._suite is None and service.target is not None and bool(result.findings)
             else:
                 assert command is not None, "a worker has a command"
-                jobs = await stack.enter_async_context(create_job_tracker(plan.worker, command))
-                workload = JobWorkload(named_session, command, jobs, plan, on_event)
+                local_command = command if isinstance(command, ScannedCommand) else None
+                jobs = await stack.enter_async_context(create_job_tracker(plan.worker, local_command))
+                workload = JobWorkload(trial_session, command, jobs, plan, on_event)
                 await workload.prepare()
                 if not workload.has_seen_calls:
                     raise self._no_dependency_error(command)
@@ -225,11 +225,34 @@ class Scan:
                     self._collector(workload),
                 )
                 result = await self._run_engine(session, engine)
-                self.workload_error = workload.error
+                self.workload_error = self.workload_error or workload.error
                 keeps_log = bool(result.findings) or result.stopped_by is not None
             if command is not None and keeps_log:
                 self.log_file = command.keep_log()
             return result
+
+    async def _open_program(self, client: Client, stack: contextlib.AsyncExitStack) -> ScannedProgram | None:
+        """Return the command or the Compose service, ready to be started, or None if the plan has neither."""
+        plan = self._plan
+        uses_hooks = plan.locates and plan.worker is None
+        if plan.compose is not None:
+            self._compose = ComposeService(client, await Project.load(plan.compose), plan, self._on_notice)
+            self._inspector = ContainerInspector(self._compose)
+            if uses_hooks:
+                self._compose.capture.customize = self._inspector.install_hooks
+            await stack.enter_async_context(self._compose)
+            self._plan = dataclasses.replace(plan, settings=self._compose.with_stop_settings(plan))
+            self._created_at = now()  # The time to build and start the project is not that of the service's start.
+            return self._compose
+        if not plan.command:
+            return None
+        command = ScannedCommand(client, plan, self._on_notice)
+        self._inspector = ProcessInspector(command)
+        if uses_hooks:
+            stack.enter_context(self._inspector.hooks_installed())
+        await stack.enter_async_context(command)
+        await stack.enter_async_context(self._suite_cleanup)
+        return command
 
     def report(self) -> ScanReport:
         """Return the verdict and the wording of `result`, which must be available."""
@@ -241,6 +264,7 @@ class Scan:
         report = build_scan_report(self.result, self.task_id, list(accepted.values()), self._plan.fail_on)
         subject = {
             "Command": public_name(self._plan.command) if self._plan.command else "",
+            "Compose service": self._plan.compose.service if self._plan.compose else "",
             "Address": ", ".join(self._origins),
             "Date": f"{self._started_at:%Y-%m-%d %H:%M} UTC",
         }
@@ -274,11 +298,16 @@ class Scan:
         )
 
     def _collector(self, workload: RequestWorkload | JobWorkload) -> DetailCollector:
-        return DetailCollector(workload, self._inspector, known_secrets(self._plan, self._declared))
+        secrets = known_secrets(self._plan, self._declared)
+        if self._compose is not None:
+            secrets += self._compose.secrets()
+        return DetailCollector(workload, self._inspector, secrets)
 
     async def _run_engine(self, session: ScanSession, engine: Engine | ServicePhases) -> ScanResult:
         """Run the trials and finish the task. If this is cancelled, the findings so far are stored all the same."""
         trials = asyncio.create_task(engine.run())
+        if self._compose is not None:
+            self._compose.capture.supervision.failure.add_done_callback(lambda _: engine.cancel())
         try:
             await asyncio.wait([trials])
             result = await self._verify_suite(trials.result())
@@ -312,6 +341,8 @@ class Scan:
         if self._verifier is not None and result.stopped_by is Gap.INVARIANT_FAILS:
             message = f"without any fault, --verify {describe_outcome(self._verifier.latest)}"
             self.workload_error = RaftchaosError(f"{message}: {self._verifier.error_line}".removesuffix(": "))
+        if self._compose is not None and result.stopped_by is Gap.SIDECAR_FAILED:
+            self.workload_error = self._compose.capture.supervision.failure.result()
         storage_error = None
         try:
             await session.finish(self.report())
@@ -330,10 +361,12 @@ class Scan:
 
     # ---- Before the first fault
 
-    async def _prepare(self, command: ScannedCommand | None) -> Service:
+    async def _prepare(self, command: ScannedProgram | None) -> Service:
         """Start the command if there is one, and return the requests that work without faults."""
         if command is None:
             service = self._http_service(await self._prepare_requests(None), None)
+        elif isinstance(command, ComposeService):
+            service = await self._prepare_container(command)
         elif self._plan.has_requests:
             service = await self._prepare_service(command)
         else:
@@ -345,6 +378,12 @@ class Scan:
     def _http_service(self, requests: Sequence[HttpScanRequest], target: Target | None) -> Service:
         first_sends = {request.name: request.first_send for request in requests if request.first_send}
         return Service(requests, target, WarmUp(now() - self._created_at, first_sends))
+
+    async def _prepare_container(self, container: ComposeService) -> Service:
+        requests = await container.start_and_wait_for(lambda: self._prepare_requests(container))
+        if requests is None:
+            raise exited_error(container, container.exit_code() or 0)
+        return self._http_service(requests, RestartableService(container, requests, self._plan.start_timeout))
 
     async def _prepare_service(self, command: ScannedCommand) -> Service:
         """Start the service. If the application was only found by default, the command may turn out to run tests."""
@@ -391,7 +430,7 @@ class Scan:
             await suite.process.stop()
         return CommandSuite(command, budget_seconds)
 
-    async def _prepare_requests(self, command: ScannedCommand | None) -> list[HttpScanRequest]:
+    async def _prepare_requests(self, command: ScannedProgram | None) -> list[HttpScanRequest]:
         """Wait for the service, send each request once, and return those that work."""
         plan = self._plan
         deadline = time.monotonic() + plan.start_timeout
@@ -402,8 +441,9 @@ class Scan:
             notice_timer.cancel()
             self._on_notice(RequestStillFails(name, outcome.detail, plan.start_error_seconds))
 
+        wait_until_listening = readiness.wait_until_listening if command is None else command.wait_until_listening
         try:
-            if (silent_origin := await readiness.wait_until_listening(self._origins, deadline)) is not None:
+            if (silent_origin := await wait_until_listening(self._origins, deadline)) is not None:
                 raise self._no_response_error(f"{silent_origin} accepted no connection", command)
             await self._download_document(deadline)
             declared = [*with_unique_names(self._declared), *self._openapi_requests().requests]
@@ -483,14 +523,14 @@ class Scan:
 
     # ---- Errors
 
-    def _no_response_error(self, problem: str, command: ScannedCommand | None) -> ScanNotStarted:
+    def _no_response_error(self, problem: str, command: ScannedProgram | None) -> ScanNotStarted:
         message = f"{problem} within {self._plan.start_timeout:g} s"
         if command is None:
             hint = "start the service first, or put its command after `--`"
             return ScanNotStarted.because(StartProblem.NO_RESPONSE, message, hint=hint)
         return silent_command_error(message, command)
 
-    def _no_working_request_error(self, failures: dict[str, Outcome], command: ScannedCommand | None) -> ScanNotStarted:
+    def _no_working_request_error(self, failures: dict[str, Outcome], command: ScannedProgram | None) -> ScanNotStarted:
         if not failures:
             return ScanNotStarted.because(
                 StartProblem.NO_WORKING_REQUEST,
@@ -508,7 +548,7 @@ class Scan:
             "if the service was still starting, allow more time with --start-timeout",
         )
 
-    def _no_dependency_error(self, command: ScannedCommand | None) -> ScanNotStarted:
+    def _no_dependency_error(self, command: ScannedProgram | None) -> ScanNotStarted:
         if command is None or not command.is_captured:
             advice = "put the command that starts your service after `--`, or " if command is None else ""
             return ScanNotStarted.because(
@@ -517,10 +557,12 @@ class Scan:
                 hint=f"{advice}add proxies with `raftchaos proxy add` and point your service at them",
             )
         untouched = self.untouched()
-        message = "the command connected to no dependency that may get faults"
-        hint = "choose requests that use a database, a cache or another service; containers need configured proxies"
+        message = f"{command.subject} connected to no dependency that may get faults"
+        hint = "choose requests that use a database, a cache or another service"
         if self._plan.worker is not None:
-            hint = "stop any other worker of this queue; a worker in a container needs configured proxies"
+            hint = "stop any other worker of this queue"
+        if self._compose is None:
+            hint += "; for a service in Docker Compose, use --compose SERVICE"
         if untouched:
             lines = _listing([f"{entry.address}: {describe_untouched(entry.reason)}" for entry in untouched])
             message += f". These connections passed untouched:{lines}"

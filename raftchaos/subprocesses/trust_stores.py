@@ -25,21 +25,21 @@ from typing import Final
 from raftchaos.errors import HostEnvironmentError, UsageError
 from raftchaos.system import portability
 
-_SYSTEM_CA_BUNDLES: Final = (
+SYSTEM_CA_BUNDLES: Final = (
     "/etc/ssl/certs/ca-certificates.crt",  # Debian, Alpine, Arch
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",  # Fedora
     "/etc/ssl/ca-bundle.pem",  # SUSE
 )
-_DEFAULT_BUNDLE_VARIABLES: Final = ("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS", "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH")
+DEFAULT_BUNDLE_VARIABLES: Final = ("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS", "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH")
 """The environment variables that point a client to a CA bundle, unless the program has chosen one."""
-_BUNDLE_VARIABLES: Final = (
-    *_DEFAULT_BUNDLE_VARIABLES,
+BUNDLE_VARIABLES: Final = (
+    *DEFAULT_BUNDLE_VARIABLES,
     "REQUESTS_CA_BUNDLE",
     "CURL_CA_BUNDLE",
     "AWS_CA_BUNDLE",
     "GIT_SSL_CAINFO",
 )
-_PACKAGE_BUNDLES: Final = (
+PACKAGE_BUNDLES: Final = (
     "certifi/cacert.pem",
     "pip/_vendor/certifi/cacert.pem",
     "botocore/cacert.pem",
@@ -102,7 +102,7 @@ class TrustStores:
             system_pem = Path(system_ca_bundles()[0]).read_bytes()
             copies = {bundle: bundle.read_bytes() + b"\n" + extra_pem for bundle in self.bundles}
             for store in self.java_keystores:
-                copies[store] = _extend_java_keystore(store.read_bytes(), system_pem, extra_pem)
+                copies[store] = extend_java_keystore(store.read_bytes(), system_pem, extra_pem)
         except OSError as error:
             raise UsageError(
                 f"cannot read {error.filename}: {error.strerror}; expected a file of CA certificates"
@@ -111,7 +111,7 @@ class TrustStores:
 
     def environment_for_mounts(self) -> dict[str, str]:
         """Return the environment for a command that sees the copies in place of the stores."""
-        defaults = {name: self.environment.get(name) or system_ca_bundles()[0] for name in _DEFAULT_BUNDLE_VARIABLES}
+        defaults = {name: self.environment.get(name) or system_ca_bundles()[0] for name in DEFAULT_BUNDLE_VARIABLES}
         return {**self.environment, **defaults}
 
     def write_copies(self, copies: Mapping[Path, bytes], folder: Path, directory: Path) -> dict[str, str]:
@@ -135,16 +135,16 @@ class TrustStores:
 
 def configured_bundles(environment: Mapping[str, str], directory: Path) -> dict[str, Path]:
     """Return the existing CA bundles that an environment names, by variable. Paths are relative to `directory`."""
-    paths = {name: directory / environment[name] for name in _BUNDLE_VARIABLES if environment.get(name)}
+    paths = {name: directory / environment[name] for name in BUNDLE_VARIABLES if environment.get(name)}
     return {name: path for name, path in paths.items() if os.path.isfile(path)}
 
 
 def system_ca_bundles() -> list[str]:
     """Return the paths of this machine's CA bundles. Raises HostEnvironmentError if there is none."""
-    bundles = [path for path in _SYSTEM_CA_BUNDLES if os.path.exists(path)]
+    bundles = [path for path in SYSTEM_CA_BUNDLES if os.path.exists(path)]
     if not bundles:
         raise HostEnvironmentError(
-            f"this machine has no CA bundle, such as {_SYSTEM_CA_BUNDLES[0]}",
+            f"this machine has no CA bundle, such as {SYSTEM_CA_BUNDLES[0]}",
             hint="install the package ca-certificates",
         )
     return bundles
@@ -159,7 +159,7 @@ def write_trust_stores(folder: Path, trusted: bytes) -> None:
     try:
         folder.mkdir(exist_ok=True)
         folder.chmod(0o755)
-        for name, content in (("ca-certificates.crt", trusted), ("cacerts", _extend_java_keystore(b"", b"", trusted))):
+        for name, content in (("ca-certificates.crt", trusted), ("cacerts", extend_java_keystore(b"", b"", trusted))):
             (folder / name).write_bytes(content)
             (folder / name).chmod(0o644)
     except OSError as error:
@@ -182,7 +182,7 @@ def _find_package_bundles(command: Sequence[str], environment: Mapping[str, str]
         Path(folder) for prefix in prefixes for folder in glob.glob(f"{prefix}/lib*/python3*/*-packages")
     }
     package_folders |= {directory / folder for folder in environment.get("PYTHONPATH", "").split(os.pathsep)}
-    candidates = (folder / bundle for folder in package_folders for bundle in _PACKAGE_BUNDLES)
+    candidates = (folder / bundle for folder in package_folders for bundle in PACKAGE_BUNDLES)
     return [file for file in candidates if os.path.isfile(file) and os.access(file, os.R_OK)]
 
 
@@ -205,7 +205,7 @@ def _find_java_keystores(environment: Mapping[str, str]) -> set[Path]:
     return {store.resolve() for store in candidates if os.path.isfile(store)}
 
 
-def _extend_java_keystore(store: bytes, system_pem: bytes, extra_pem: bytes) -> bytes:
+def extend_java_keystore(store: bytes, system_pem: bytes, extra_pem: bytes) -> bytes:
     """Return the Java KeyStore `store` with the certificates of `extra_pem` added.
 
     If `store` is not in the JKS format, it is ignored, and the result has the certificates of `system_pem` and

@@ -283,7 +283,7 @@ class WorkerTrialRunner:
             # Only new jobs are sure to keep the worker busy, since an earlier kill may have stranded the others.
             await worker.enqueue(self._speed.backlog - worker.open_count(first_number))
             await asyncio.sleep(random.uniform(0, 1 / self._speed.jobs_per_second))
-            with worker.command.frozen():
+            async with worker.command.frozen():
                 frozen_at = tracing.now()
                 await self._tracer.refresh()
                 if phase.includes(frozen_at, self._tracer.calls_since(0.0)):
@@ -301,7 +301,7 @@ class WorkerTrialRunner:
         """
         worker = self._worker
         timeout = self._speed.backlog_seconds
-        with worker.command.frozen():
+        async with worker.command.frozen():
             for _ in range(MIN_BACKLOG):
                 if await worker.jobs.submit(timeout) is not None:
                     return 0  # The producer may depend on the worker's process.

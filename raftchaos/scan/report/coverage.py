@@ -81,6 +81,7 @@ _GAPS: Final = {
     Gap.CANNOT_COUNT_JOBS: "jobs could no longer be enqueued or counted",
     Gap.CHECK_FAILED: "the check raised an exception. Correct it, or leave it out with `--skip-check`",
     Gap.OUT_OF_TIME: "the time was up. Raise `--max-duration`",
+    Gap.SIDECAR_FAILED: "the sidecar of raftchaos failed",
     Gap.CANCELLED: "the scan was stopped",
 }
 

@@ -33,6 +33,7 @@ from raftchaos.scan.results import Finding, ReportWithResult, ScanResult
 
 _EARLY_ENDINGS: Final = {
     Gap.CHECK_FAILED: "is incomplete, because a check raised an exception",
+    Gap.SIDECAR_FAILED: "ended early, because its own sidecar failed",
     Gap.OUT_OF_TIME: "ran out of time",
     Gap.REQUEST_FAILS: "left out a request that fails even without faults",
     Gap.SERVICE_DOWN: "ended early, because the service was down",

@@ -5,7 +5,7 @@ Procedures know a target only through these, so it need not be a process on this
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager
+from contextlib import AbstractAsyncContextManager
 from signal import Signals
 from typing import Protocol, runtime_checkable
 
@@ -61,7 +61,7 @@ class WorkerTarget(Lifecycle, Protocol):
 
     arguments: tuple[str, ...]
 
-    def frozen(self) -> AbstractContextManager[None]:
+    def frozen(self) -> AbstractAsyncContextManager[None]:
         """Suspend all processes of the worker within a block. A signal is delivered at its end."""
 
     def describe_output(self) -> str:

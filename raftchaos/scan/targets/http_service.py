@@ -1,4 +1,4 @@
-"""An HTTP service that runs as a process on this machine, and the errors of its start."""
+"""An HTTP service that runs as a command or in a container, and the errors of its start."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from signal import Signals
 
 from raftchaos.scan.plan import ScanNotStarted, StartProblem
 from raftchaos.scan.report.wording import describe_exit
+from raftchaos.scan.targets.compose_service import ScannedProgram
 from raftchaos.scan.targets.development_servers import find_development_server
-from raftchaos.scan.targets.process import LoggedCommand, ScannedCommand
-from raftchaos.scan.targets.process_tree import command_lines
+from raftchaos.scan.targets.process import LoggedCommand, LoggedProgram
 from raftchaos.scan.workloads.http import readiness
 from raftchaos.scan.workloads.http.requests import HttpScanRequest
 
@@ -19,7 +19,7 @@ from raftchaos.scan.workloads.http.requests import HttpScanRequest
 class RestartableService:
     """The `ServiceTarget` for a command that starts an HTTP service."""
 
-    def __init__(self, command: ScannedCommand, requests: Sequence[HttpScanRequest], start_timeout: float) -> None:
+    def __init__(self, command: ScannedProgram, requests: Sequence[HttpScanRequest], start_timeout: float) -> None:
         self._command = command
         self._requests = requests
         self._start_timeout = start_timeout
@@ -31,7 +31,7 @@ class RestartableService:
     async def restart(self) -> None:
         """Start the service again, and wait until it listens. If it never does, the next requests show that."""
         deadline = time.monotonic() + self._start_timeout
-        await self._command.start_and_wait_for(lambda: readiness.wait_until_listening(self._origins, deadline))
+        await self._command.start_and_wait_for(lambda: self._command.wait_until_listening(self._origins, deadline))
         self.expire_sessions()
 
     async def start(self) -> None:
@@ -51,11 +51,11 @@ class RestartableService:
         await self._command.kill()
 
     async def is_listening(self) -> bool:
-        return await readiness.is_listening(self._origins)
+        return await self._command.is_listening(self._origins)
 
     async def development_server(self) -> str:
         header = await readiness.server_header(self._origins[0])
-        return find_development_server(header, command_lines(self._command.processes()))
+        return find_development_server(header, await self._command.command_lines())
 
     def expire_sessions(self) -> None:
         for request in self._requests:
@@ -90,15 +90,15 @@ def already_running_error(origin: str) -> ScanNotStarted:
     )
 
 
-def exited_error(command: LoggedCommand, exit_code: int, further_advice: str = "") -> ScanNotStarted:
+def exited_error(command: LoggedProgram, exit_code: int, further_advice: str = "") -> ScanNotStarted:
     return ScanNotStarted.because(
         StartProblem.COMMAND_EXITED,
-        f"the command {describe_exit(exit_code)} before the scan began; {command.describe_output()}",
+        f"{command.subject} {describe_exit(exit_code)} before the scan began; {command.describe_output()}",
         hint=f"the command must start the service and stay in the foreground{further_advice}",
     )
 
 
-def silent_command_error(message: str, command: LoggedCommand) -> ScanNotStarted:
+def silent_command_error(message: str, command: LoggedProgram) -> ScanNotStarted:
     return ScanNotStarted.because(
         StartProblem.NO_RESPONSE,
         f"{message}; {command.describe_output()}",

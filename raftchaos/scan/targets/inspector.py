@@ -12,8 +12,9 @@ from raftchaos.scan.evidence.stacks import Frame, Stack
 class Inspector(Protocol):
     """The output, the stacks and the source files of a target."""
 
-    command_words: frozenset[str]
-    """The names in the target's command, among which is the package of an installed application."""
+    @property
+    def command_words(self) -> frozenset[str]:
+        """The names in the target's command, among which is the package of an installed application."""
 
     @property
     def can_locate(self) -> bool:
@@ -25,7 +26,7 @@ class Inspector(Protocol):
     async def stacks(self) -> Sequence[Stack] | None:
         """Return the stacks of all processes, or None if the runtime reports none or a process has failed to."""
 
-    def end_snapshots(self) -> None:
+    async def end_snapshots(self) -> None:
         """Make the hooks in the target idle again."""
 
     def source_line(self, frame: Frame) -> SourceLine | None:

@@ -6,10 +6,11 @@ import asyncio
 import contextlib
 import os
 import tempfile
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from signal import SIGCONT, SIGSTOP, Signals
-from typing import TYPE_CHECKING, BinaryIO, Final, Self, TypeVar
+from typing import TYPE_CHECKING, BinaryIO, Final, Protocol, Self, TypeVar
 
 import psutil
 
@@ -17,7 +18,8 @@ from raftchaos.capture.process import ProcessOptions, SupervisedProcess, start_p
 from raftchaos.capture.unavailable import CaptureUnavailable
 from raftchaos.client import Client
 from raftchaos.scan.plan import CaptureSkipped, ScanNotice, ScanPlan
-from raftchaos.scan.targets.process_tree import is_alive, main_processes
+from raftchaos.scan.targets.process_tree import command_lines, is_alive, main_processes
+from raftchaos.scan.workloads.http import readiness
 from raftchaos.scan.workloads.http.sources import MAX_NAME_LENGTH
 
 if TYPE_CHECKING:
@@ -55,24 +57,24 @@ def shorten_log(log: BinaryIO, max_bytes: int, kept_bytes: int) -> None:
         log.write(tail)
 
 
-class LoggedCommand:
-    """A command with its output in a log file. At most one instance of it runs at a time.
+class _Instance(Protocol):
+    async def wait(self) -> int:
+        """Return the exit code once there is one."""
 
-    This is an asynchronous context manager. On exit it stops the command with its descendants, and removes the log
+
+class LoggedProgram(ABC):
+    """A command or a container with its output in a log file. At most one instance of it runs at a time.
+
+    This is an asynchronous context manager. On exit it stops the program with its descendants, and removes the log
     unless `keep_log` was called.
     """
 
-    def __init__(self, arguments: Sequence[str], ca_files: tuple[Path, ...] = ()) -> None:
+    def __init__(self, arguments: Sequence[str], subject: str) -> None:
         self.arguments = tuple(arguments)
-        self._process: SupervisedProcess | None = None
-        self._ca_files = ca_files
-        self._environment: dict[str, str] = {}
-        """The process keeps a reference to this, and reads it at each start."""
-        self.adjust_environment: Callable[[Mapping[str, str]], Mapping[str, str]] = lambda environment: {}
-        """Returns the variables to change in the environment of each start."""
+        self.subject = subject
+        """The words by which messages refer to it."""
         self._read_offset = 0
         self._keeps_log = False
-        self._signaled: list[psutil.Process] = []
         self._cleanup = contextlib.AsyncExitStack()
 
     async def __aenter__(self) -> Self:
@@ -93,11 +95,8 @@ class LoggedCommand:
     async def __aexit__(self, *_: object) -> None:
         await self._cleanup.aclose()
 
-    async def _acquire_resources(self, cleanup: contextlib.AsyncExitStack) -> None:
+    async def _acquire_resources(self, cleanup: contextlib.AsyncExitStack) -> None:  # noqa: B027
         """Acquire what must outlast the command's processes. A plain command needs nothing."""
-
-    async def _start_first_instance(self, options: ProcessOptions) -> SupervisedProcess:
-        return await start_process(self.arguments, options)
 
     def _limit_log(self) -> None:
         """Shorten the log now and at regular intervals. Unlike a pipe, a file never blocks the command."""
@@ -132,11 +131,61 @@ class LoggedCommand:
         start = max(0, os.fstat(self._log.fileno()).st_size - _TAIL_BYTES)
         tail = os.pread(self._log.fileno(), _TAIL_BYTES, start).decode(errors="replace").strip()
         if not tail:
-            return "the command printed nothing"
+            return f"{self.subject} printed nothing"
         quoted_tail = "".join(f"\n  | {line}" for line in tail.splitlines())
         if start == 0:
-            return f"the command printed:{quoted_tail}"
-        return f"the command's output is in {self.keep_log()}, and ends with:{quoted_tail}"
+            return f"{self.subject} printed:{quoted_tail}"
+        return f"{self.subject}'s output is in {self.keep_log()}, and ends with:{quoted_tail}"
+
+    @abstractmethod
+    async def start(self) -> _Instance:
+        """Start the program, after stopping what is left of its previous instance."""
+
+    @abstractmethod
+    async def stop(self) -> None:
+        """Stop all processes of the program."""
+
+    @abstractmethod
+    def exit_code(self) -> int | None:
+        """Return the exit code, or None while the program is running."""
+
+    async def is_listening(self, origins: Sequence[str]) -> bool:
+        """Return whether the program accepts connections at all origins."""
+        return await readiness.is_listening(origins)
+
+    async def wait_until_listening(self, origins: Sequence[str], deadline: float) -> str | None:
+        """Wait for `is_listening`. Return an origin that is still closed at the deadline (monotonic), or None."""
+        return await readiness.wait_until_listening(origins, deadline)
+
+    async def start_and_wait_for(self, work: Callable[[], Awaitable[T]]) -> T | None:
+        """Start the command, and return the result of `work`. If the command exits first, return None."""
+        process = await self.start()
+        working = asyncio.ensure_future(work())
+        exiting = asyncio.ensure_future(process.wait())
+        try:
+            await asyncio.wait([working, exiting], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            working.cancel()
+            exiting.cancel()
+            await asyncio.gather(working, exiting, return_exceptions=True)
+        return working.result() if exiting.cancelled() and self.exit_code() is None else None
+
+
+class LoggedCommand(LoggedProgram):
+    """A command on this machine."""
+
+    def __init__(self, arguments: Sequence[str], ca_files: tuple[Path, ...] = ()) -> None:
+        super().__init__(arguments, "the command")
+        self._process: SupervisedProcess | None = None
+        self._ca_files = ca_files
+        self._environment: dict[str, str] = {}
+        """The process keeps a reference to this, and reads it at each start."""
+        self.adjust_environment: Callable[[Mapping[str, str]], Mapping[str, str]] = lambda environment: {}
+        """Returns the variables to change in the environment of each start."""
+        self._signaled: list[psutil.Process] = []
+
+    async def _start_first_instance(self, options: ProcessOptions) -> SupervisedProcess:
+        return await start_process(self.arguments, options)
 
     async def start(self, variables: Mapping[str, str] | None = None) -> SupervisedProcess:
         """Start the command with more environment variables, after stopping what is left of its previous instance.
@@ -155,19 +204,6 @@ class LoggedCommand:
         self._process = await self._start_first_instance(options)
         return self._process
 
-    async def start_and_wait_for(self, work: Callable[[], Awaitable[T]]) -> T | None:
-        """Start the command, and return the result of `work`. If the command exits first, return None."""
-        process = await self.start()
-        working = asyncio.ensure_future(work())
-        exiting = asyncio.ensure_future(process.wait())
-        try:
-            await asyncio.wait([working, exiting], return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            working.cancel()
-            exiting.cancel()
-            await asyncio.gather(working, exiting, return_exceptions=True)
-        return working.result() if process.exit_code() is None else None
-
     def exit_code(self) -> int | None:
         """Return the exit code, or the negated number of the fatal signal, or None while the command is running."""
         return None if self._process is None else self._process.exit_code()
@@ -178,6 +214,10 @@ class LoggedCommand:
             with contextlib.suppress(psutil.NoSuchProcess):
                 return psutil.Process(self._process.supervisor_pid).children(recursive=True)
         return []
+
+    async def command_lines(self) -> list[list[str]]:
+        """Return the arguments of the command's processes."""
+        return command_lines(self.processes())
 
     async def signal(self, number: Signals) -> None:
         """Send a signal to the main process. Wrappers are left out, because production need not have them."""
@@ -195,8 +235,8 @@ class LoggedCommand:
         if self._process is not None:
             await self._process.stop(_STOP_GRACE_SECONDS)
 
-    @contextlib.contextmanager
-    def frozen(self) -> Iterator[None]:
+    @contextlib.asynccontextmanager
+    async def frozen(self) -> AsyncIterator[None]:
         """Suspend the command and its descendants within a block, except for those that belong to another user."""
         processes = self.processes()
         try:

@@ -17,7 +17,7 @@ import os
 import re
 import shutil
 import tempfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -45,13 +45,46 @@ class _Reply(msgspec.Struct):
     error: str = ""
 
 
+class HookFolder:
+    """A folder with the hooks, and with the folder in which they exchange requests and replies."""
+
+    def __init__(self, folder: Path, exchange_mode: int) -> None:
+        # Node.js does not start if it cannot read its hook, as after a change of the user.
+        folder.chmod(0o755)
+        for source, copy in (("python_stacks.py", "sitecustomize.py"), ("node_stacks.cjs", "stacks.cjs")):
+            shutil.copyfile(_HOOKS / source, folder / copy).chmod(0o644)
+        self._exchange_folder = folder / "private"
+        self._exchange_folder.mkdir(mode=0o700, exist_ok=True)
+        self._exchange_folder.chmod(exchange_mode)
+        self._numbers = itertools.count(1)
+        self.make_idle()
+
+    def make_idle(self) -> None:
+        """Tell the hooks that no snapshot is about to follow."""
+        _request(self._exchange_folder, 0)
+
+    async def snapshot(self, is_running: Callable[[int], bool], others: Sequence[Stack] = ()) -> list[Stack] | None:
+        """Return `others` and the stacks from all hooks, or None if there are none or a process has failed to reply."""
+        number = next(self._numbers)
+        _request(self._exchange_folder, number)
+        if number == 1:
+            await asyncio.sleep(_WAKE_SECONDS)
+        deadline = now() + _REPLY_TIMEOUT_SECONDS
+        files = sorted(self._exchange_folder.glob("*.json"))
+        replies = [await _read_reply(file, number, deadline, is_running) for file in files]
+        if errors := [reply.error for reply in replies if reply.error]:
+            log.debug("A snapshot of the stacks is incomplete: %s", errors)
+            return None
+        stacks = [*others, *(stack for reply in replies for stack in reply.stacks)]
+        return stacks if stacks or replies else None
+
+
 class ProcessInspector:
     """The `Inspector` of a command on this machine."""
 
     def __init__(self, command: LoggedCommand) -> None:
         self._command = command
-        self._exchange_folder: Path | None = None
-        self._numbers = itertools.count(1)
+        self._hooks: HookFolder | None = None
         self._jvm_stacks = JvmStacks()
         self.command_words = command_words(command.arguments)
 
@@ -60,48 +93,34 @@ class ProcessInspector:
         """Make the command load the hooks whenever it starts within this block."""
         with tempfile.TemporaryDirectory(prefix="raftchaos-hooks-", ignore_cleanup_errors=True) as name:
             folder = Path(name)
-            # Node.js does not start if it cannot read its hook, as after a change of the user.
-            folder.chmod(0o755)
-            for source, copy in (("python_stacks.py", "sitecustomize.py"), ("node_stacks.cjs", "stacks.cjs")):
-                shutil.copyfile(_HOOKS / source, folder / copy).chmod(0o644)
-            self._exchange_folder = folder / "private"
-            self._exchange_folder.mkdir(mode=0o700)
-            _request(self._exchange_folder, 0)
-            self._command.adjust_environment = lambda environment: _hook_variables(folder, environment)
+            self._hooks = HookFolder(folder, exchange_mode=0o700)
+            self._command.adjust_environment = lambda environment: hook_variables(folder, environment)
             yield
 
     @property
     def can_locate(self) -> bool:
-        return self._exchange_folder is not None
+        return self._hooks is not None
 
     def take_output(self) -> str:
         return self._command.take_output()
 
     async def stacks(self) -> Sequence[Stack] | None:
-        folder = self._exchange_folder
-        assert folder is not None, "the hooks are installed"
-        number = next(self._numbers)
-        _request(folder, number)
-        if number == 1:
-            await asyncio.sleep(_WAKE_SECONDS)
-        jvm_stacks = await self._jvm_stacks.take(self._command.processes())
-        deadline = now() + _REPLY_TIMEOUT_SECONDS
-        replies = [await _read_reply(file, number, deadline) for file in sorted(folder.glob("*.json"))]
-        if errors := [reply.error for reply in replies if reply.error]:
-            log.debug("A snapshot of the stacks is incomplete: %s", errors)
-            return None
-        stacks = [*jvm_stacks, *(stack for reply in replies for stack in reply.stacks)]
-        return stacks if stacks or replies else None
+        assert self._hooks is not None, "the hooks are installed"
+        return await self._hooks.snapshot(psutil.pid_exists, await self._jvm_stacks.take(self._command.processes()))
 
-    def end_snapshots(self) -> None:
-        if self._exchange_folder is not None:
-            _request(self._exchange_folder, 0)
+    async def end_snapshots(self) -> None:
+        if self._hooks is not None:
+            self._hooks.make_idle()
 
     def source_line(self, frame: Frame) -> SourceLine | None:
         path = Path(frame.file).absolute()
         text = linecache.getline(str(path), frame.line) if os.path.isfile(path) else ""
-        shown_path = path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path
-        return SourceLine(str(shown_path), frame.line, frame.function, text) if text else None
+        return SourceLine(shown_path(path), frame.line, frame.function, text) if text else None
+
+
+def shown_path(path: Path) -> str:
+    """Return an absolute path relative to the current folder, if it is below that."""
+    return str(path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path)
 
 
 def command_words(arguments: Sequence[str]) -> frozenset[str]:
@@ -115,7 +134,8 @@ def command_words(arguments: Sequence[str]) -> frozenset[str]:
     return frozenset(re.split("[.:]", name)[0] for name in (*names, program_prefix)) - {""}
 
 
-def _hook_variables(folder: Path, environment: Mapping[str, str]) -> dict[str, str]:
+def hook_variables(folder: Path, environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that make a program with this environment load the hooks in a folder."""
     node_option = f"--require {json.dumps(str(folder / 'stacks.cjs'), ensure_ascii=False)}"
     return {
         "PYTHONPATH": os.pathsep.join(filter(None, [str(folder), environment.get("PYTHONPATH")])),
@@ -129,10 +149,10 @@ def _request(folder: Path, number: int) -> None:
     link.replace(folder / "request")
 
 
-async def _read_reply(file: Path, number: int, deadline: float) -> _Reply:
+async def _read_reply(file: Path, number: int, deadline: float, pid_exists: Callable[[int], bool]) -> _Reply:
     """Wait for a process to answer a request. One that has ended or stays silent is not awaited again."""
     while (reply := msgspec.json.decode(await asyncio.to_thread(file.read_bytes), type=_Reply)).number != number:
-        is_running = psutil.pid_exists(int(file.stem))
+        is_running = pid_exists(int(file.stem))
         if not is_running or now() > deadline:
             await asyncio.to_thread(file.unlink)
             return _Reply(number, error="no reply" if is_running else "")

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 _EXIT_TIMEOUT_SECONDS: Final = 1.0
 
 
-def create_job_tracker(plan: WorkerPlan, worker: ScannedCommand) -> JobTracker:
+def create_job_tracker(plan: WorkerPlan, worker: ScannedCommand | None) -> JobTracker:
     """Return the tracker for a plan. Its producer starts with the first job, which must follow the worker's start."""
     ledger = JobLedger(new_ledger_id())
     reader: CompletionReader

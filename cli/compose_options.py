@@ -1,0 +1,69 @@
+"""The options that select a Docker Compose service, which `scan`, `exec`, `init` and `doctor` share."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Sequence
+from typing import Final, TypeVar
+
+import click
+
+from raftchaos.compose.options import ComposeOptions, ComposeStep, refuse_compose_up
+from raftchaos.errors import UsageError
+
+F = TypeVar("F", bound=Callable[..., object])
+
+STEP_DESCRIPTIONS: Final = {
+    ComposeStep.PULLING_IMAGE: "Pulling the image of the sidecar.",
+    ComposeStep.STARTING_PROJECT: "Starting the Compose project.",
+    ComposeStep.STOPPING_SERVICE: "Stopping the service's container. A copy takes its place until the end.",
+    ComposeStep.RESTORING_PROJECT: "Restoring the Compose project.",
+}
+_OPTIONS: Final = (
+    click.option(
+        "--compose", default="", metavar="SERVICE", help="A service of the Docker Compose project in this folder."
+    ),
+    click.option(
+        "--compose-options",
+        default="",
+        metavar="'OPTIONS'",
+        help="With --compose: what you put before `up`, such as '-f dev.yaml -p shop --profile full'.",
+    ),
+    click.option(
+        "--docker-host", default="", metavar="URL", help="With --compose: the engine, even if it is on another machine."
+    ),
+)
+
+
+def with_compose_options(command: F) -> F:
+    """Add the parameters `compose`, `compose_options` and `docker_host` to a command."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+def parse_compose_options(
+    service: str, arguments: str, docker_host: str, program: Sequence[str] = ()
+) -> ComposeOptions | None:
+    """Return the values of those parameters, or None if they name no service. Raises `UsageError`."""
+    refuse_compose_up(program)
+    if not service:
+        if arguments or docker_host:
+            raise UsageError("--compose-options and --docker-host need a service", hint="add --compose SERVICE")
+        return None
+    if program:
+        raise UsageError("found both --compose and a command", hint="leave out the command; the Compose file has it")
+    try:
+        return ComposeOptions(service, tuple(shlex.split(arguments)), docker_host)
+    except ValueError as error:
+        raise UsageError(f"--compose-options is incomplete: {str(error).lower()}") from None
+
+
+def compose_settings(options: ComposeOptions | None) -> dict[str, str]:
+    """Return the value of each option by its name. That of an unused one is empty."""
+    options = options or ComposeOptions()
+    return {
+        "compose": options.service,
+        "compose-options": shlex.join(options.arguments),
+        "docker-host": options.docker_host,
+    }

@@ -1,0 +1,232 @@
+"""The user's Compose project: reading it, checking that a service can be replaced, and starting what it needs."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import json
+import os
+import time
+from collections import Counter
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from raftchaos.compose.docker import SLOW_COMMAND_SECONDS, Container, Docker, DockerFailed
+from raftchaos.compose.options import ComposeOptions
+from raftchaos.errors import HostEnvironmentError, UsageError
+from raftchaos.faults.process.containers import COMPOSE_PROJECT_LABEL
+
+NOT_ONE_OFF: Final = "com.docker.compose.oneoff=False"
+"""The label of all containers except those of `docker compose run`."""
+_HEALTH_POLL_SECONDS: Final = 0.25
+
+Json = dict[str, Any]
+
+
+@dataclass(frozen=True)
+class Engine:
+    """A Docker engine that responds."""
+
+    docker: Docker
+    address: str
+    version: str
+
+    @property
+    def is_local(self) -> bool:
+        """Whether it is on this machine. A port on loopback may be a tunnel."""
+        return self.address.startswith("unix:")
+
+    @classmethod
+    async def connect(cls, named_address: str) -> Engine:
+        """Return the named engine, or else the client's current one.
+
+        Raises:
+            HostEnvironmentError: The client, its Compose plug-in or the engine is missing.
+            UsageError: The current engine is not on this machine. It is not contacted.
+        """
+        docker = Docker(("--host", named_address) if named_address else ())
+        try:
+            address = named_address or await _current_address(docker)
+            if not named_address and not address.startswith("unix:"):
+                raise UsageError(
+                    f"the Docker engine at {address} may be on another machine",
+                    hint=f"if it is safe to stop the service there, add --docker-host {address}",
+                )
+            docker.options = ("--host", address)  # The user may switch contexts before the project is restored.
+            version = await docker.run("version", "--format={{.Server.Version}}")
+        except DockerFailed as error:
+            raise HostEnvironmentError(
+                f"no Docker engine responds: {error.output}",
+                hint="start Docker, and check that `docker ps` works for this user",
+            ) from None
+        try:
+            await docker.run("compose", "version")
+        except DockerFailed:
+            raise HostEnvironmentError(
+                "the docker client has no command `compose`", hint="install the Compose plug-in, version 2 or newer"
+            ) from None
+        return cls(docker, address, version.decode().strip())
+
+
+async def _current_address(docker: Docker) -> str:
+    if address := os.environ.get("DOCKER_HOST"):
+        return address
+    return (await docker.run("context", "inspect", "--format={{.Endpoints.docker.Host}}")).decode().strip()
+
+
+@dataclass(frozen=True)
+class Project:
+    """A project as Compose has resolved it from its files, profiles and variables."""
+
+    engine: Engine
+    options: ComposeOptions
+    model: Json
+
+    @classmethod
+    async def load(cls, options: ComposeOptions) -> Project:
+        """Read the project, and check the service if the options name one. This changes nothing.
+
+        Raises:
+            HostEnvironmentError: There is no engine.
+            UsageError: The project is invalid, or the service is unknown or cannot be replaced.
+        """
+        engine = await Engine.connect(options.docker_host)
+        model = await _read_model(engine.docker, options.arguments)
+        if options.service and options.service not in model["services"]:
+            services = (await _read_model(engine.docker, (*options.arguments, "--profile=*")))["services"]
+            if options.service not in services:
+                raise UsageError(
+                    f"the Compose project {model['name']} has no service {options.service!r}",
+                    hint=f"use one of {', '.join(services)}",
+                )
+            # As in Compose, a service that is named needs no profile.
+            for key, value in (await _read_model(engine.docker, options.arguments, options.service)).items():
+                model[key] = model.get(key, {}) | value if isinstance(value, dict) else value
+        project = cls(engine, options, model)
+        if options.service:
+            project._check_service()
+        return project
+
+    @property
+    def name(self) -> str:
+        """The name of the project."""
+        return str(self.model["name"])
+
+    @property
+    def label(self) -> str:
+        """The label of its containers, networks and volumes."""
+        return f"{COMPOSE_PROJECT_LABEL}={self.name}"
+
+    @property
+    def services(self) -> dict[str, Json]:
+        """The definitions of the enabled services."""
+        return dict(self.model["services"])
+
+    @property
+    def definition(self) -> Json:
+        """The definition of the chosen service."""
+        return self.services[self.options.service]
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """The variables that the project sets for the chosen service."""
+        return {name: value for name, value in self.definition.get("environment", {}).items() if value is not None}
+
+    def _check_service(self) -> None:
+        service = self.options.service
+        if mode := self.definition.get("network_mode"):
+            raise UsageError(
+                f"{service} has `network_mode: {mode}`, expected a network of the project",
+                hint="remove that line, for example in a further Compose file, or run the service outside Docker",
+            )
+        for name, definition in self.services.items():
+            for key in ("network_mode", "pid", "ipc"):
+                if definition.get(key) == f"service:{service}":
+                    raise UsageError(
+                        f"{name} has `{key}: service:{service}`, and would break when {service} is stopped",
+                        hint=f"remove that line, or disable {name} with a profile",
+                    )
+
+    async def check_settings(self, original: Container) -> None:
+        """Raise `UsageError` if a running container has other variables, which may name another database."""
+        image = await self.engine.docker.image_config(original.image)
+        actual = original.config.environment
+        expected = (actual if image is None else image.environment) | self.environment
+        differing = {name for name, _ in expected.items() ^ actual.items()}
+        # The client adds the proxies of its own settings, and a variable without a value unsets that of the image.
+        differing -= {name for name in actual.keys() - expected.keys() if name.lower().endswith("_proxy")}
+        differing -= self.definition.get("environment", {}).keys() - self.environment.keys() - actual.keys()
+        if differing:
+            raise UsageError(
+                f"{original.service} runs with other values of {', '.join(sorted(differing))} than the files give",
+                hint="use the variables and the --compose-options with which you started it, "
+                "or apply the files with `docker compose up --detach`",
+            )
+
+    def variable_options(self, container: Container) -> list[str]:
+        """Return the options with which another project gets the same variables, which secrets may refer to."""
+        words = [word for argument in self.options.arguments for word in argument.split("=", 1)]
+        options = [f"{name}={value}" for name, value in itertools.pairwise(words) if name == "--env-file"]
+        folder = container.label(f"{COMPOSE_PROJECT_LABEL}.working_dir")
+        return [*options, f"--project-directory={folder}"] if os.path.isdir(folder) else options
+
+    async def containers(self) -> list[Container]:
+        """Return the containers of all services, running or not."""
+        return await self.engine.docker.containers(self.label, NOT_ONE_OFF)
+
+    def dependents(self) -> set[str]:
+        """Return the services that depend on the chosen one, directly or not."""
+        found = {self.options.service}
+        for _ in self.services:
+            found |= {name for name, definition in self.services.items() if found & {*definition.get("depends_on", ())}}
+        return found - {self.options.service}
+
+    async def up(self, services: Collection[str], *options: str) -> None:
+        """Create or start services. Existing containers keep their settings and their number."""
+        counts = Counter(container.service for container in await self.containers())
+        scales = [f"--scale={name}={counts[name]}" for name in services if counts[name]]
+        if services:
+            command = ("compose", *self.options.arguments, "up", "--no-recreate", *scales, *options, *services)
+            await self.engine.docker.run(*command, timeout=SLOW_COMMAND_SECONDS)
+
+    async def wait_for_dependencies(self) -> None:
+        """Wait for the conditions in `depends_on` of the chosen service. `wait_for_condition` lists the errors."""
+        for container in await self.containers():
+            dependency = self.definition.get("depends_on", {}).get(container.service)
+            if dependency is not None and dependency.get("required", True):
+                await wait_for_condition(self.engine.docker, container.id, container.service, dependency["condition"])
+
+
+async def wait_for_condition(docker: Docker, container_id: str, service: str, condition: str) -> None:
+    """Wait until a container meets a condition of `depends_on`. Raises `HostEnvironmentError` if it fails to."""
+    deadline = time.monotonic() + SLOW_COMMAND_SECONDS
+    while condition != "service_started":
+        state = (await docker.inspect(container_id))[0].state
+        health = "healthy" if state.health is None else state.health.status
+        if condition == "service_healthy":
+            is_pending = state.running and health == "starting"
+            is_met = state.running and health == "healthy"
+        else:
+            is_pending = state.running
+            is_met = not state.running and state.exit_code == 0
+        if is_met:
+            return
+        if not is_pending or time.monotonic() > deadline:
+            problem = "has not become ready" if state.running else f"has exited with the code {state.exit_code}"
+            raise HostEnvironmentError(
+                f"the service {service} {problem}", hint=f"see why with `docker compose up {service}`"
+            )
+        await asyncio.sleep(_HEALTH_POLL_SECONDS)
+
+
+async def _read_model(docker: Docker, arguments: Sequence[str], *services: str) -> Json:
+    try:
+        output = await docker.run("compose", *arguments, "config", "--format=json", *services)
+        model: Json = json.loads(output.replace(b"$$", b"$"))  # Compose escapes its output for another interpolation.
+    except (DockerFailed, ValueError) as error:
+        raise UsageError(
+            f"Compose cannot read the project: {error.output if isinstance(error, DockerFailed) else 'no JSON'}",
+            hint="run this in the project's folder, or name its files as in --compose-options '-f FILE'",
+        ) from None
+    return {"services": {}} | model

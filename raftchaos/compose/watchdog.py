@@ -1,0 +1,250 @@
+"""Restoring the user's project, however the capture ends.
+
+Each change is written to an undo record before it is made. The watchdog process carries out the record when its
+heartbeats end, so an orderly exit, SIGKILL and SIGSTOP all take the same path. If the watchdog dies too, the next
+capture of the project finds the record.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import fcntl
+import hashlib
+import os
+import secrets
+import select
+import shutil
+import signal
+import sys
+from collections.abc import AsyncIterator, Collection, Iterator
+from pathlib import Path
+from subprocess import PIPE
+from typing import Final
+
+import msgspec
+
+from raftchaos.compose.docker import SLOW_COMMAND_SECONDS, Docker, DockerFailed
+from raftchaos.compose.project import NOT_ONE_OFF, Project
+from raftchaos.compose.sidecar import LEASE_SECONDS
+from raftchaos.config import state_home
+from raftchaos.errors import Conflict, HostEnvironmentError, RaftchaosError
+from raftchaos.faults.process.containers import COMPOSE_PROJECT_LABEL, REPLACED_PROJECT_LABEL
+from raftchaos.subprocesses import spawn
+from raftchaos.system.files import open_lock, write_atomically
+
+_RECORD_NAME: Final = "undo.json"
+_START_SECONDS: Final = 60.0
+_ATTEMPTS: Final = 3
+"""The engine may still be carrying out the last command of a client that was killed."""
+_RETRY_SECONDS: Final = 1.0
+
+Inventory = dict[str, list[str]]
+"""The IDs of containers, networks and volumes, by these kinds."""
+
+
+class UndoRecord(msgspec.Struct):
+    """The changes to a project."""
+
+    engine: str
+    project_label: str
+    replacement: str
+    """The name of the project that has the sidecar and the copy."""
+    before_creation: Inventory | None = None
+    """What the project had before, for as long as Compose is creating the rest."""
+    created: Inventory = {}
+    started: list[str] = []
+    stopped: list[str] = []
+    is_stopping: bool = False
+
+
+class Watchdog:
+    """The undo record of a project, and the process that carries it out."""
+
+    def __init__(self, project: Project) -> None:
+        self._project = project
+        self._docker = project.engine.docker
+        digest = hashlib.sha256(f"{project.engine.address} {project.name}".encode()).hexdigest()
+        self.folder = state_home() / "raftchaos-compose" / digest[:16]
+        """A folder that only this user can enter. It is removed with the record."""
+        self.record = UndoRecord(project.engine.address, project.label, f"raftchaos-{secrets.token_hex(4)}")
+
+    @contextlib.asynccontextmanager
+    async def guarding(self, *, has_lease: bool = True) -> AsyncIterator[None]:
+        """Undo the recorded changes at the end of a block. With a lease, `send_heartbeats` must run during it.
+
+        Raises:
+            Conflict: The project is already captured.
+            HostEnvironmentError: The record cannot be written, or the project could not be restored.
+        """
+        with self._locked() as lock:
+            await restore(self.folder, is_late=True)
+            if others := await self._docker.containers(f"{REPLACED_PROJECT_LABEL}={self._project.name}"):
+                names = " ".join(container.name.lstrip("/") for container in others)
+                raise self._conflict(f"wait for its end; if it was killed, run `docker rm --force {names}`")
+            self.save()
+            self._process = await spawn.start_async(
+                spawn.python_command("-m", __name__, str(self.folder), str(LEASE_SECONDS if has_lease else 0)),
+                spawn.inherited_environment(),
+                stdin=PIPE,
+                stdout=PIPE,
+                pass_fds=[lock],
+                process_group=0,
+            )
+            assert self._process.stdin is not None
+            assert self._process.stdout is not None
+            try:
+                await asyncio.wait_for(self._process.stdout.readline(), _START_SECONDS)
+                self._docker.process_group = self._process.pid
+                yield
+            finally:
+                self._docker.process_group = 0
+                self._process.stdin.close()
+                with contextlib.suppress(ProcessLookupError, PermissionError):
+                    os.killpg(self._process.pid, signal.SIGCONT)
+                await self._process.wait()  # Each of its commands has a timeout.
+                await restore(self.folder)  # The record remains only if the watchdog has failed.
+
+    @contextlib.contextmanager
+    def _locked(self) -> Iterator[int]:
+        try:
+            lock = open_lock(self.folder.with_suffix(".lock"))
+        except OSError as error:
+            raise HostEnvironmentError(f"cannot write to {self.folder.parent}: {error.strerror}") from None
+        with os.fdopen(lock, "rb"):
+            try:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise self._conflict("wait for its end, or stop it") from None
+            yield lock
+
+    def _conflict(self, hint: str) -> Conflict:
+        return Conflict(f"another raftchaos command is using the Compose project {self._project.name}", hint=hint)
+
+    async def send_heartbeats(self) -> None:
+        """Keep the watchdog waiting. Raises ConnectionError once it has ended."""
+        assert self._process.stdin is not None
+        while not self._process.stdin.is_closing():
+            self._process.stdin.write(b".")
+            await asyncio.sleep(LEASE_SECONDS / 10)
+        raise ConnectionAbortedError("the process that restores the project has ended")
+
+    def save(self) -> None:
+        """Write the record to the disk. Raises `HostEnvironmentError`."""
+        try:
+            self.folder.mkdir(mode=0o700, exist_ok=True)
+            write_atomically(self.folder / _RECORD_NAME, msgspec.json.encode(self.record))
+        except OSError as error:
+            raise HostEnvironmentError(f"cannot write to {self.folder}: {error.strerror}") from None
+
+    @contextlib.asynccontextmanager
+    async def recording_creation(self) -> AsyncIterator[None]:
+        """Record the containers, networks and volumes that the project gains during a block."""
+        self.record.before_creation = await _inventory(self._docker, self.record)
+        self.save()
+        yield
+        self.record.created = await _created(self._docker, self.record)
+        self.record.before_creation = None
+        self.save()
+
+    async def stop_containers(self, ids: list[str]) -> None:
+        """Stop containers of the user with their own signals and grace periods, until the project is restored."""
+        self.record.stopped = ids
+        self.record.is_stopping = True
+        self.save()
+        await _apply(self._docker, ["stop"], ids)
+        self.record.is_stopping = False
+        self.save()
+
+
+async def _inventory(docker: Docker, record: UndoRecord) -> Inventory:
+    return {
+        "container": await docker.labeled("container", record.project_label, NOT_ONE_OFF),
+        "network": await docker.labeled("network", record.project_label),
+        "volume": await docker.labeled("volume", record.project_label),
+    }
+
+
+async def _created(docker: Docker, record: UndoRecord) -> Inventory:
+    """Return what the capture has added to the project, as far as it still exists."""
+    current = await _inventory(docker, record)
+    if record.before_creation is not None:
+        return {kind: sorted(set(ids) - set(record.before_creation[kind])) for kind, ids in current.items()}
+    return {kind: sorted(set(ids) & set(record.created.get(kind, ()))) for kind, ids in current.items()}
+
+
+async def _apply(docker: Docker, command: list[str], ids: Collection[str]) -> None:
+    if ids:
+        await docker.run(*command, *ids, timeout=SLOW_COMMAND_SECONDS)
+
+
+async def restore(folder: Path, *, is_late: bool = False) -> None:
+    """Carry out the undo record in a folder, if there is one. Raises `HostEnvironmentError`, and then keeps it.
+
+    Args:
+        is_late: Whether the user may have worked with the project since. None of it is then stopped or removed.
+    """
+    try:
+        record = msgspec.json.decode((folder / _RECORD_NAME).read_bytes(), type=UndoRecord)
+    except FileNotFoundError:
+        return
+    except (OSError, msgspec.DecodeError) as error:
+        raise HostEnvironmentError(f"cannot read the undo record: {error}", hint=f"remove {folder}") from None
+    if is_late:
+        record = UndoRecord(record.engine, record.project_label, record.replacement, stopped=record.stopped)
+    for remaining_attempts in reversed(range(_ATTEMPTS)):
+        try:
+            await _undo(Docker(("--host", record.engine)), record)
+            break
+        except DockerFailed as error:
+            if not remaining_attempts:
+                raise HostEnvironmentError(
+                    f"the Compose project could not be restored: {error.message}",
+                    hint=f"run `docker compose -p {record.replacement} down`, and then `docker compose up --detach`",
+                ) from None
+            await asyncio.sleep(_RETRY_SECONDS)
+    (folder / _RECORD_NAME).unlink()
+    shutil.rmtree(folder, ignore_errors=True)  # A container may have left files there that this user cannot remove.
+
+
+async def _undo(docker: Docker, record: UndoRecord) -> None:
+    # `--volumes` removes only the anonymous volumes that the engine has created for the container itself.
+    remove_containers = ["rm", "--force", "--volumes"]
+    own_label = f"{COMPOSE_PROJECT_LABEL}={record.replacement}"
+    await _apply(docker, remove_containers, await docker.labeled("container", own_label))
+    existing = set(await docker.labeled("container", record.project_label))
+    if record.is_stopping:  # The engine carries on with a stop whose client has died, and would ignore the start.
+        await _apply(docker, ["stop"], existing.intersection(record.stopped))
+    await _apply(docker, ["start"], existing.intersection(record.stopped))
+    await _apply(docker, ["stop"], existing.intersection(record.started))
+    if record.created or record.before_creation is not None:
+        created = await _created(docker, record)
+        await _apply(docker, remove_containers, created["container"])
+        await _apply(docker, ["network", "rm"], created["network"])
+        await _apply(docker, ["volume", "rm"], created["volume"])
+    # The engine also finishes a creation whose client has died.
+    await _apply(docker, remove_containers, await docker.labeled("container", own_label))
+
+
+def _main(folder: Path, lease_seconds: float | None) -> None:
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGTTIN):
+        signal.signal(number, lambda *_: None)
+    signal.signal(signal.SIGTTOU, signal.SIG_IGN)
+    with contextlib.suppress(BrokenPipeError):
+        os.write(sys.stdout.fileno(), b"ready\n")
+    heartbeats = sys.stdin.fileno()
+    while select.select([heartbeats], [], [], lease_seconds)[0] and os.read(heartbeats, select.PIPE_BUF):
+        pass
+    os.dup2(os.open(os.devnull, os.O_RDONLY), heartbeats)  # A capture that was only frozen learns of the end by this.
+    # The capture's `docker` clients are in this group, and must make no further change.
+    os.killpg(0, signal.SIGHUP)
+    os.killpg(0, signal.SIGTERM)
+    os.killpg(0, signal.SIGCONT)
+    try:
+        asyncio.run(restore(folder))
+    except RaftchaosError as error:
+        sys.exit(f"raftchaos: {error.message}; {error.hint}")
+
+
+if __name__ == "__main__":
+    _main(Path(sys.argv[1]), float(sys.argv[2]) or None)

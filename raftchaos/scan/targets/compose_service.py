@@ -1,0 +1,179 @@
+"""A service of a Docker Compose project as the subject of a scan. It has the interface of `ScannedCommand`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import os
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from pathlib import Path
+from signal import Signals
+from typing import Final, TypeVar
+
+from yarl import URL
+
+from raftchaos.client import Client
+from raftchaos.compose.container import ServiceContainer
+from raftchaos.compose.docker import DockerFailed
+from raftchaos.compose.options import ComposeStep
+from raftchaos.compose.project import Project
+from raftchaos.compose.session import ComposeCapture
+from raftchaos.compose.supervision import SidecarFailed
+from raftchaos.core.ports.scan import ScanSession
+from raftchaos.model.scan.trials import Trace, TrialFault
+from raftchaos.scan.cases import Gap, ScanStopped
+from raftchaos.scan.evidence.redaction import secrets_in
+from raftchaos.scan.plan import ScanNotice, ScanNotStarted, ScanPlan
+from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.targets.process import LoggedProgram, ScannedCommand
+from raftchaos.scan.workloads.http import readiness
+
+T = TypeVar("T")
+
+_STOP_GRACE_SECONDS: Final = 1
+_COMPOSE_GRACE_SECONDS: Final = 10
+"""The default of `stop_grace_period`."""
+_LISTEN_POLL_SECONDS: Final = 0.05
+
+
+class ComposeService(LoggedProgram):
+    """The copy of a Compose service. Once the sidecar or the engine has failed, its methods raise `ScanStopped`."""
+
+    is_captured = True
+
+    def __init__(
+        self, client: Client, project: Project, plan: ScanPlan, on_notice: Callable[[ScanNotice], None]
+    ) -> None:
+        def on_event(event: object) -> None:
+            if isinstance(event, ComposeStep):
+                on_notice(event)
+
+        super().__init__((), f"the service {project.options.service}")
+        self.capture = ComposeCapture(client, project, plan.hosts, plan.ca_files, on_event)
+        self._has_started = False
+
+    async def _acquire_resources(self, cleanup: contextlib.AsyncExitStack) -> None:
+        await cleanup.enter_async_context(self.capture.running(checks_health=False))
+        self.arguments = (self.capture.copy.settings.path, *self.capture.copy.settings.args)
+
+    async def __aexit__(self, *exception: object) -> None:
+        """Restore the project. If the sidecar has kept the scan from starting, raise `SidecarFailed` instead."""
+        try:
+            if isinstance(exception[1], ScanStopped | ScanNotStarted):
+                await self.capture.verify()
+        finally:
+            with contextlib.suppress(ScanStopped):  # The watchdog removes a copy that cannot be stopped.
+                await super().__aexit__()
+
+    def with_stop_settings(self, plan: ScanPlan) -> ScanSettings:
+        """Return the settings with the service's own stop signal and grace period, unless the user has chosen any."""
+        config = self.capture.copy.settings.config
+        settings = plan.settings
+        if not plan.has_stop_signal:
+            signals = {name: number for number in Signals for name in (number.name, f"SIG{number.value}")}
+            stop_signal = signals.get("SIG" + config.stop_signal.upper().removeprefix("SIG"), Signals.SIGTERM)
+            settings = dataclasses.replace(settings, stop_signal=stop_signal)
+        if not plan.has_stop_grace_period:
+            seconds = _COMPOSE_GRACE_SECONDS if config.stop_timeout is None else config.stop_timeout
+            settings = dataclasses.replace(settings, stop_grace_seconds=float(seconds))
+        return settings
+
+    def secrets(self) -> list[str]:
+        """Return the credentials in the container's variables and command, and the project's secret files."""
+        values = self.capture.copy.settings.config.environment | {"command": " ".join(self.arguments)}
+        files = (Path(secret.get("file", "")) for secret in self.capture.project.model.get("secrets", {}).values())
+        readable_files = (file for file in files if os.path.isfile(file) and os.access(file, os.R_OK))
+        return secrets_in(values) + [file.read_text(errors="replace").strip() for file in readable_files]
+
+    @contextlib.contextmanager
+    def _stopping_scan_on_failure(self) -> Iterator[None]:
+        try:
+            self.capture.supervision.check()
+            yield
+        except (DockerFailed, SidecarFailed) as error:
+            self.capture.supervision.fail(error.message)
+            raise ScanStopped(Gap.SIDECAR_FAILED) from None
+
+    async def verify(self) -> None:
+        """Raise `ScanStopped` unless the sidecar has worked until now."""
+        with self._stopping_scan_on_failure():
+            await self.capture.verify()
+
+    async def start(self) -> ServiceContainer:
+        if not self._has_started:  # An error here is one of the project, such as a command that does not exist.
+            self._has_started = True
+            await self.capture.start(self._log)
+        else:
+            await self.stop()
+            with self._stopping_scan_on_failure():
+                await self.capture.start(self._log)
+        return self.capture.copy
+
+    async def start_and_wait_for(self, work: Callable[[], Awaitable[T]]) -> T | None:
+        result = await super().start_and_wait_for(work)
+        await self.verify()
+        return result
+
+    def exit_code(self) -> int | None:
+        return self.capture.copy.exit_code()
+
+    async def signal(self, number: Signals) -> None:
+        with self._stopping_scan_on_failure():
+            await self.capture.copy.signal(number.name)
+
+    async def has_ended(self) -> bool:
+        return self.exit_code() is not None
+
+    async def stop(self) -> None:
+        with self._stopping_scan_on_failure():
+            await self.capture.copy.stop(_STOP_GRACE_SECONDS)
+
+    async def kill(self) -> None:
+        await self.signal(Signals.SIGKILL)
+        await self.stop()
+
+    @contextlib.asynccontextmanager
+    async def frozen(self) -> AsyncIterator[None]:
+        with self._stopping_scan_on_failure():
+            async with self.capture.copy.paused():
+                yield
+
+    async def command_lines(self) -> list[list[str]]:
+        with self._stopping_scan_on_failure():
+            return await self.capture.copy.command_lines()
+
+    async def is_listening(self, origins: Sequence[str]) -> bool:
+        with self._stopping_scan_on_failure():
+            are_open = [await self.capture.is_listening(URL(origin).port or 0) for origin in origins]
+        return all(are_open) and await readiness.is_listening(origins)
+
+    async def wait_until_listening(self, origins: Sequence[str], deadline: float) -> str | None:
+        for origin in origins:
+            while not await self.is_listening([origin]):
+                if time.monotonic() >= deadline:
+                    return origin
+                await asyncio.sleep(_LISTEN_POLL_SECONDS)
+        return None
+
+
+ScannedProgram = ScannedCommand | ComposeService
+
+
+class RelayedSession:
+    """A `ScanSession` whose refusals have reached the sidecar, or have left it, by the time that an exchange ends."""
+
+    def __init__(self, session: ScanSession, service: ComposeService) -> None:
+        self._session = session
+        self._capture = service.capture
+        self._service = service
+
+    async def verify(self) -> None:
+        await self._service.verify()
+
+    async def exchange(self, faults: Sequence[TrialFault]) -> Trace:
+        trace = await self._session.exchange(faults)
+        with contextlib.suppress(SidecarFailed):  # The faults must still be reverted. `verify` reports the failure.
+            await self._capture.router.apply_refusals()
+        return trace

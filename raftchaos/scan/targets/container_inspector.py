@@ -1,0 +1,101 @@
+"""A view into the copy of a Compose service. The hooks reach it through a bind mount."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from pathlib import Path, PurePosixPath
+from typing import Final
+
+from raftchaos.compose.replacement import Additions
+from raftchaos.model.api.finding_details import SourceLine
+from raftchaos.scan.evidence.stacks import Frame, Origin, Stack
+from raftchaos.scan.targets.compose_service import ComposeService
+from raftchaos.scan.targets.process_inspector import HookFolder, command_words, hook_variables, shown_path
+
+_HOOKS_IN_CONTAINER: Final = Path("/.raftchaos")
+
+
+class ContainerInspector:
+    """The `Inspector` of a container. It shows a file by its path in the project, if the project has the same file."""
+
+    def __init__(self, service: ComposeService) -> None:
+        self._service = service
+        self._capture = service.capture
+        self._hooks: HookFolder | None = None
+        self._seen_files: set[str] = set()
+        self._sources: dict[str, bytes | None] = {}
+
+    def install_hooks(self, private_folder: Path, environment: Mapping[str, str]) -> Additions:
+        """Write the hooks, and return what makes the container load them."""
+        folder = private_folder / "hooks"
+        folder.mkdir(exist_ok=True)
+        # The container may run as any user. The parent folder keeps out the other users of this machine.
+        self._hooks = HookFolder(folder, exchange_mode=0o777)
+        (folder / "__pycache__").touch()  # This user could not remove a folder that the container's root has filled.
+        return Additions(hook_variables(_HOOKS_IN_CONTAINER, environment), {str(_HOOKS_IN_CONTAINER): folder})
+
+    @property
+    def command_words(self) -> frozenset[str]:
+        return command_words(self._service.arguments)
+
+    @property
+    def can_locate(self) -> bool:
+        return self._hooks is not None
+
+    def take_output(self) -> str:
+        return self._service.take_output()
+
+    async def stacks(self) -> Sequence[Stack] | None:
+        assert self._hooks is not None, "the hooks are installed"
+        # The process IDs of a container mean nothing here.
+        stacks = await self._hooks.snapshot(is_running=lambda pid: True)
+        own_packages = self.command_words
+        for frame in (frame for stack in stacks or () for frame in stack.frames):
+            if frame.origin is Origin.PROJECT or not own_packages.isdisjoint(re.split("[@./]", frame.module)):
+                self._seen_files.add(frame.file)
+        return stacks
+
+    async def end_snapshots(self) -> None:
+        """Make the hooks idle, and fetch the source files, for which there was no time while calls were held."""
+        if self._hooks is not None:
+            self._hooks.make_idle()
+        docker = self._capture.project.engine.docker
+        for file in self._seen_files - self._sources.keys():
+            self._sources[file] = await docker.read_file(self._capture.copy.settings.id, file)
+
+    def source_line(self, frame: Frame) -> SourceLine | None:
+        path = PurePosixPath("/", self._capture.copy.settings.config.working_dir, frame.file)
+        content = self._sources.get(frame.file)
+        local_file = self._mounted_file(path)
+        if content is not None:
+            candidates = filter(None, [local_file, *self._files_in_build_context(path)])
+            local_file = next((file for file in candidates if _read(file) == content), None)
+        elif local_file is not None:
+            content = _read(local_file)
+        lines = (content or b"").splitlines(keepends=True)
+        if not 0 < frame.line <= len(lines):
+            return None
+        name = str(path) if local_file is None else shown_path(local_file)
+        return SourceLine(name, frame.line, frame.function, lines[frame.line - 1].decode(errors="replace"))
+
+    def _mounted_file(self, path: PurePosixPath) -> Path | None:
+        mounts = self._capture.project.definition.get("volumes", ())
+        covering = [mount for mount in mounts if path.is_relative_to(mount["target"])]
+        mount = max(covering, key=lambda mount: len(mount["target"]), default=None)
+        if mount is None or mount["type"] != "bind" or ".." in path.parts:
+            return None
+        return Path(mount["source"], path.relative_to(mount["target"]))
+
+    def _files_in_build_context(self, path: PurePosixPath) -> list[Path]:
+        """Return the files that a `COPY` of the context, or of one of its folders, may have put at a path."""
+        context = Path(self._capture.project.definition.get("build", {}).get("context", ".")).absolute()
+        folders = [context, *sorted(context.glob("*/"))]
+        return [folder.joinpath(*path.parts[start:]) for start in range(1, len(path.parts)) for folder in folders]
+
+
+def _read(file: Path) -> bytes | None:
+    try:
+        return file.read_bytes() if file.is_file() else None
+    except OSError:
+        return None
