@@ -5,6 +5,7 @@ Each installation has its own folder, whose name contains a hash of its pins. Ch
 
 from __future__ import annotations
 
+import re
 import fcntl
 import hashlib
 import os
@@ -87,6 +88,21 @@ def install_from_npm(name: str) -> Path:
         processes.run([find_program("npm"), "ci", *options], timeout=_INSTALL_TIMEOUT_SECONDS)
 
     return _install_once(name, (PINS / name / "package-lock.json").read_text(), install) / "node_modules"
+
+
+def unpack_from_debian(name: str, packages: Sequence[str]) -> Path:
+    """Unpack Debian packages and the dependencies that this machine lacks, and return the root of their files."""
+
+    def install(processes: ProcessGroup) -> None:
+        processes.run(["apt-get", "update"], timeout=_INSTALL_TIMEOUT_SECONDS)
+        plan = processes.run(["apt-get", "install", "--simulate", "--no-install-recommends", *packages])
+        needed = {*packages, *re.findall(r"^Inst (\S+)", plan, re.MULTILINE)}
+        processes.run(["apt-get", "download", *needed], timeout=_INSTALL_TIMEOUT_SECONDS)
+        for archive in processes.folder.glob("*.deb"):
+            processes.run(["dpkg-deb", "--extract", archive, "root"])
+            archive.unlink()
+
+    return _install_once(name, " ".join(packages), install) / "root"
 
 
 def install_java_program(source: Path, jars: Sequence[Path]) -> str:

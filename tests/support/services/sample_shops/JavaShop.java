@@ -59,7 +59,7 @@ public class JavaShop {
         Executors.newSingleThreadScheduledExecutor()
                 .scheduleWithFixedDelay(JavaShop::pollPayments, 0, POLL_MS, TimeUnit.MILLISECONDS);
         System.setProperty("sun.net.httpserver.nodelay", "true");
-        HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", port("PORT")), 256);
+        HttpServer server = HttpServer.create(new InetSocketAddress(host("SHOP"), port("PORT")), 256);
         // Isolation: all requests share four threads, so any dependency that hangs blocks all of them.
         server.setExecutor(REPAIRED ? Executors.newCachedThreadPool() : Executors.newFixedThreadPool(WORKER_THREADS));
         server.createContext("/", JavaShop::handle);
@@ -211,7 +211,7 @@ public class JavaShop {
     }
 
     static void callPayments(String path) throws IOException, InterruptedException {
-        URI address = URI.create("http://127.0.0.1:" + port("PAYMENTS_PORT") + path);
+        URI address = URI.create("http://" + host("PAYMENTS") + ":" + port("PAYMENTS_PORT") + path);
         HttpRequest request = HttpRequest.newBuilder(address).timeout(TIMEOUT).build();
         int status = payments.send(request, HttpResponse.BodyHandlers.discarding()).statusCode();
         if (status != 200) {
@@ -229,13 +229,17 @@ public class JavaShop {
 
     static HikariDataSource createPool(Duration socketTimeout) {
         HikariDataSource pool = new HikariDataSource();
-        pool.setJdbcUrl("jdbc:postgresql://127.0.0.1:" + port("POSTGRES_PORT") + "/postgres?user=shop");
+        pool.setJdbcUrl("jdbc:postgresql://" + host("POSTGRES") + ":" + port("POSTGRES_PORT") + "/postgres?user=shop");
         pool.addDataSourceProperty("socketTimeout", String.valueOf(socketTimeout.toSeconds()));
         pool.setMinimumIdle(1);
         pool.setMaximumPoolSize(4);
         pool.setConnectionTimeout(TIMEOUT.toMillis());
         pool.setValidationTimeout(TIMEOUT.toMillis() / 4);
         return pool;
+    }
+
+    static String host(String name) {
+        return System.getenv().getOrDefault(name + "_HOST", "127.0.0.1");
     }
 
     static int port(String variable) {
@@ -254,7 +258,7 @@ public class JavaShop {
             }
             try {
                 if (socket == null) {
-                    socket = new Socket("127.0.0.1", port("REDIS_PORT"));
+                    socket = new Socket(host("REDIS"), port("REDIS_PORT"));
                     socket.setSoTimeout((int) TIMEOUT.toMillis());
                     replies = new BufferedReader(new InputStreamReader(socket.getInputStream()));
                 }

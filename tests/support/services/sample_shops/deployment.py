@@ -50,11 +50,16 @@ _SCHEMA = """
 def running_dependencies(folder: Path) -> Iterator[dict[str, int]]:
     """Run Redis, PostgreSQL and the payments API with the shops' data, and yield their ports by name."""
     with redis(folder) as redis_port, postgres() as postgres_port, payments_api() as payments:
-        with wait_until(lambda: _connect(postgres_port), _START_SECONDS, "PostgreSQL accepts logins") as database:
-            database.execute(_SCHEMA)
-        with Redis("127.0.0.1", redis_port) as sessions:
-            sessions.set("session:valid", "Ada")
+        load_data({REDIS: redis_port, POSTGRESQL: postgres_port})
         yield {REDIS: redis_port, POSTGRESQL: postgres_port, PAYMENTS: payments.server_port}
+
+
+def load_data(ports: Mapping[str, int]) -> None:
+    """Put the shops' data into the servers at these ports."""
+    with wait_until(lambda: _connect(ports[POSTGRESQL]), _START_SECONDS, "PostgreSQL accepts logins") as database:
+        database.execute(_SCHEMA)
+    with Redis("127.0.0.1", ports[REDIS]) as sessions:
+        sessions.set("session:valid", "Ada")
 
 
 def _connect(port: int) -> psycopg.Connection | None:

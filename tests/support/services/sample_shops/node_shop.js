@@ -8,14 +8,15 @@ const { Redis } = require("ioredis");
 const { Pool } = require("pg");
 
 const REPAIRED = process.env.REPAIRED === "1";
-const PAYMENTS_URL = `http://127.0.0.1:${process.env.PAYMENTS_PORT}`;
+const host = (name) => process.env[`${name}_HOST`] ?? "127.0.0.1";
+const PAYMENTS_URL = `http://${host("PAYMENTS")}:${process.env.PAYMENTS_PORT}`;
 const TIMEOUT_MS = 1000;
 const BACKOFF_MS = [100, 200];
 const POLL_MS = 300;
 const WISHLIST_KEYS = Array.from({ length: 40 }, (_, index) => `wish:${index}`);
 
 const database = new Pool({
-  connectionString: `postgresql://shop@127.0.0.1:${process.env.POSTGRES_PORT}/postgres`,
+  connectionString: `postgresql://shop@${host("POSTGRES")}:${process.env.POSTGRES_PORT}/postgres`,
   max: 5,
   connectionTimeoutMillis: TIMEOUT_MS,
   // `database.query` discards its connection after an error. A transaction would need `client.release(true)`.
@@ -25,7 +26,7 @@ const database = new Pool({
 database.on("error", (error) => console.error(`An idle database connection failed: ${error.message}`));
 
 // All requests share this one connection.
-const redis = new Redis(Number(process.env.REDIS_PORT), "127.0.0.1", {
+const redis = new Redis(Number(process.env.REDIS_PORT), host("REDIS"), {
   commandTimeout: TIMEOUT_MS,
   socketTimeout: TIMEOUT_MS,
   maxRetriesPerRequest: 0,
@@ -141,6 +142,6 @@ const server = http.createServer(async (request, response) => {
   const [status, body] = await route().catch((error) => [503, error.message]);
   response.writeHead(status, { "Content-Type": "application/json" }).end(JSON.stringify(body));
 });
-redis.once("ready", () => server.listen(Number(process.env.PORT), "127.0.0.1"));
+redis.once("ready", () => server.listen(Number(process.env.PORT), host("SHOP")));
 process.on("SIGTERM", () => server.close(() => process.exit()));
 pollFeatureFlags();

@@ -10,12 +10,12 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 
 class PaymentsServer(ThreadingHTTPServer):
-    """A server on a free loopback port."""
+    """A server, by default on a free loopback port."""
 
     request_queue_size = 256
 
-    def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), _Handler)
+    def __init__(self, address: tuple[str, int] = ("127.0.0.1", 0)) -> None:
+        super().__init__(address, _Handler)
 
 
 class _Handler(BaseHTTPRequestHandler):

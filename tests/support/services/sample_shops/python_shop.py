@@ -21,8 +21,9 @@ from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
 REPAIRED = os.environ.get("REPAIRED") == "1"
-DATABASE_URL = f"postgresql://shop@127.0.0.1:{os.environ['POSTGRES_PORT']}/postgres"
-PAYMENTS_URL = f"http://127.0.0.1:{os.environ['PAYMENTS_PORT']}"
+HOSTS = {name: os.environ.get(f"{name}_HOST", "127.0.0.1") for name in ("SHOP", "REDIS", "POSTGRES", "PAYMENTS")}
+DATABASE_URL = f"postgresql://shop@{HOSTS['POSTGRES']}:{os.environ['POSTGRES_PORT']}/postgres"
+PAYMENTS_URL = f"http://{HOSTS['PAYMENTS']}:{os.environ['PAYMENTS_PORT']}"
 TIMEOUT_SECONDS = 1.0
 BACKOFF_SECONDS = (0.1, 0.2)
 POLL_SECONDS = 0.25
@@ -34,7 +35,7 @@ Operation = Callable[[], Awaitable[Any]]
 
 def redis_client(timeout: float | None) -> redis.Redis:
     port = int(os.environ["REDIS_PORT"])
-    return redis.Redis(host="127.0.0.1", port=port, socket_timeout=timeout, retry=Retry(NoBackoff(), 0))
+    return redis.Redis(host=HOSTS["REDIS"], port=port, socket_timeout=timeout, retry=Retry(NoBackoff(), 0))
 
 
 async def with_backoff(operation: Operation) -> Any:
@@ -217,7 +218,7 @@ async def main() -> None:
     application.router.add_post("/reviews", shop.review)
     runner = web.AppRunner(application)
     await runner.setup()
-    await web.TCPSite(runner, "127.0.0.1", int(os.environ["PORT"])).start()
+    await web.TCPSite(runner, HOSTS["SHOP"], int(os.environ["PORT"])).start()
     heartbeats = asyncio.create_task(shop.send_heartbeats())
     stopping = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopping.set)
