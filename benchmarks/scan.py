@@ -98,7 +98,7 @@ def measure_experiments(case: Case, folder: Path, ports: Mapping[str, int], chec
     (request,) = case.requests
     service_url = f"http://127.0.0.1:{shop.port}{request.split()[1]}"
     dependency_options = [f"--depends-on={name}=127.0.0.1:{ports[name]}" for name in case.dependencies]
-    run("init", f"--service={service_url}", f"--below-ms={MAX_RESPONSE_MS}", *dependency_options).check_returncode()
+    run("init", f"--url={service_url}", f"--below-ms={MAX_RESPONSE_MS}", *dependency_options).check_returncode()
 
     # The ports that `init` chooses may be in use on this machine.
     peer_file = folder / "chaos" / "peer.yaml"

@@ -60,10 +60,9 @@ def parse_compose_options(
 
 
 def compose_settings(options: ComposeOptions | None) -> dict[str, str]:
-    """Return the value of each option by its name. That of an unused one is empty."""
+    """Return the values of the options that can be saved, by their names. That of an unused one is empty."""
     options = options or ComposeOptions()
     return {
         "compose": options.service,
         "compose-options": shlex.join(options.arguments),
-        "docker-host": options.docker_host,
     }

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import sys
 from collections.abc import Sequence
@@ -22,15 +23,16 @@ from raftchaos.onboarding.har import MAX_RECORDING_BYTES, parse_har
 from raftchaos.onboarding.login import FormCredentials
 from raftchaos.onboarding.recorded import RecordedRequest, is_login, parse_header
 from raftchaos.onboarding.selection import MAX_SELECTED_REQUESTS, Selection, select_requests
-from raftchaos.onboarding.service import parse_service_location
+from raftchaos.scan.workloads.http.sources import parse_url_options
 
 PASSWORD_VARIABLE: Final = "RAFTCHAOS_LOGIN_PASSWORD"
+_PATH_OPTION: Final = re.compile(r"\s*([A-Za-z]+\s+)?/")
 
 
 class ApplicationOptions(NamedTuple):
     """The options of `raftchaos init` that describe the application."""
 
-    services: Sequence[str]
+    urls: Sequence[str]
     headers: Sequence[str]
     curls: Sequence[str]
     har: Path | None
@@ -42,7 +44,7 @@ class ApplicationOptions(NamedTuple):
     @property
     def has_requests(self) -> bool:
         """Whether any option names a request."""
-        return bool(self.services or self.curls or self.har)
+        return bool(self.urls or self.curls or self.har)
 
 
 def read_application_input(options: ApplicationOptions) -> ApplicationInput:
@@ -61,19 +63,16 @@ def read_application_input(options: ApplicationOptions) -> ApplicationInput:
     recording = [request for requests in curl_texts if len(requests) > 1 for request in requests]
     if options.har is not None:
         recording += parse_har(_read_recording(options.har), str(options.har))
-    urls = [parse_service_location(text).url for text in options.services if not _is_path(text, options)]
-    origin = next((request.origin for request in (*map(RecordedRequest, urls), *chosen)), None)
+    full_urls = [text for text in options.urls if not _PATH_OPTION.match(text)]
+    origin = next((request.origin for request in (*parse_urls(full_urls), *chosen)), None)
     selection = select_requests(recording, origin, with_writes=options.with_writes)
     _print_omissions(selection)
     login: RecordedRequest | FormCredentials | None = next(filter(is_login, chosen), selection.login)
     origin = origin or next((request.origin for request in (*selection.requests, selection.login) if request), "")
-    requests = [
-        RecordedRequest(origin + text if _is_path(text, options) else parse_service_location(text).url)
-        for text in options.services
-    ]
+    requests = parse_urls(options.urls, origin)
     requests += [request for request in chosen if not is_login(request)]
     if not requests and not selection.requests:
-        raise UsageError("found no request to probe", hint="add --service URL with a page that uses the dependencies")
+        raise UsageError("found no request to probe", hint="add --url URL with a page that uses the dependencies")
     if options.user is not None:
         first_url = [*requests, *selection.requests][0].url
         password = read_password(options.user, from_stdin=options.password_stdin)
@@ -81,10 +80,17 @@ def read_application_input(options: ApplicationOptions) -> ApplicationInput:
     return ApplicationInput(requests, selection.requests, dict(map(parse_header, options.headers)), login)
 
 
-def _is_path(service: str, options: ApplicationOptions) -> bool:
-    """Return whether a value of `--service` is a path on the host that another option names."""
-    has_host = options.curls or options.har or not options.services[0].startswith("/")
-    return bool(has_host) and service.startswith("/")
+def parse_urls(texts: Sequence[str], origin: str = "") -> list[RecordedRequest]:
+    """Parse the values of `--url`. Paths at the beginning belong to `origin`. Raises `UsageError`."""
+    requests = []
+    for declared in parse_url_options(texts, {}, origin):
+        (step,) = declared.steps
+        request = RecordedRequest(declared.origin + step.path, step.method)
+        if isinstance(step.body, str):
+            media_type = (step.headers or {}).get("Content-Type", "application/json")
+            request = request._replace(headers={"Content-Type": str(media_type)}, body=step.body)
+        requests.append(request)
+    return requests
 
 
 def _read_curl_text(argument: str) -> str:
@@ -132,7 +138,7 @@ def _print_omissions(selection: Selection) -> None:
             "--with-writes includes them"
         )
     if selection.omitted_excess_count:
-        print_note(f"note: kept only the first {MAX_SELECTED_REQUESTS} recorded endpoints; add others with --service")
+        print_note(f"note: kept only the first {MAX_SELECTED_REQUESTS} recorded endpoints; add others with --url")
 
 
 def draft_notes(draft: ApplicationDraft) -> list[str]:

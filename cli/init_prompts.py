@@ -14,7 +14,6 @@ from raftchaos.cli.init_application import read_password
 from raftchaos.cli.options import Milliseconds
 from raftchaos.errors import UsageError
 from raftchaos.network.address import format_address
-from raftchaos.onboarding.dependencies import Dependency, find_socket_owners, list_tcp_sockets, rank_dependencies
 from raftchaos.onboarding.experiments import MAX_BELOW_MS, HealthCriteria, parse_dependency, parse_status
 from raftchaos.onboarding.login import FormCredentials
 from raftchaos.onboarding.service import observe_service, parse_service_location
@@ -31,10 +30,23 @@ _SHELL_SYNTAX: Final = re.compile(r"^\w+=|[|&;<>()$`*?~]")
 """Matches a command that only a shell can run, such as `PORT=8000 npm start` or `cd shop && npm start`."""
 
 
+def prompt_compose_service(services: Sequence[str]) -> str:
+    """Prompt for a service of the Compose project. The result is empty if the user's service is none of them."""
+
+    def parse(name: str) -> str:
+        if name and name not in services:
+            raise UsageError(f"found {name!r}, expected one of {', '.join(services)}")
+        return name
+
+    _echo_stderr(f"This Compose project has the services {', '.join(services)}. Which one should raftchaos scan?")
+    _echo_stderr("Press Enter if your service runs outside of it.")
+    return _prompt("   service", parse, "")
+
+
 def prompt_command() -> tuple[str, ...]:
     """Prompt for the command that starts the service, and return its words. There are none if the user skips it."""
     _echo_stderr("Which command starts your service? raftchaos will run it and scan it, so it must not be running now.")
-    _echo_stderr("Press Enter if the service runs in Docker Compose or elsewhere, or does not speak HTTP.")
+    _echo_stderr("Press Enter if the service runs elsewhere, or does not speak HTTP.")
     return _prompt("   command", _parse_command, "")
 
 
@@ -76,38 +88,17 @@ def prompt_service() -> Service:
         _echo_stderr("   Correct the address, or start the service and press Enter.")
 
 
-def prompt_dependencies(service: Service) -> list[tuple[str, str]]:
-    """Prompt for the service's dependencies, and return the name and address of each.
-
-    The prompt suggests dependencies based on the open TCP sockets of this machine.
-    """
-    open_sockets = list_tcp_sockets()
-    port = service.port if service.is_local else 0
-    process_info = find_socket_owners(open_sockets, port)
-    suggestions = rank_dependencies(
-        open_sockets, port, process_info.service_pids, process_info.names, process_info.raftchaos_pids
-    )
-    _echo_stderr("2. What does it depend on?")
-    for number, dependency in enumerate(suggestions, 1):
-        client = "your service" if dependency.used_by_service else dependency.used_by
-        connection = f"{client} is connected" if client else ""
-        _echo_stderr(f"   {number}  {dependency.address:<21} {dependency.service:<13} {connection}".rstrip())
-    if not suggestions:
-        _echo_stderr(
-            "   Nothing is connected now. Enter the addresses it uses, such as 127.0.0.1:6379 or db.example:5432."
-        )
-    default = ",".join(str(number) for number, dependency in enumerate(suggestions, 1) if dependency.used_by_service)
-    label = "numbers, or HOST:PORT, with commas" if suggestions else "HOST:PORT, with commas"
-    return _prompt(f"   {label}", lambda text: _parse_selection(text, suggestions), default or None)
+def prompt_dependencies() -> list[tuple[str, str]]:
+    """Prompt for the service's dependencies, and return the name and address of each."""
+    _echo_stderr("2. What does it depend on? Enter the addresses it uses, such as 127.0.0.1:6379 or db.example:5432.")
+    return _prompt("   HOST:PORT, with commas", _parse_dependencies)
 
 
-def _parse_selection(text: str, suggestions: Sequence[Dependency]) -> list[tuple[str, str]]:
-    """Parse the user's list of dependencies. Each item is an address or the 1-based number of a suggestion."""
-    words = [word for word in re.split(r"[,\s]+", text) if word]
+def _parse_dependencies(text: str) -> list[tuple[str, str]]:
+    words = text.replace(",", " ").split()
     if not words:
         raise UsageError("enter at least one address")
-    addresses_by_number = {str(number): dependency.address for number, dependency in enumerate(suggestions, 1)}
-    return [parse_dependency(addresses_by_number.get(word, word)) for word in words]
+    return list(map(parse_dependency, words))
 
 
 def prompt_health_criteria(service: Service, given: HealthCriteria) -> HealthCriteria:

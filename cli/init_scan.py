@@ -15,9 +15,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
+from raftchaos.cli.compose_options import compose_settings
 from raftchaos.cli.scan_config import COMMAND_KEY, DEFAULT_CONFIG, read_settings
 from raftchaos.cli.scan_run import print_scan_notes, run_scan
 from raftchaos.cli.views.output import as_yaml, print_note, sanitize, show
+from raftchaos.compose.options import ComposeOptions
 from raftchaos.model.api.scan_report import Need
 from raftchaos.onboarding.credentials import command_has_credential
 from raftchaos.scan.results import ReportWithResult, ScanResult
@@ -40,6 +42,17 @@ class ScanOptions(NamedTuple):
     timeout: float
     start_timeout: float | None
     peers: str
+    compose: ComposeOptions | None = None
+
+    @property
+    def starts_service(self) -> bool:
+        """Whether raftchaos starts the service, so that the scan finds its dependencies."""
+        return bool(self.program or self.compose)
+
+    @property
+    def engine_arguments(self) -> list[str]:
+        """The option that names a Docker engine. A file could name someone else's, so it is never saved."""
+        return ["--docker-host", self.compose.docker_host] if self.compose and self.compose.docker_host else []
 
     @property
     def has_secret_command(self) -> bool:
@@ -56,13 +69,17 @@ class ScanOptions(NamedTuple):
 def service_running(origin: str, options: ScanOptions) -> Iterator[None]:
     """Run the service for the duration of a block that may prompt. `running_service` lists the errors."""
     from raftchaos.scan.plan import START_TIMEOUT_SECONDS
-    from raftchaos.scan.targets.http_service import running_service
+    from raftchaos.scan.targets.http_service import running_compose_service, running_service
 
-    if not options.program:  # The user runs the service.
+    if not options.starts_service:  # The user runs the service.
         yield
         return
     print_note(sanitize(f"Starting the service, and waiting for {origin}."))
-    service = running_service(options.program, origin, options.start_timeout or START_TIMEOUT_SECONDS)
+    timeout = options.start_timeout or START_TIMEOUT_SECONDS
+    if options.compose is None:
+        service = running_service(options.program, origin, timeout)
+    else:
+        service = running_compose_service(options.compose, origin, timeout)
     resources = contextlib.AsyncExitStack()
     with asyncio.Runner() as runner:
         try:
@@ -82,6 +99,10 @@ def config_text(file: Path, application_file: Path, options: ScanOptions) -> str
         settings["start-timeout"] = f"{options.start_timeout:g}s"
     if options.hosts:
         settings["allow-host"] = list(options.hosts)
+    for key, value in compose_settings(options.compose).items():
+        settings.pop(key, None)
+        if value:
+            settings[key] = value
     settings.pop(COMMAND_KEY, None)
     if options.program and not options.has_secret_command:
         settings[COMMAND_KEY] = list(options.program)
@@ -99,7 +120,7 @@ def run_saved_scan(config_file: Path, options: ScanOptions, output: str) -> Repo
         print_scan_notes(scan)
         show(output, {"scan": report}, *scan_parts(report, scan_arguments(config_file, options)))
 
-    plan = plan_from_arguments(["--config", str(config_file), "--", *options.program])
+    plan = plan_from_arguments(["--config", str(config_file), *options.engine_arguments, "--", *options.program])
     scan, result = run_scan(plan, options.peers, show_partial_result)
     assert result is not None, "only a dry run has no result"
     print_scan_notes(scan)
@@ -115,6 +136,7 @@ def called_dependencies(result: ScanResult) -> list[str]:
 def scan_arguments(config_file: Path, options: ScanOptions) -> list[str]:
     """Return the arguments with which `raftchaos scan` repeats the scan. Usually there are none."""
     arguments = ["--peer", options.peers] if _is_typed("peers") else []
+    arguments += options.engine_arguments
     if config_file != DEFAULT_CONFIG or options.has_secret_command:
         arguments += ["--config", str(config_file)]
     return [*arguments, "--", *options.printable_command] if options.has_secret_command else arguments
@@ -123,7 +145,10 @@ def scan_arguments(config_file: Path, options: ScanOptions) -> list[str]:
 def exec_command(options: ScanOptions) -> str:
     """Return the command line that runs the service with the proxies that its experiments need."""
     host_options = [word for host in options.hosts for word in ("--allow-host", host)]
-    return shlex.join(["raftchaos", "exec", *host_options, "--", *options.printable_command])
+    settings = compose_settings(options.compose)
+    service = [word for name, value in settings.items() if value for word in (f"--{name}", value)]
+    subject = [*service, *options.engine_arguments] or ["--", *options.printable_command]
+    return shlex.join(["raftchaos", "exec", *host_options, *subject])
 
 
 def _is_typed(parameter: str) -> bool:

@@ -15,13 +15,15 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
+from raftchaos.cli.compose_options import parse_compose_options, with_compose_options
 from raftchaos.cli.local_peer import manual_start_reason
 from raftchaos.cli.options import Milliseconds, client_options
 from raftchaos.cli.scan_config import DEFAULT_CONFIG
 from raftchaos.cli.scan_run import allow_host_option, start_timeout_option, timeout_option
 from raftchaos.cli.views.output import as_yaml, escape, print_note, sanitize, show
+from raftchaos.compose.options import ComposeOptions, has_compose_file
 from raftchaos.config import load_settings, peer_settings, sanitize_name
-from raftchaos.errors import Conflict, UsageError
+from raftchaos.errors import Conflict, HostEnvironmentError, UsageError
 from raftchaos.hints import RunCommand
 from raftchaos.identity.unix_socket import find_peer_pid
 from raftchaos.network.address import describe_address_change, is_loopback, parse_address
@@ -98,11 +100,11 @@ class _CommandWithProgram(click.Command):
 @click.command("init", cls=_CommandWithProgram)
 @click.argument("folder", metavar="[DIR]", default="chaos", type=click.Path(file_okay=False, path_type=Path))
 @click.option(
-    "--service",
-    "services",
-    metavar="URL|HOST:PORT",
+    "--url",
+    "urls",
+    metavar="'[METHOD ]URL[ BODY]'",
     multiple=True,
-    help="A page of your service. Repeatable; further ones may be paths. Choose pages that use all dependencies.",
+    help="A request, as for `scan`. Repeatable; further ones may be paths. Without HTTP, give HOST:PORT.",
 )
 @click.option(
     "--header", "headers", metavar="'NAME: VALUE'", multiple=True, help="A header of all requests. Repeatable."
@@ -150,6 +152,7 @@ class _CommandWithProgram(click.Command):
     help="Replace the files of an earlier `init`. Other settings and the addresses of proxies are kept, and so is "
     "the application unless you describe it again.",
 )
+@with_compose_options
 @allow_host_option
 @timeout_option
 @start_timeout_option
@@ -161,6 +164,9 @@ def command(
     status: str | None,
     force: bool,
     program: tuple[str, ...],
+    compose: str,
+    compose_options: str,
+    docker_host: str,
     hosts: tuple[str, ...],
     timeout: float,
     start_timeout: float | None,
@@ -170,8 +176,8 @@ def command(
 ) -> int:
     """Describe your service, scan it, and save the scan and one experiment per dependency in DIR (default: chaos).
 
-    `raftchaos scan` then repeats the scan. With the COMMAND that starts the service, no address has to change. Without
-    it, for a service in Docker Compose or elsewhere, each dependency gets a proxy, and you run the scan after you have
+    `raftchaos scan` then repeats the scan. With --compose, or the COMMAND that starts the service, no address has to
+    change. Otherwise each dependency gets a proxy, and you run the scan after you have
     pointed the service at them. In a terminal, `init` asks for what the options do not say.
 
     The requests and the login go to DIR/application.yaml. Passwords, tokens and cookies go to the peer's secrets.
@@ -179,10 +185,11 @@ def command(
     \b
     Examples:
       raftchaos init
-      raftchaos init --service http://127.0.0.1:8080/cart --service /orders -- uvicorn shop:app --port 8080
-      raftchaos init --service http://127.0.0.1:8080/cart --service /orders --depends-on 127.0.0.1:6379
-      raftchaos init --service http://127.0.0.1:8080/cart --login /login --user alice
-      raftchaos init --service http://127.0.0.1:8080/api/cart --curl login.txt
+      raftchaos init --url http://127.0.0.1:8080/cart --url /orders -- uvicorn shop:app --port 8080
+      raftchaos init --compose shop --url http://127.0.0.1:8080/cart --url 'POST /orders {"item": 7}'
+      raftchaos init --url http://127.0.0.1:8080/cart --url /orders --depends-on 127.0.0.1:6379
+      raftchaos init --url http://127.0.0.1:8080/cart --login /login --user alice
+      raftchaos init --url http://127.0.0.1:8080/api/cart --curl login.txt
       raftchaos init --har session.har
     """
     from raftchaos.cli.init_application import ApplicationOptions
@@ -195,22 +202,26 @@ def command(
     criteria = HealthCriteria(
         parse_status(status) if status else None, None if max_latency_ms is None else round(max_latency_ms)
     )
-    if not (program or options.has_requests or depends_on) and _has_terminal():
+    if not (program or compose or depends_on) and has_compose_file():
+        _check_overwrite([folder / _CONFIG_FILE_NAME], force)
+        compose = _choose_compose_service()
+    if not (program or compose or options.has_requests or depends_on) and _has_terminal():
         _check_overwrite([folder / _CONFIG_FILE_NAME], force)
         program = prompt_command()
-    if not program and (hosts or start_timeout is not None):
+    service = parse_compose_options(compose, compose_options, docker_host, program)
+    scan_options = ScanOptions(program, hosts, timeout, start_timeout, peers, service)
+    if not scan_options.starts_service and (hosts or start_timeout is not None):
         raise UsageError("--allow-host and --start-timeout apply only to a command", hint="put it after `--`")
-    if program and depends_on:
+    if scan_options.starts_service and depends_on:
         raise UsageError(
-            "--depends-on does not apply to a command: its scan finds the dependencies by itself",
+            "--depends-on does not apply to a command or to --compose: the scan finds the dependencies by itself",
             hint="leave it out; to include a dependency on another machine, name it with --allow-host",
         )
-    scan_options = ScanOptions(program, hosts, timeout, start_timeout, peers)
     subject = _describe_subject(folder, options, depends_on, criteria, scan_options, force=force)
     peer, files = _save_settings(subject, options, scan_options)
     report = None
     dependencies = [proxy.name for proxy in peer.proxies]
-    if program:
+    if scan_options.starts_service:
         report = run_saved_scan(folder / DEFAULT_CONFIG.name, scan_options, output)
         dependencies = called_dependencies(report.result)
     experiment_texts = _generate_experiments(subject, peer.name, dependencies)
@@ -218,6 +229,24 @@ def command(
     _show_result(_Project(peer, files, list(experiment_texts)), report, scan_options, output)
     # Findings are what `init` is meant to produce, so they do not make it fail. A scan without a verdict does.
     return EXIT_CODES[report.verdict] if report and report.verdict is Verdict.INCONCLUSIVE else 0
+
+
+def _choose_compose_service() -> str:
+    """Ask which service of this folder's Compose project to scan. Without a terminal, raise `UsageError`."""
+    from raftchaos.cli.init_prompts import prompt_compose_service
+    from raftchaos.compose.project import Project
+
+    try:
+        services = list(asyncio.run(Project.load(ComposeOptions())).services)
+    except (HostEnvironmentError, UsageError) as error:
+        _print_notes([f"the Compose project in this folder cannot be scanned: {error.message}"])
+        return ""
+    if not _has_terminal():
+        raise UsageError(
+            f"found a Compose project with the services {', '.join(services)}, and no terminal to ask for yours",
+            hint="add --compose SERVICE, or put the command that starts your service after `--`",
+        )
+    return prompt_compose_service(services)
 
 
 def _save_settings(
@@ -253,7 +282,7 @@ def _save_settings(
         advice = login_advice(subject.draft, options) if subject.criteria.status is None else ""
         print_trials(subject.draft)
         notes += [*draft_notes(subject.draft), *_store_secrets(subject.draft, subject.service, secret_dir)]
-    if not scan_options.program:
+    if not scan_options.starts_service:
         # Without the login that they need, the probes would only repeat the advice in less helpful words.
         notes += asyncio.run(check_readiness(() if advice else probes, addresses, secret_dir))
     if scan_options.has_secret_command:
@@ -287,8 +316,8 @@ def _describe_subject(
     file = folder / APPLICATION_FILE_NAME
     keeps_application = file.exists() and not any([*options, *criteria])
     is_interactive = not (options.has_requests or keeps_application)
-    lacks_dependencies = not (depends_on or scan_options.program)
-    _require_terminal({"--service": is_interactive, "--depends-on": lacks_dependencies})
+    lacks_dependencies = not (depends_on or scan_options.starts_service)
+    _require_terminal({"--url": is_interactive, "--depends-on": lacks_dependencies})
     # Fail before the user has answered any questions.
     replaced = [folder / _CONFIG_FILE_NAME, folder / DEFAULT_CONFIG.name, *folder.glob("experiments/*-down.yaml")]
     _check_overwrite(replaced if keeps_application else [*replaced, file], force)
@@ -297,10 +326,10 @@ def _describe_subject(
     if keeps_application:
         service = _kept_service(file)
     else:
-        service, given = _locate_service(options, is_running=not scan_options.program)
+        service, given = _locate_service(options, is_running=not scan_options.starts_service)
     if lacks_dependencies:
-        dependencies = prompt_dependencies(service)
-    if is_interactive and not scan_options.program:
+        dependencies = prompt_dependencies()
+    if is_interactive and not scan_options.starts_service:
         criteria = prompt_health_criteria(service, criteria)
     if given is None:
         return _Subject(service, dependencies, criteria, file, read_text(file) if keeps_application else "")
@@ -314,7 +343,7 @@ def _kept_service(file: Path) -> Service:
     from raftchaos.onboarding.service import parse_service_location
 
     service = parse_service_location(_parse_application(file, read_text(file)).base_url)
-    print_note(sanitize(f"note: keeping {file}; to replace it, pass --service, --curl or --har"))
+    print_note(sanitize(f"note: keeping {file}; to replace it, pass --url, --curl or --har"))
     return service
 
 
@@ -341,9 +370,9 @@ def _locate_service(options: ApplicationOptions, *, is_running: bool) -> tuple[S
     service = None
     if not options.has_requests:
         service = prompt_service() if is_running else prompt_page()
-        options = options._replace(services=[service.url])
-    elif is_running and len(options.services) == 1 and not any(options._replace(services=())):
-        service = parse_service_location(options.services[0])
+        options = options._replace(urls=[service.url])
+    elif is_running and len(" ".join(options.urls).split()) == 1 and not any(options._replace(urls=())):
+        service = parse_service_location(options.urls[0])
         if service.http_assumed:
             service, _ = asyncio.run(observe_service(service))
     if service is not None and not service.url:
@@ -379,7 +408,7 @@ def _parse_application(file: Path, text: str) -> ApplicationSpec:
     for document in load_documents(text, str(file)):
         if isinstance(document.model, Application):
             return document.model.spec
-    raise UsageError(f"found no Application in {file}", hint="replace it with --service URL --force")
+    raise UsageError(f"found no Application in {file}", hint="replace it with --url URL --force")
 
 
 def _proxy_notes(peer: PlannedPeer, cluster_kinds: Mapping[str, str], config_file: Path) -> list[str]:

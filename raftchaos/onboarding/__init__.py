@@ -11,7 +11,7 @@ which faults it could inject. Prompts and terminal output belong to `raftchaos.c
 - `application` tries the requests with the client in `browser`, and generates the Application document.
 - `login` finds out how to log in. `replay` and `html_forms` find the CSRF tokens that a form needs.
 - `credentials` moves passwords and tokens out of the document, into the peer's secrets.
-- `dependencies` infers its dependencies from this machine's TCP sockets.
+- `ports` lists the ports that are in use on this machine.
 - `clusters` detects the dependencies that redirect their clients to other servers, such as Kafka.
 - `experiments` assigns names and ports to the proxies, and generates the experiments.
 - `peer` assembles the configuration of the first peer.

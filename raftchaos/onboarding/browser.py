@@ -17,6 +17,7 @@ from raftchaos.network.http_client import describe_request_error, http_session
 from raftchaos.onboarding.html_forms import HtmlPage
 from raftchaos.onboarding.recorded import RecordedRequest, origin_of, resolve_link
 from raftchaos.probes.http.cookies import decode_cookie_value
+from raftchaos.probes.http.sequence import generated_values
 
 _TIMEOUT_SECONDS: Final = 15.0
 """The time allowed for a response. A development server may first have to compile the page."""
@@ -100,9 +101,10 @@ class Browser:
         """Send a request, and return the beginning of its response. Raises `Unreachable` if there is none."""
         started_at = time.monotonic()
         body = bytearray()
+        sent = request.with_values(generated_values())
         try:
             async with self._session.request(
-                request.method, URL(request.url), headers=request.headers, data=request.body, allow_redirects=False
+                sent.method, URL(sent.url), headers=sent.headers, data=sent.body, allow_redirects=False
             ) as response:
                 while chunk := await response.content.read(limits.MAX_PROBE_BODY_BYTES - len(body)):
                     body += chunk

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from raftchaos.network.address import parse_service
-from raftchaos.onboarding.dependencies import service_at
+from raftchaos.onboarding.ports import service_at
 
 _TIMEOUT_SECONDS: Final = 3.0
 _COMMON_REDIS_PORTS: Final = (*range(6379, 6400), *range(7000, 7010))

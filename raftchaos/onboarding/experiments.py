@@ -21,7 +21,7 @@ from raftchaos.model.schema.names import is_name
 from raftchaos.model.schema.values import StatusPattern
 from raftchaos.model.spec.application import EVERY_REQUEST
 from raftchaos.network.address import HTTPS_PREFIX, format_address, parse_address, parse_port_range, parse_service
-from raftchaos.onboarding.dependencies import service_at
+from raftchaos.onboarding.ports import service_at
 from raftchaos.onboarding.recorded import Json
 from raftchaos.onboarding.service import Service, reject_unix_socket
 

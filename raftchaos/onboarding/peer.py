@@ -13,8 +13,8 @@ from typing import Any
 from raftchaos.config import DEFAULT_RAFT_LISTEN, default_data_dir, default_name, read_config, sanitize_name
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.network.address import DEFAULT_API, parse_address
-from raftchaos.onboarding.dependencies import list_tcp_sockets
 from raftchaos.onboarding.experiments import PlannedProxy, plan_proxies
+from raftchaos.onboarding.ports import listening_programs
 from raftchaos.onboarding.preflight import check_disk
 from raftchaos.onboarding.service import Service, container_address, local_address_for, process_command_lines
 from raftchaos.system.files import absolute_path
@@ -65,7 +65,7 @@ def plan_peer(
         for proxy in existing_proxy_configs
     ]
     container_host = container_address(service.port, process_command_lines()) if service.is_local else ""
-    busy_ports = {tcp_socket.local_port for tcp_socket in list_tcp_sockets() if tcp_socket.remote is None}
+    busy_ports = set(listening_programs())
     dependency_proxies = plan_proxies(
         dependencies,
         local_address_for(container_host or service.host, service.port),

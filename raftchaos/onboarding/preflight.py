@@ -23,7 +23,7 @@ from raftchaos.identity.private_files import check_directory_writers
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.faults.proxy import ALL_PROXY_FAULTS
 from raftchaos.network.address import parse_address
-from raftchaos.onboarding.dependencies import find_socket_owners, list_tcp_sockets
+from raftchaos.onboarding.ports import listening_programs
 from raftchaos.subprocesses import sandbox
 from raftchaos.system import portability
 
@@ -123,14 +123,10 @@ def _check_ports(settings: PeerSettings) -> Check:
     proxy_addresses = [listen for _name, listen, *_ in settings.proxies]
     addresses = [settings.listen, settings.raft_listen, *proxy_addresses]
     addresses += [settings.toxiproxy_listen] if settings.toxiproxy_listen else []
-    listeners = [listener for listener in list_tcp_sockets() if listener.remote is None]
-    process_names = find_socket_owners(listeners, service_port=0).names
-    program_by_port = {
-        listener.local_port: process_names.get(listener.pid or 0, "another program") for listener in listeners
-    }
+    program_by_port = listening_programs()
     port_by_address = {address: parse_address(address, any_port=True)[1] for address in addresses}
     conflicts = [
-        f"{program_by_port[port]} is using {address}"
+        f"{program_by_port[port] or 'another program'} is using {address}"
         for address, port in port_by_address.items()
         if port in program_by_port
     ]

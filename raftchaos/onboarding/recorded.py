@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl, urljoin, urlsplit
 
 from raftchaos.errors import UsageError
-from raftchaos.model.http_requests import parse_json_body
+from raftchaos.model.http_requests import PLACEHOLDER, parse_json_body
 
 Json = dict[str, Any]
 
@@ -61,6 +61,15 @@ class RecordedRequest(NamedTuple):
         if "=" not in self.body or not all(map(_FORM_FIELD.fullmatch, self.body.split("&"))):
             return None
         return dict(parse_qsl(self.body, keep_blank_values=True))
+
+    def with_values(self, values: Mapping[str, str]) -> RecordedRequest:
+        """Return the request with these values in place of their placeholders."""
+
+        def fill(text: str) -> str:
+            return PLACEHOLDER.sub(lambda match: values.get(match[1], match[0]), text)
+
+        headers = {name: fill(value) for name, value in self.headers.items()}
+        return self._replace(url=fill(self.url), headers=headers, body=self.body and fill(self.body))
 
     def header(self, name: str) -> str:
         """Return the value of a header, or an empty string. The case of the name is ignored."""

@@ -33,12 +33,16 @@ _UNIQUE_DIGITS: Final = 11
 """The number of random hexadecimal digits in `${unique}`. With a leading letter, it is valid as most kinds of names."""
 
 
+def generated_values() -> dict[str, str]:
+    """Return new values for `${unique}` and `${uuid}`, by their names."""
+    identifier = uuid.uuid4()
+    return {UUID_NAME: str(identifier), UNIQUE_NAME: f"u{identifier.hex[:_UNIQUE_DIGITS]}"}
+
+
 def _generate_values(plan: RequestPlan) -> dict[str, CapturedValue]:
     """Return new values for the placeholders that need no capture, unless the plan captures a value of that name."""
-    identifier = uuid.uuid4()
-    values = {UUID_NAME: str(identifier), UNIQUE_NAME: f"u{identifier.hex[:_UNIQUE_DIGITS]}"}
     captured_names = plan.capture_names()
-    return {name: value for name, value in values.items() if name not in captured_names}
+    return {name: value for name, value in generated_values().items() if name not in captured_names}
 
 
 @dataclass

@@ -7,6 +7,8 @@ import time
 from collections.abc import AsyncIterator, Sequence
 from signal import Signals
 
+from raftchaos.compose.options import ComposeOptions
+from raftchaos.compose.session import project_running
 from raftchaos.scan.plan import ScanNotStarted, StartProblem
 from raftchaos.scan.report.wording import describe_exit
 from raftchaos.scan.targets.compose_service import ScannedProgram
@@ -79,6 +81,19 @@ async def running_service(arguments: Sequence[str], origin: str, start_timeout: 
             raise exited_error(command, exit_code)
         if not is_running:
             raise silent_command_error(f"{origin} did not respond within {start_timeout:g} s", command)
+        yield
+
+
+@contextlib.asynccontextmanager
+async def running_compose_service(options: ComposeOptions, origin: str, start_timeout: float) -> AsyncIterator[None]:
+    """Do the same as `running_service` for a Compose service, which may already be running."""
+    async with project_running(options):
+        if not await readiness.wait_until_running(origin, time.monotonic() + start_timeout):
+            raise ScanNotStarted.because(
+                StartProblem.NO_RESPONSE,
+                f"{origin} did not respond within {start_timeout:g} s",
+                hint=f"use the port that {options.service} publishes, or allow more time with --start-timeout",
+            )
         yield
 
 

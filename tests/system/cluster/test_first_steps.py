@@ -105,9 +105,8 @@ def follow_own_service_section(terminal: UserTerminal, folder: Path) -> None:
     program = (sys.executable, "-c", REDIS_BACKED_SERVICE, str(port))
     with redis(folder) as database:
         with running_server(folder, port, *program, str(database)):
-            assert probe(port)[2] == 200  # This makes the service connect to Redis.
+            assert probe(port)[2] == 200
             output = run_interactively(terminal, init, "", f"127.0.0.1:{port}", f"redis=127.0.0.1:{database}", "", "")
-        assert re.search(rf"1 +127\.0\.0\.1:{database} +Redis +your service is connected", output), output
         file = terminal.folder / "chaos" / "peer.yaml"
         settings = yaml.safe_load(file.read_text())
         (proxy,) = settings["proxies"]
@@ -183,7 +182,7 @@ def test_a_service_in_a_container_reaches_its_proxies(terminal: UserTerminal, tw
     two_hosts.start("bash", "-c", 'exec -a /usr/bin/docker-proxy sh -c "read end" "$@"', "bash", "sh", *options)
     here = f"ip netns exec {two_hosts.here} raftchaos"
     dependency = f"{container}:{PORT}"
-    output = terminal.type(f"{here} init --service 127.0.0.1:{published} --depends-on {dependency} --below-ms 500")
+    output = terminal.type(f"{here} init --url 127.0.0.1:{published} --depends-on {dependency} --below-ms 500")
     proxy = PORT + 10_000
     assert f"{machine}:{proxy} instead of {dependency}" in output
     terminal.start(f"{here} peer --config chaos/peer.yaml")

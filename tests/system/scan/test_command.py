@@ -262,7 +262,7 @@ def test_a_finding_prints_a_command_that_replays_it(project: Project, peer: str)
 
 @pytest.mark.gate
 def test_init_saves_its_scan_and_an_experiment_with_a_verdict(project: Project) -> None:
-    options = f"--force --service {project.origin}/account --timeout 1 -o json"
+    options = f"--force --url {project.origin}/account --timeout 1 -o json"
     output = json.loads(project.type(f"raftchaos init {options} -- {shlex.join(project.service)}"))
     assert probe(project.port)[2] == "ConnectionRefusedError"
     scan_again, start_service, run_experiment = output["commands"]

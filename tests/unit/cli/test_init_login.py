@@ -65,7 +65,7 @@ def json_login(application: OrderService, password: str = PASSWORD) -> str:
 
 @pytest.mark.parametrize("login_option", [(), ("--login", "/login")])
 def test_a_login_form_is_read_and_filled_in(init: Init, application: OrderService, login_option: tuple[str]) -> None:
-    spec = written_application(init("--service", f"{application.url}/", "--user", USER, *login_option))
+    spec = written_application(init("--url", f"{application.url}/", "--user", USER, *login_option))
     page, submission = spec["login"]
     assert page["capture"] == {"csrf": {"formField": "_csrf"}}
     assert submission["form"] == {
@@ -82,33 +82,33 @@ def test_a_login_form_is_read_and_filled_in(init: Init, application: OrderServic
 
 
 def test_the_suggested_command_logs_in(init: Init, raftchaos: Init, application: OrderService) -> None:
-    suggestion = init("--service", f"{application.url}/orders").err.splitlines()[-1]
+    suggestion = init("--url", f"{application.url}/orders").err.splitlines()[-1]
     assert written_application(raftchaos(*shlex.split(suggestion.replace("NAME", USER))[1:]))["login"]
 
 
 @pytest.mark.parametrize(("path", "option"), [("/api/orders", "--header"), ("/admin", "--force --user NAME")])
 def test_a_401_leads_to_a_suggestion(init: Init, application: OrderService, path: str, option: str) -> None:
-    assert option in init("--service", application.url + path).err
+    assert option in init("--url", application.url + path).err
 
 
 def test_a_wrong_password_is_reported_before_anything_is_written(
     init: Init, application: OrderService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"wrong\n")))
-    form = init("--service", f"{application.url}/orders", "--user", USER, "--password-stdin")
-    api = init("--service", "/api/orders", "--curl", json_login(application, "wrong"))
+    form = init("--url", f"{application.url}/orders", "--user", USER, "--password-stdin")
+    api = init("--url", "/api/orders", "--curl", json_login(application, "wrong"))
     assert (form.code, api.code) == (5, 5)
     assert not Path("chaos").exists()
 
 
 def test_a_login_that_does_not_open_a_page_is_reported(init: Init, application: OrderService) -> None:
-    result = init("--service", f"{application.url}/api/orders", "--login", "/login", "--user", USER)
+    result = init("--url", f"{application.url}/api/orders", "--login", "/login", "--user", USER)
     assert (result.code, "/api/orders returned 401" in result.err) == (5, True)
 
 
 def test_the_token_of_a_json_login_and_its_header_are_found(init: Init, application: OrderService) -> None:
     Path("login.txt").write_text(json_login(application))
-    spec = written_application(init("--service", "/api/orders", "--curl", "login.txt"))
+    spec = written_application(init("--url", "/api/orders", "--curl", "login.txt"))
     (login,) = spec["login"]
     assert login["body"] == {"user": {"name": USER, "password": {"valueFrom": "password"}}}
     assert login["capture"] == {"token": {"jsonPath": '$.data["auth-token"]'}}
@@ -116,7 +116,7 @@ def test_the_token_of_a_json_login_and_its_header_are_found(init: Init, applicat
 
 
 def test_several_pages_share_a_header(init: Init, application: OrderService) -> None:
-    pages = ("--service", f"{application.url}/api/orders", "--service", "/api/orders?page=2")
+    pages = ("--url", f"{application.url}/api/orders", "--url", "/api/orders?page=2")
     spec = written_application(init(*pages, "--header", f"Authorization: Token {API_TOKEN}", "--status", "200"))
     assert spec["headers"] == {"Authorization": {"valueFrom": "authorization"}}
     assert [request["name"] for request in spec["requests"]] == ["api-orders", "api-orders-2"]
@@ -125,13 +125,13 @@ def test_several_pages_share_a_header(init: Init, application: OrderService) -> 
 
 @pytest.mark.parametrize("paths", [["/admin"], ["/status"], ["/health", "/admin"]])
 def test_basic_authentication_is_used_where_it_works(init: Init, application: OrderService, paths: list[str]) -> None:
-    pages = [f"--service={application.url}{path}" for path in paths]
+    pages = [f"--url={application.url}{path}" for path in paths]
     spec = written_application(init(*pages, "--user", USER))
     assert spec["headers"] == {"Authorization": {"valueFrom": "authorization"}}
 
 
 def test_basic_authentication_is_not_guessed_if_it_does_not_work(init: Init, application: OrderService) -> None:
-    result = init("--service", f"{application.url}/api/orders", "--user", USER)
+    result = init("--url", f"{application.url}/api/orders", "--user", USER)
     assert (result.code, Path("chaos").exists()) == (2, False)
 
 
@@ -143,13 +143,13 @@ def test_the_cookie_of_a_copied_request_becomes_a_secret(init: Init, application
 
 
 def test_a_possible_credential_in_a_path_is_pointed_out(init: Init, application: OrderService) -> None:
-    notes = init("--service", f"{application.url}/login?page=2&sid=0123").err
+    notes = init("--url", f"{application.url}/login?page=2&sid=0123").err
     assert "parameter sid" in notes
     assert "parameter page" not in notes
 
 
 def test_credentials_are_not_sent_to_another_machine_without_tls(init: Init) -> None:
-    result = init("--service", "http://shop.invalid/", "--user", USER)
+    result = init("--url", "http://shop.invalid/", "--user", USER)
     assert (result.code, Path("chaos").exists()) == (2, False)
 
 
@@ -198,5 +198,5 @@ def test_a_recorded_write_is_replayed_on_request_with_a_current_token(init: Init
 
 
 def test_adding_a_dependency_keeps_the_application(init: Init, raftchaos: Init, application: OrderService) -> None:
-    spec = written_application(init("--service", f"{application.url}/orders", "--user", USER))
+    spec = written_application(init("--url", f"{application.url}/orders", "--user", USER))
     assert written_application(raftchaos("init", "--force", "--depends-on", "127.0.0.1:3")) == spec

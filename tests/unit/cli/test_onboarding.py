@@ -12,31 +12,30 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+import yaml
 
-from raftchaos.cli import init_prompts
 from raftchaos.cli.commands.scan import plan_from_arguments
 from raftchaos.cli.files import read_documents
 from raftchaos.cli.scan_config import DEFAULT_CONFIG
 from raftchaos.config import load_settings, peer_settings, read_config
 from raftchaos.model.loader import resolve
-from raftchaos.onboarding import dependencies, peer
-from raftchaos.onboarding.dependencies import Socket
+from raftchaos.onboarding import peer, ports
 from raftchaos.subprocesses.ports import free_port
 from raftchaos.system.files import open_lock
 from tests.support.cli import CliResult
 
-INIT_OPTIONS = ("--service", "127.0.0.1:1", "--depends-on", "127.0.0.1:2", "--below-ms", "500")
+INIT_OPTIONS = ("--url", "127.0.0.1:1", "--depends-on", "127.0.0.1:2", "--below-ms", "500")
 
 
 @pytest.fixture(autouse=True)
-def quiet_machine(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[Socket]:
-    """The sockets that the commands see on this machine. The list starts empty."""
-    visible_sockets: list[Socket] = []
-    for module in (dependencies, peer, init_prompts):
-        monkeypatch.setattr(module, "list_tcp_sockets", lambda: visible_sockets)
+def quiet_machine(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> dict[int, str]:
+    """The programs that the commands see on this machine, by their ports. At first there are none."""
+    programs: dict[int, str] = {}
+    for module in (ports, peer):
+        monkeypatch.setattr(module, "listening_programs", lambda: programs)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    return visible_sockets
+    return programs
 
 
 class FakeTerminal(io.StringIO):
@@ -51,7 +50,7 @@ def test_without_a_terminal_every_missing_option_is_named(
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO())
     result = raftchaos("init", "--below-ms", "5")
-    assert (result.code, "to ask for --service, --depends-on;" in result.err) == (2, True), result.err
+    assert (result.code, "to ask for --url, --depends-on;" in result.err) == (2, True), result.err
 
 
 def test_the_generated_files_are_valid_and_not_overwritten(raftchaos: Callable[..., CliResult], tmp_path: Path) -> None:
@@ -181,28 +180,31 @@ def test_init_warns_of_a_proxy_that_others_can_reach(raftchaos: Callable[..., Cl
     assert "anyone who can connect to 0.0.0.0:10002" in raftchaos("init", *INIT_OPTIONS, "--force").err
 
 
-def test_init_avoids_ports_that_are_in_use(raftchaos: Callable[..., CliResult], quiet_machine: list[Socket]) -> None:
-    quiet_machine += [Socket(("::", port), None, None) for port in (7481, 7483, 10002)]
+def test_init_avoids_ports_that_are_in_use(raftchaos: Callable[..., CliResult], quiet_machine: dict[int, str]) -> None:
+    quiet_machine.update(dict.fromkeys((7481, 7483, 10002), ""))
     assert raftchaos("init", *INIT_OPTIONS).code == 0
     config = read_config(Path("chaos/peer.yaml"))
     assert (config["listen"], config["raft-listen"]) == ("127.0.0.1:7484", "127.0.0.1:7485")
     assert config["proxies"][0]["listen"] == "127.0.0.1:10003"
 
 
-@pytest.mark.parametrize("connected", [True, False])
-def test_init_prompts_for_missing_options(
-    raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch, quiet_machine: list[Socket], connected: bool
-) -> None:
-    if connected:
-        quiet_machine += [Socket(("127.0.0.1", 6379), None, None)]
-    chosen = "1" if connected else "cache.invalid:6379"
-    answers = ["", "/run/app.sock", "http://127.0.0.1:1/cart", "", "redis", chosen, "204", "soon", "800ms"]
+def test_init_prompts_for_missing_options(raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch) -> None:
+    answers = [
+        "",
+        "/run/app.sock",
+        "http://127.0.0.1:1/cart",
+        "",
+        "redis",
+        "cache.invalid:6379",
+        "204",
+        "soon",
+        "800ms",
+    ]
     monkeypatch.setattr("sys.stdin", FakeTerminal("\n".join(answers) + "\n"))
     result = raftchaos("init")
     assert result.code == 0, result.err
     assert "found the Unix socket" in result.err
     assert "found 'soon', expected milliseconds, such as 300" in result.err
-    assert ("Nothing is connected now" in result.err) is not connected
     (experiment,) = resolve(read_documents([Path("chaos/experiments/redis-down.yaml")]))
     (probe,) = experiment.steady_state
     assert probe.parameters["url"] == "http://127.0.0.1:1/cart"
@@ -241,7 +243,7 @@ def test_doctor(raftchaos: Callable[..., CliResult], tmp_path: Path) -> None:
 
 
 def test_a_service_with_a_database_and_a_cache_is_pointed_to_the_scan(raftchaos: Callable[..., CliResult]) -> None:
-    options = ["--service", "http://127.0.0.1:1/", "--depends-on", "127.0.0.1:5432", "--depends-on", "127.0.0.1:6379"]
+    options = ["--url", "http://127.0.0.1:1/", "--depends-on", "127.0.0.1:5432", "--depends-on", "127.0.0.1:6379"]
     assert json.loads(raftchaos("init", *options, "-o", "json").out)["commands"][1] == "raftchaos scan"
 
 
@@ -252,15 +254,25 @@ def test_init_writes_nothing_if_the_command_exits(
     url = f"http://127.0.0.1:{free_port()}/"
     script = "echo $((6 * 7)); exit 3"
     monkeypatch.setattr("sys.stdin", FakeTerminal(f"'unclosed\n{script}\n{url}\n"))
-    result = raftchaos("init") if is_typed else raftchaos("init", "--service", url, "--", "sh", "-c", script)
+    result = raftchaos("init") if is_typed else raftchaos("init", "--url", url, "--", "sh", "-c", script)
     assert (result.code, "| 42" in result.err) == (4, True), result.err
     assert not Path("chaos").exists()
 
 
 def test_repeating_init_keeps_the_options_that_were_added_to_the_scan(raftchaos: Callable[..., CliResult]) -> None:
-    options = ["--service", "http://127.0.0.1:1/", "--depends-on", "127.0.0.1:2"]
+    options = ["--url", "http://127.0.0.1:1/", "--depends-on", "127.0.0.1:2"]
     assert raftchaos("init", *options, "--timeout", "3s").code == 0
     DEFAULT_CONFIG.write_text(DEFAULT_CONFIG.read_text() + "skip-check: isolation\n")
     assert raftchaos("init", *options, "--force").code == 0
     plan = plan_from_arguments([])
     assert (plan.settings.timeout_seconds, plan.skipped_checks) == (3, ("isolation",))
+
+
+def test_init_takes_requests_as_the_scan_does(raftchaos: Callable[..., CliResult]) -> None:
+    urls = ['POST 127.0.0.1:1/orders {"id": "${unique}"}', "/cart?page=2", "/notes text=a"]
+    result = raftchaos("init", "--depends-on=127.0.0.1:2", *(f"--url={url}" for url in urls))
+    assert result.code == 0, result.err
+    order, cart, note = yaml.safe_load(Path("chaos/application.yaml").read_text())["spec"]["requests"]
+    assert (order["method"], order["path"], order["body"]) == ("POST", "/orders", {"id": "${unique}"})
+    assert cart["path"] == "/cart?page=2"
+    assert (note["method"], note["form"]) == ("POST", {"text": "a"})

@@ -15,7 +15,7 @@ from raftchaos.faults.runtime.capabilities import REQUIREMENTS
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.network.address import format_address
 from raftchaos.onboarding import preflight
-from raftchaos.onboarding.dependencies import list_tcp_sockets
+from raftchaos.onboarding.ports import listening_programs
 from raftchaos.onboarding.preflight import Check, check_disk, check_machine
 
 
@@ -23,7 +23,7 @@ from raftchaos.onboarding.preflight import Check, check_disk, check_machine
 def nothing_lacks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Treat all requirements of faults as met, since their checks have their own tests."""
     monkeypatch.setattr(capabilities, "check_requirement", lambda name: None)
-    monkeypatch.setattr(preflight, "list_tcp_sockets", list)
+    monkeypatch.setattr(preflight, "listening_programs", dict)
 
 
 def run_checks(folder: Path, running: bool = False, **overrides: str) -> dict[str, Check]:
@@ -41,7 +41,7 @@ def test_a_peer_can_run_where_the_tests_do(tmp_path: Path) -> None:
 
 
 def test_a_port_in_use_is_reported_with_its_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(preflight, "list_tcp_sockets", list_tcp_sockets)
+    monkeypatch.setattr(preflight, "listening_programs", listening_programs)
     with socket.create_server(("127.0.0.1", 0)) as server:
         address = format_address(*server.getsockname())
         ports = run_checks(tmp_path, listen=address)["ports"]

@@ -58,8 +58,8 @@ class DeclaredRequest(NamedTuple):
         return any(step.method.upper() not in SAFE_METHODS for step in self.steps)
 
 
-def parse_url_options(texts: Iterable[str], headers: Mapping[str, str]) -> list[DeclaredRequest]:
-    """Parse requests of the form `[METHOD ]URL[ BODY]`. After the first one, a path may stand for the URL.
+def parse_url_options(texts: Iterable[str], headers: Mapping[str, str], origin: str = "") -> list[DeclaredRequest]:
+    """Parse requests of the form `[METHOD ]URL[ BODY]`. After the first, or with `origin`, the URL may be a path.
 
     As with `curl --data`, the default method for a body is POST. A body is sent as a form unless it is JSON.
 
@@ -70,8 +70,8 @@ def parse_url_options(texts: Iterable[str], headers: Mapping[str, str]) -> list[
     for position, text in enumerate(texts, start=1):
         parts = _URL_OPTION.fullmatch(text.strip())
         url = parts["url"] if parts else ""
-        if requests and url.startswith("/"):
-            url = requests[-1].origin + url
+        if origin and url.startswith("/"):
+            url = origin + url
         elif "://" not in url:
             url = f"http://{url}"
         if parts is None or not is_url(url):
@@ -86,6 +86,7 @@ def parse_url_options(texts: Iterable[str], headers: Mapping[str, str]) -> list[
                 hint="pass credentials with --header 'Authorization: …'",
             )
         requests.append(_declare_url(parts["method"], url, parts["body"], headers))
+        origin = requests[-1].origin
     return requests
 
 
