@@ -17,7 +17,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Tests already run in parallel, so extra threads for linear algebra would not help.
 export OPENBLAS_NUM_THREADS := 1
 
-.PHONY: demo docs test coverage test-simulations test-documents test-wheel test-system test-system-parallel test-system-timing applications applications-scan verdicts scans data-scans job-queues test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
+.PHONY: demo docs test coverage test-simulations test-documents test-wheel test-system test-system-parallel test-system-timing applications applications-scan verdicts scans data-scans job-queues test-compose test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
 
 help:
 	@echo "make demo         run the demo: a shop fails an experiment, is repaired, and passes although the leader is killed (a minute)"
@@ -34,6 +34,7 @@ help:
 	@echo "make scans        scan three sample shops with planted weaknesses, replay the findings, and scan their repaired versions ten times each"
 	@echo "make data-scans   scan services on real libraries that damage data, and their repaired versions: WORDS=pony RUNS=5"
 	@echo "make job-queues   scan the workers of examples/workers, and check the table of their guide: WORDS=celery JOBS=4"
+	@echo "make test-compose test --compose and containers on a private Docker engine (as root); ENGINE= uses this machine's engine"
 	@echo "make test-pods    test the image in a real Kubernetes cluster, from installation to removal (as root; eight minutes on an idle machine)"
 	@echo "make test-vm      test the faults that need netem, cgroup v2 and systemd in a virtual machine (under 10 minutes)"
 	@echo "make docs         build the documentation site in build/docs; a broken link is an error"
@@ -130,6 +131,13 @@ data-scans: $(READY)
 job-queues: $(READY)
 	$(BIN)/python -m tests.applications.job_queues $(if $(JOBS),--jobs $(JOBS)) $(WORDS)
 
+# With ENGINE=, the tests use this machine's engine, which must be idle and have the images python:3.13-slim and redis:7.
+ENGINE := $(BIN)/python -m tests.support.docker
+COMPOSE_PYTEST := $(PYTEST) -v --timeout 600 -p no:cacheprovider
+test-compose: $(READY)
+	$(ENGINE) $(COMPOSE_PYTEST) tests/compose
+	$(if $(ENGINE),$(ENGINE) --userland-proxy=false $(COMPOSE_PYTEST) tests/compose -k ordinary_user)
+
 # tests/support/real_kubernetes/pod_cluster.py describes which Kubernetes cluster these tests use.
 test-pods: $(IMAGE)
 	$(PYTEST) -v --timeout 600 -p no:cacheprovider tests/system/kubernetes/pods
@@ -173,6 +181,7 @@ format: $(READY)
 bench: $(READY)
 	$(BIN)/python benchmarks/analytics.py peer
 	$(BIN)/python benchmarks/capture.py
+	$(BIN)/python benchmarks/compose.py install && $(ENGINE) $(BIN)/python benchmarks/compose.py
 	$(BIN)/python benchmarks/consensus.py
 	$(BIN)/python benchmarks/failover.py
 	$(BIN)/python benchmarks/halt.py

@@ -17,7 +17,7 @@ import sys
 import urllib.request
 from pathlib import Path
 
-sys.path[0] = str(Path(__file__).parents[1])
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from raftchaos.scan.results import ScanResult
 from raftchaos.subprocesses.ports import free_port

@@ -54,3 +54,18 @@ jobs:
       - run: make .venv/.ready
       - run: docker build -f deploy/Dockerfile -t raftchaos . && mkdir -p dist && docker save raftchaos -o dist/raftchaos-image.tar
       - run: sudo --preserve-env env "PATH=$PATH" make test-pods
+
+  # The private engine needs cgroup v1 too, so this suite uses the runner's own engine, and the official images.
+  compose:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    env:
+      RAFTCHAOS_REQUIRE_ALL: "1"
+    steps:
+      - uses: actions/checkout@v4
+      - uses: astral-sh/setup-uv@v6
+      - run: sudo apt-get update -q && sudo apt-get install -qy nftables postgresql libpostgresql-jdbc-java libhikaricp-java
+      - run: docker pull python:3.13-slim && docker pull redis:7
+      # Some tests run raftchaos as another user.
+      - run: chmod o+x ~ && make .venv/.ready
+      - run: sudo --preserve-env env "PATH=$PATH" make test-compose ENGINE=

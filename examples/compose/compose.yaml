@@ -1,21 +1,14 @@
-# A shop, its Redis, and a peer between them: docs/how-to/docker-compose.md says what to do with it.
+# An ordinary project, which knows nothing of raftchaos. docs/how-to/docker-compose.md scans it.
 services:
   shop:
     image: python:3.13-slim
     command: [python3, /shop.py]
+    init: true
     environment:
-      REDIS: chaos:16379                # the proxy, instead of redis:6379
-      PATIENCE: "${PATIENCE:-0.5}"      # seconds that the shop waits for Redis
+      REDIS: redis:6379
+      PATIENCE: "${PATIENCE:-60}"       # seconds that the shop waits for Redis
     volumes: ["./shop.py:/shop.py:ro"]
     ports: ["127.0.0.1:8080:8080"]
-    depends_on: {chaos: {condition: service_healthy}}
+    depends_on: [redis]
   redis:
     image: redis:7
-  chaos:
-    image: raftchaos:0.1.0
-    build: {context: ../.., dockerfile: deploy/Dockerfile}
-    command: [peer, --config, /chaos/peer.yaml]
-    working_dir: /chaos
-    volumes: ["./chaos:/chaos:ro"]
-    healthcheck: {test: [CMD, raftchaos, status], interval: 3s, timeout: 10s, retries: 20}
-    depends_on: [redis]

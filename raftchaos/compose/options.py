@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import os
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -42,12 +43,12 @@ def has_compose_file() -> bool:
 
 def refuse_compose_up(command: Sequence[str]) -> None:
     """Raise `UsageError` for a command such as `docker compose up`, whose containers would outlive it."""
-    words = [os.path.basename(word).rstrip(";") for word in " ".join(command).split()]
+    last_command = re.split("[;&\n]", " ".join(command).strip())[-1]  # An earlier one may start the dependencies.
+    words = list(map(os.path.basename, last_command.split()))
     for position, word in enumerate(words):
         is_compose = word == "docker-compose" or (word == "compose" and "docker" in words[:position])
         subcommand = next((later for later in words[position:] if later in _SUBCOMMANDS), "")
-        is_last_command = ";" not in " ".join(command) and "&&" not in words[position:]
-        if is_compose and subcommand in ("up", "start") and is_last_command:
+        if is_compose and subcommand in ("up", "start"):
             raise UsageError(
                 f"the containers of `docker compose {subcommand}` are not part of the command, so they get no faults",
                 hint="leave out the command, and name your service with --compose SERVICE",

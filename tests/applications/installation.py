@@ -5,10 +5,10 @@ Each installation has its own folder, whose name contains a hash of its pins. Ch
 
 from __future__ import annotations
 
-import re
 import fcntl
 import hashlib
 import os
+import re
 import shutil
 import sys
 from collections.abc import Callable, Sequence

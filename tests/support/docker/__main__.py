@@ -15,7 +15,12 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.applications.installation import install_from_conda_forge, install_from_npm, install_from_pypi, unpack_from_debian
+from tests.applications.installation import (
+    install_from_conda_forge,
+    install_from_npm,
+    install_from_pypi,
+    unpack_from_debian,
+)
 from tests.support.processes.cluster_driver import wait_until
 
 COMPOSE_VERSION = "5.5.1"
@@ -66,7 +71,14 @@ def main() -> int:
             if controllers:
                 stack.enter_context(_own_cgroup(_CGROUP_ROOT / controllers.removeprefix("name=") / path.lstrip("/")))
         unshare = ["unshare", "--net", "--mount", "--pid", "--cgroup", "--ipc", "--kill-child", "--mount-proc"]
-        script = [Path(__file__).with_name("engine.sh"), folder, programs, compose, sys.executable, options.userland_proxy]
+        script = [
+            Path(__file__).with_name("engine.sh"),
+            folder,
+            programs,
+            compose,
+            sys.executable,
+            options.userland_proxy,
+        ]
         engine = subprocess.Popen([*unshare, "bash", *map(str, script), *options.command])
         signal.signal(signal.SIGINT, signal.SIG_IGN)  # The command gets it from the terminal.
         signal.signal(signal.SIGTERM, lambda *_: engine.kill())

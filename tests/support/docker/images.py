@@ -34,7 +34,9 @@ def _import_image(name: str, files: Iterable[Path], *instructions: str) -> None:
             for path in sorted(filter(os.path.isfile, paths)):
                 archive.add(path)
         changes = [f"--change={instruction}" for instruction in ("ENV PATH=/usr/local/bin:/usr/bin", *instructions)]
-        subprocess.run(["docker", "import", *changes, file.name, name], check=True, stdout=subprocess.DEVNULL, timeout=300)
+        subprocess.run(
+            ["docker", "import", *changes, file.name, name], check=True, stdout=subprocess.DEVNULL, timeout=300
+        )
 
 
 @functools.cache
@@ -47,7 +49,15 @@ def _empty_image() -> str:
 def with_host_programs(*writable_folders: Path, **settings: Any) -> dict[str, Any]:
     """Return a Compose service that can run the programs of this machine, and those that the tests have installed."""
     cache = os.environ.get("RAFTCHAOS_APPLICATIONS_CACHE", REPOSITORY_ROOT)
-    folders = ["/usr", "/etc/alternatives", "/etc/ssl", *Path("/etc").glob("java*"), sys.base_prefix, REPOSITORY_ROOT, cache]
+    folders = [
+        "/usr",
+        "/etc/alternatives",
+        "/etc/ssl",
+        *Path("/etc").glob("java*"),
+        sys.base_prefix,
+        REPOSITORY_ROOT,
+        cache,
+    ]
     volumes = [f"{folder}:{folder}:ro" for folder in dict.fromkeys(map(str, folders))]
     volumes += [f"{folder}:{folder}" for folder in writable_folders]
     return {"image": _empty_image(), "volumes": volumes, **settings}
@@ -56,7 +66,9 @@ def with_host_programs(*writable_folders: Path, **settings: Any) -> dict[str, An
 def main() -> None:
     python = Path("/usr/bin/python3")
     library = Path("/usr/lib", python.resolve().name)
-    modules = [file for file in library.rglob("*") if file.suffix in (".py", ".pyc", ".so") and "test" not in file.parts]
+    modules = [
+        file for file in library.rglob("*") if file.suffix in (".py", ".pyc", ".so") and "test" not in file.parts
+    ]
     _import_image(PYTHON_IMAGE, [python, *modules, *Path("/usr/lib").glob("*/libgcc_s.so.1")])
     server = 'CMD ["redis-server", "--protected-mode", "no", "--save", ""]'
     _import_image(REDIS_IMAGE, map(find_program, ("redis-server", "redis-cli")), "EXPOSE 6379", server)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from raftchaos.subprocesses.ports import free_port
 import contextlib
 import json
 import os
@@ -20,6 +19,7 @@ import psutil
 
 from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
 from raftchaos.scan.results import ReportWithResult
+from raftchaos.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import wait_until
 
 RAFTCHAOS = str(Path(sys.executable).with_name("raftchaos"))
@@ -64,7 +64,9 @@ class ComposeProject(contextlib.ExitStack):
         super().__init__()
         self.folder = folder
         self.user_prefix: list[str] = []
-        self.environment = {name: value for name, value in os.environ.items() if not name.startswith(("PYTEST_", "XDG_"))}
+        self.environment = {
+            name: value for name, value in os.environ.items() if not name.startswith(("PYTEST_", "XDG_"))
+        }
         self.environment |= dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(folder))
         self.environment |= {RUNTIME_DIR_VARIABLE: str(folder / "run"), "COLUMNS": "300"}
 
@@ -87,7 +89,12 @@ class ComposeProject(contextlib.ExitStack):
         """Start a command, which is stopped with the project."""
         with tempfile.NamedTemporaryFile(dir=self.folder, suffix=".log", delete=False) as log:
             process = subprocess.Popen(
-                [*self.user_prefix, *command], cwd=self.folder, env=self.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+                [*self.user_prefix, *command],
+                cwd=self.folder,
+                env=self.environment,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
             )
         started = Background(process, Path(log.name))
         self.callback(started.stop)
@@ -137,7 +144,9 @@ def compose_project() -> Iterator[ComposeProject]:
             with project:
                 yield project
         finally:
-            project.compose(f"--project-name={project.folder.name}", "down", "--volumes", "--remove-orphans", "--timeout=0")
+            project.compose(
+                f"--project-name={project.folder.name}", "down", "--volumes", "--remove-orphans", "--timeout=0"
+            )
             remaining = project.processes()
             for process in remaining:
                 with contextlib.suppress(psutil.NoSuchProcess):

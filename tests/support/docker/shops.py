@@ -26,7 +26,11 @@ def start_servers(project: ComposeProject, database_user: str) -> dict[str, int]
     services: dict[str, dict[str, Any]] = {
         REDIS: {"image": REDIS_IMAGE},
         POSTGRESQL: with_host_programs(command=["sh", "-c", postgres], user="nobody", healthcheck=is_ready),
-        PAYMENTS: {"image": PYTHON_IMAGE, "command": ["python3", "-c", payments], "volumes": [f"{SOURCES}/payments.py:/payments.py:ro"]},
+        PAYMENTS: {
+            "image": PYTHON_IMAGE,
+            "command": ["python3", "-c", payments],
+            "volumes": [f"{SOURCES}/payments.py:/payments.py:ro"],
+        },
     }
     ports = {name: free_port() for name in services}
     for name, service in services.items():
@@ -42,6 +46,8 @@ def add_shop(project: ComposeProject, language: str, *, repaired: bool = False) 
     load_data(ports)
     command = shop_command(language, CONTAINER_PORTS, repaired=repaired)
     hosts = {"SHOP_HOST": "0.0.0.0", "REDIS_HOST": REDIS, "POSTGRES_HOST": POSTGRESQL, "PAYMENTS_HOST": PAYMENTS}
-    shop = with_host_programs(command=command.arguments, environment=hosts, ports=[f"127.0.0.1:{command.port}:{command.port}"])
+    shop = with_host_programs(
+        command=command.arguments, environment=hosts, ports=[f"127.0.0.1:{command.port}:{command.port}"]
+    )
     project.write({"shop": shop}, "compose.override.yaml")
     return command, ports

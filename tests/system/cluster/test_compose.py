@@ -1,4 +1,4 @@
-"""Tests of examples/compose and its documentation page.
+"""Tests of examples/compose/with-peer.yaml and its documentation page.
 
 The tests use the same commands and settings, but run local processes instead of containers.
 """
@@ -50,7 +50,7 @@ class Compose:
 
     def up(self, **variables: str) -> None:
         """Start the services, dependencies first. Restart a service whose settings have changed."""
-        text = (EXAMPLE / "compose.yaml").read_text()
+        text = (EXAMPLE / "with-peer.yaml").read_text()
         text = re.sub(r"\$\{(\w+):-(.*?)\}", lambda match: variables.get(match[1], match[2]), text)
         services: dict[str, Any] = yaml.safe_load(text)["services"]
         assert services.keys() == PORTS.keys()
@@ -112,8 +112,9 @@ def compose(tmp_path: Path) -> Iterator[Compose]:
 
 @pytest.mark.timeout(300)
 def test_the_shop_of_the_page_passes_until_it_waits_too_long(compose: Compose) -> None:
-    first, *lines, last = shell_commands(read_page("how-to/docker-compose"))
+    first, second, *lines, last = shell_commands(read_page("how-to/compose-peer"))
     assert (first, last) == ("cd examples/compose", "docker compose down")
+    assert second == "export COMPOSE_FILE=with-peer.yaml"
     outputs = [output for line in lines if (output := compose.run_command(line))]
     assert [re.findall(r"(?m)Welcome, customer 1!|^verdict \w+", output) for output in outputs] == [
         ["Welcome, customer 1!"],
@@ -123,7 +124,7 @@ def test_the_shop_of_the_page_passes_until_it_waits_too_long(compose: Compose) -
 
 
 def test_the_image_of_the_example_is_the_one_that_is_built() -> None:
-    chaos = yaml.safe_load((EXAMPLE / "compose.yaml").read_text())["services"]["chaos"]
+    chaos = yaml.safe_load((EXAMPLE / "with-peer.yaml").read_text())["services"]["chaos"]
     context = EXAMPLE / chaos["build"]["context"]
     assert context.resolve() == REPOSITORY_ROOT
     assert (context / chaos["build"]["dockerfile"]).exists()

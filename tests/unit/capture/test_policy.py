@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from raftchaos.capture.policy import ContainerPort, ProxyDecision
 from dataclasses import replace
 from typing import Any
 
@@ -90,3 +91,17 @@ def test_other_destinations_stay_untouched(destination: Destination, reason: Unt
 
 def test_every_reason_has_a_description() -> None:
     assert len({describe_untouched(reason) for reason in UntouchedReason}) == len(UntouchedReason)
+
+
+@pytest.mark.parametrize(
+    ("image", "program", "decision"),
+    [
+        ("payments", "node", ProxyDecision("payments:8080", "", may_move=True)),
+        ("cache", "redis-server", ProxyDecision("redis", "Redis", may_move=True)),
+        ("gateway", "cloud-sql-proxy", UntouchedReason.TUNNEL),
+        ("ryuk", "ryuk", UntouchedReason.SYSTEM_SOCKET),
+    ],
+)
+def test_a_local_container_is_judged_by_what_it_runs(image: str, program: str, decision: object) -> None:
+    container = ContainerPort(image, 8080, Program(program))
+    assert decide(Destination("172.17.0.2", 8080, is_local=False, container=container)) == decision

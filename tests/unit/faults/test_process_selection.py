@@ -183,6 +183,15 @@ def test_a_container_name_is_resolved_through_the_engine(engine: str, monkeypatc
         containers.container_pids("db", [NGINX, JAVA])
 
 
+def test_a_compose_service_selects_a_container_only_if_it_has_one() -> None:
+    labels = {containers.COMPOSE_SERVICE_LABEL: "db"}
+    running = [containers.RunningContainer(name, (name,), labels=labels) for name in ("shop-db-1", "blog-db-1")]
+    assert containers.find_container("db", running[:1]).id == "shop-db-1"
+    with pytest.raises(Refused) as refusal:
+        containers.find_container("db", running)
+    assert refusal.value.hint == "use one of blog-db-1, shop-db-1"
+
+
 def test_an_id_needs_no_engine(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(containers, "ENGINE_SOCKETS", ())
     monkeypatch.setattr(

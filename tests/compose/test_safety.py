@@ -1,0 +1,137 @@
+"""Tests that the user's project survives whatever happens to a scan."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+
+import pytest
+
+from raftchaos.scan.cases import Gap
+from tests.support.docker.images import REDIS_IMAGE
+from tests.support.docker.projects import RAFTCHAOS, WAIT_SECONDS, Background, ComposeProject
+from tests.support.docker.scripted_shop import ScriptedShop
+from tests.support.processes.cluster_driver import wait_until
+
+WATCHDOG = "raftchaos.compose.watchdog"
+
+
+def start_scan(shop: ScriptedShop) -> Background:
+    """Start a scan that finds nothing unless it blames the shop for its own failure, and wait for its trials."""
+    scan = shop.project.start(RAFTCHAOS, "scan", *shop.scan_options, "--skip-check=shutdown", "--report=report.json")
+    scan.wait_for("Faults will be injected")
+    return scan
+
+
+def wait_until_restored(project: ComposeProject, state: set[str]) -> None:
+    wait_until(lambda: not list(project.folder.rglob("undo.json")), WAIT_SECONDS, "the undo record is carried out")
+    assert project.engine_state() == state
+
+
+@pytest.mark.parametrize(
+    ("victim", "number"),
+    [
+        *(
+            (victim, number)
+            for victim in ("sidecar", "--attach", "scan")
+            for number in (signal.SIGKILL, signal.SIGSTOP)
+        ),
+        ("wait", signal.SIGKILL),
+        (WATCHDOG, signal.SIGKILL),
+    ],
+)
+def test_a_kill_or_freeze_leaves_nothing_and_is_no_finding(shop: ScriptedShop, victim: str, number: int) -> None:
+    project = shop.project
+    shop.write(environment={"TIMEOUT": "1"})
+    shop.up()
+    before = project.engine_state()
+    scan = start_scan(shop)
+    if victim == "sidecar":
+        name = scan.child("--attach").cmdline()[-1]
+        os.kill(int(project.run("docker", "inspect", "--format={{.State.Pid}}", name)), number)
+    else:
+        (scan.process if victim == "scan" else scan.child(victim)).send_signal(number)
+
+    wait_until_restored(project, before)
+    shop.wait_for("ping()", "+PONG")
+    scan.process.send_signal(signal.SIGCONT)
+    exit_code = scan.process.wait(WAIT_SECONDS)
+    if (victim, number) != ("scan", signal.SIGKILL):
+        assert exit_code == 4, scan.log.read_text()
+        result = project.report().result
+        assert (result.stopped_by, result.findings) == (Gap.SIDECAR_FAILED, ())
+    assert "Found:" not in scan.log.read_text()
+    assert "Traceback" not in scan.log.read_text()
+    assert project.engine_state() == before
+    wait_until(lambda: not project.processes(), 60, "all processes have ended")
+
+
+def test_the_lease_and_the_undo_record_outlast_the_watchdog(shop: ScriptedShop) -> None:
+    project = shop.project
+    shop.up()
+    before = project.engine_state()
+    capture = shop.capture()
+    assert "another raftchaos command" in project.run(RAFTCHAOS, "exec", shop.peer, "--compose=shop", codes=(5,))
+    watchdog = capture.child(WATCHDOG)
+    sidecar = capture.child("--attach").cmdline()[-1]
+    capture.process.send_signal(signal.SIGSTOP)
+    os.killpg(watchdog.pid, signal.SIGSTOP)
+    project.run("docker", "pause", sidecar)
+    os.killpg(watchdog.pid, signal.SIGKILL)
+    capture.process.kill()
+
+    shop.wait_for("ping(timeout=1)", "+PONG")  # Only the kernel is left to end the redirect.
+    project.run(RAFTCHAOS, "scan", shop.peer, *shop.scan_options, "--dry-run")
+    assert project.engine_state() == before
+
+
+def test_a_kill_while_the_original_stops_starts_it_again(shop: ScriptedShop) -> None:
+    shop.write(stop_signal="SIGWINCH", stop_grace_period="5s")
+    shop.up()
+    before = shop.project.engine_state()
+    shop.evaluate("os.environ.update(FIRST_RUN='1')")
+    scan = shop.project.start(RAFTCHAOS, "scan", *shop.scan_options)
+    scan.child("stop")
+    scan.process.kill()
+    wait_until_restored(shop.project, before)
+    shop.wait_for("'FIRST_RUN' in os.environ", False)
+
+
+def test_only_what_the_scan_has_created_is_removed(shop: ScriptedShop) -> None:
+    shop.sections["volumes"] = {"old": {}, "new": {}}
+    shop.services["cache"]["volumes"] = ["old:/old", "/anonymous"]
+    shop.write(volumes=[*shop.service["volumes"], "old:/old", "new:/new", "/anonymous"])
+    shop.project.compose("create", "--scale=cache=2", "cache")
+    before = shop.project.engine_state()
+    start_scan(shop).process.kill()
+    wait_until_restored(shop.project, before)
+
+
+def test_problems_are_reported_before_anything_changes(shop: ScriptedShop) -> None:
+    project = shop.project
+    shop.services["outside"] = {"image": REDIS_IMAGE, "network_mode": "host", "profiles": ["other"]}
+    shop.write(environment={"DATABASE": "${DATABASE:-test}"})
+    shop.up()
+    shop.evaluate("os.environ.update(FIRST_RUN='1')")
+    before = project.engine_state()
+    client = project.folder / "docker"  # The kernel refuses the rules of a sidecar without its capability.
+    client.write_text(f'#!/bin/bash\nexec {shutil.which("docker")} "${{@/NET_ADMIN/CHOWN}}"')
+    client.chmod(0o755)
+    peer = project.start_peer()
+    for variables, service, problem in [
+        ([], "shpo", "has no service 'shpo'"),
+        ([], "outside", "network_mode: host"),
+        (["DOCKER_HOST=unix:///nowhere"], "shop", "no Docker engine responds"),
+        (["DOCKER_HOST=tcp://192.0.2.1:2375"], "shop", "--docker-host tcp://192.0.2.1:2375"),
+        (["DATABASE=production"], "shop", "other values of DATABASE"),
+        ([f"RAFTCHAOS_SIDECAR_IMAGE={REDIS_IMAGE}"], "shop", "the sidecar cannot run"),
+        ([f"PATH={project.folder}:{os.environ['PATH']}"], "shop", "cannot redirect connections"),
+    ]:
+        for command in (["scan", f"--url={shop.url}"], ["doctor", "--output=json"]):
+            assert problem in project.run(
+                "env", *variables, RAFTCHAOS, *command, peer, f"--compose={service}", codes=(2, 5)
+            )
+    project.run(RAFTCHAOS, "doctor", peer, "--compose=shop")
+    assert project.engine_state() == before
+    assert shop.evaluate("'FIRST_RUN' in os.environ")

@@ -1,0 +1,108 @@
+"""Tests of `raftchaos scan --compose` and `raftchaos init --compose`."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import sys
+
+import pytest
+
+from raftchaos.subprocesses.ports import free_port
+from tests.support.doc_pages import read_page, shell_commands
+from tests.support.docker.images import PYTHON_IMAGE, REDIS_IMAGE, with_host_programs
+from tests.support.docker.projects import RAFTCHAOS, ComposeProject
+from tests.support.docker.scripted_shop import ScriptedShop
+from tests.support.docker.shops import add_shop
+from tests.support.paths import REPOSITORY_ROOT
+from tests.support.services.sample_shops.catalog import SCAN_TIMEOUT_SECONDS, SHOPS
+from tests.support.services.sample_shops.scans import find_mistakes
+
+WORKER = """
+import redis, time
+queue = redis.Redis("queue")
+while True:
+    _, job = queue.blpop("jobs")
+    time.sleep(0.05)
+    with open("done", "ab") as done:
+        done.write(job + b"\\n")
+"""
+PRODUCER = """
+import redis, sys
+queue = redis.Redis(port=int(sys.argv[1]))
+for line in sys.stdin:
+    queue.rpush("jobs", line.strip())
+    print("ok", flush=True)
+"""
+
+
+def test_an_ordinary_user_follows_the_guide(project: ComposeProject) -> None:
+    (command,) = shell_commands(read_page("how-to/docker-compose"))
+    _, *arguments = shlex.split(command)
+    for name in ("compose.yaml", "shop.py"):
+        shutil.copy(REPOSITORY_ROOT / "examples/compose" / name, project.folder)
+    project.become_ordinary_user()
+    before = project.engine_state()
+    assert "cannot be written" in project.run(RAFTCHAOS, *arguments, "--report=/report.json", codes=(2,))
+    output = project.run(RAFTCHAOS, *arguments, codes=(1,))
+    assert "Missing or long timeout for redis" in output
+    assert " in count" in output
+    assert project.engine_state() == before
+    assert not list(project.folder.rglob("hooks"))
+
+
+def test_a_built_image_is_scanned_and_replayed_without_linux(shop: ScriptedShop) -> None:
+    project = shop.project
+    (project.folder / "Dockerfile").write_text(f"FROM {PYTHON_IMAGE}\nCOPY shop.py /app/\nSTOPSIGNAL SIGUSR1\n")
+    del shop.service["image"]
+    shop.write(build=".", volumes=[], environment={"ERROR_STATUS": "404", "API_TOKEN": "opensesame"})
+    project.environment |= {"DOCKER_BUILDKIT": "0", "PYTHONPATH": str(REPOSITORY_ROOT / "tests/support/without_linux")}
+
+    findings = {finding.check: finding for finding in project.scan(*shop.scan_options).result.findings}
+
+    assert findings.keys() == {"timeout", "wrong_status", "shutdown"}
+    details = findings["wrong_status"].details
+    assert (details.location[0].file, details.location[0].function) == ("shop.py", "read_cart")
+    assert "no cart for" in details.log_lines[0]
+    assert "opensesame" not in str(project.report())
+    assert "SIGUSR1" in str(findings["shutdown"])
+    replay = f"--replay={findings['timeout'].replay}"
+    project.scan(*shop.scan_options, replay, codes=(1,))
+    shop.write(environment={"TIMEOUT": "0.5"})
+    project.scan(*shop.scan_options, replay, codes=(0,))
+
+
+def test_a_worker_loses_the_job_during_which_it_is_ended(project: ComposeProject) -> None:
+    port = free_port()
+    worker = with_host_programs(
+        project.folder, command=[sys.executable, "-c", WORKER], working_dir=str(project.folder), init=True
+    )
+    project.write({"worker": worker, "queue": {"image": REDIS_IMAGE, "ports": [f"127.0.0.1:{port}:6379"]}})
+    producer = shlex.join([sys.executable, "-c", PRODUCER, str(port)])
+    trials = ("--trial=kill", "--trial=stop", "--trial=restart")
+    result = project.scan(
+        "--compose=worker", f"--enqueue={producer}", "--done=done", "--recover-within=3", *trials
+    ).result
+    assert {finding.check for finding in result.findings} == {"unfinished_jobs", "worker_exit"}
+    assert result.stopped_by is None
+
+
+def test_init_recognizes_the_project_and_saves_its_scan(shop: ScriptedShop) -> None:
+    project = shop.project
+    before = project.engine_state()
+    assert "--compose SERVICE" in project.run(RAFTCHAOS, "init", f"--url={shop.url}", codes=(2,))
+    in_terminal = f"printf '%s\\n' shpo shop {shop.url} | script --return --command '{RAFTCHAOS} init --timeout=2'"
+    assert "raftchaos exec --compose shop" in project.run("sh", "-c", in_terminal)
+    assert (project.folder / "chaos/experiments/cache-down.yaml").exists()
+    assert "cache (cache:6379)" in project.run(RAFTCHAOS, "scan", "--dry-run")
+    assert project.engine_state() == before
+
+
+@pytest.mark.parametrize("language", SHOPS)
+def test_a_sample_shop_has_the_same_findings_as_on_the_host(project: ComposeProject, language: str) -> None:
+    command, _ = add_shop(project, language)
+    urls = command.url_options(SHOPS[language].requests)
+    result = project.scan("--compose=shop", f"--timeout={SCAN_TIMEOUT_SECONDS}", *urls).result
+    assert not find_mistakes(result, SHOPS[language].weaknesses)
+    if language != "java":
+        assert any(finding.details.location for finding in result.findings)
