@@ -14,6 +14,8 @@ from raftchaos.capture.policy import ContainerPort, Program
 from raftchaos.faults.process.containers import ENGINE_SOCKETS, RunningContainer, list_engine_containers
 
 _SESSION_LABELS: Final = ("org.testcontainers.session-id", "org.testcontainers.sessionId")
+_ENGINE_TIMEOUT_SECONDS: Final = 3.0
+"""A `connect()` waits this long at most. An engine is slow while it starts a container."""
 _ALL_ADDRESSES: Final = ("", "0.0.0.0", "::")
 
 log = logging.getLogger(__name__)
@@ -23,8 +25,6 @@ def find_container_port(address: str) -> ContainerPort | None:
     """Return the port behind a published port or a bridge address, or None. This takes some milliseconds."""
     host, port = split_address(address)
     is_local = is_local_host(host)
-    if not is_local and not ipaddress.ip_address(host).is_private:
-        return None
     for container in _running_containers():
         for bound_host in (host, *_ALL_ADDRESSES) if is_local else ():
             if (bound_host, port) in container.published_ports:
@@ -41,7 +41,7 @@ def _running_containers() -> list[RunningContainer]:
     running = []
     for path in {os.environ.get("DOCKER_HOST", "").removeprefix("unix://"), *ENGINE_SOCKETS}:
         try:
-            running += list_engine_containers(path) if Path(path).is_socket() else []
+            running += list_engine_containers(path, _ENGINE_TIMEOUT_SECONDS) if Path(path).is_socket() else []
         except (OSError, ValueError) as error:
             log.debug("cannot list the containers of %s: %s", path, error)
     return running

@@ -7,6 +7,7 @@ untouched.
 
 from __future__ import annotations
 
+import ipaddress
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -173,6 +174,15 @@ def decide(destination: Destination) -> ProxyDecision | UntouchedReason:
 def is_container(destination: Destination) -> bool:
     """Return whether the destination is a port that Docker has published."""
     return _container_port(destination) is not None
+
+
+def may_be_container(destination: Destination) -> bool:
+    """Return whether it is worth asking an engine about a destination. A question may start an idle engine."""
+    if not destination.is_local:
+        return ipaddress.ip_address(destination.host).is_private
+    programs = [destination.owner] if destination.owner else destination.possible_owners
+    names = {name for program in programs for name in program.names}
+    return not destination.path and not names.isdisjoint({_CONTAINER_ENGINE, _CONTAINER_FORWARDER})
 
 
 def _find_objection(destination: Destination) -> UntouchedReason | None:

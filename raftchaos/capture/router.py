@@ -182,6 +182,8 @@ class Router:
         if (route := await self._route_https(address)) is not None:
             return route
         destination = await self._examine(address)
+        if policy.may_be_container(destination) and (destination.is_local or not destination.named_as):
+            destination = replace(destination, container=await asyncio.to_thread(find_container_port, address))
         proxy = self._find_configured_proxy(address)
         decision = policy.decide(destination)
         if isinstance(decision, UntouchedReason) and proxy is None:
@@ -280,8 +282,7 @@ class Router:
             destination = policy.Destination(path=path)
         else:
             host, port = split_address(address)
-            container = await asyncio.to_thread(find_container_port, address)
-            destination = policy.Destination(host, port, is_local=is_local_host(host), container=container)
+            destination = policy.Destination(host, port, is_local=is_local_host(host))
         if not destination.is_local and not self._named_as(address) and self._find_configured_proxy(address) is None:
             await self._resolver.refresh()
         exact_hosts = (pattern for pattern in self._hosts if pattern.port is not None or destination.path)

@@ -19,6 +19,7 @@ from raftchaos.faults.process.containers import COMPOSE_PROJECT_LABEL
 
 NOT_ONE_OFF: Final = "com.docker.compose.oneoff=False"
 """The label of all containers except those of `docker compose run`."""
+_KEEP_CONTAINERS: Final = ("--no-recreate", "--remove-orphans=false")  # A variable may change the second default.
 _HEALTH_POLL_SECONDS: Final = 0.25
 
 Json = dict[str, Any]
@@ -187,7 +188,7 @@ class Project:
         counts = Counter(container.service for container in await self.containers())
         scales = [f"--scale={name}={counts[name]}" for name in services if counts[name]]
         if services:
-            command = ("compose", *self.options.arguments, "up", "--no-recreate", *scales, *options, *services)
+            command = ("compose", *self.options.arguments, "up", *_KEEP_CONTAINERS, *scales, *options, *services)
             await self.engine.docker.run(*command, timeout=SLOW_COMMAND_SECONDS)
 
     async def wait_for_dependencies(self) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from raftchaos.compose.placeholders import start_placeholders
 import asyncio
 import contextlib
 import dataclasses
@@ -128,6 +129,7 @@ class ComposeCapture:
             await self._create(replacement, checks_health=checks_health or self._is_health_awaited())
             if originals:
                 self._on_event(ComposeStep.STOPPING_SERVICE)
+                await start_placeholders(replacement)
                 await self._watchdog.stop_containers([container.id for container in originals])
             await stack.enter_async_context(self._sidecar.running(replacement.sidecar_name, self.router.dial))
             await stack.enter_async_context(self.router.running(self.supervision))

@@ -29,12 +29,13 @@ from raftchaos.compose.project import NOT_ONE_OFF, Project
 from raftchaos.compose.sidecar import LEASE_SECONDS
 from raftchaos.config import state_home
 from raftchaos.errors import Conflict, HostEnvironmentError, RaftchaosError
-from raftchaos.faults.process.containers import COMPOSE_PROJECT_LABEL, REPLACED_PROJECT_LABEL
+from raftchaos.faults.process.containers import COMPOSE_PROJECT_LABEL, COMPOSE_SERVICE_LABEL, REPLACED_PROJECT_LABEL
 from raftchaos.subprocesses import spawn
 from raftchaos.system.files import open_lock, write_atomically
 
 _RECORD_NAME: Final = "undo.json"
 _START_SECONDS: Final = 60.0
+_EXIT_POLL_SECONDS: Final = 0.05
 _ATTEMPTS: Final = 3
 """The engine may still be carrying out the last command of a client that was killed."""
 _RETRY_SECONDS: Final = 1.0
@@ -83,18 +84,21 @@ class Watchdog:
                 names = " ".join(container.name.lstrip("/") for container in others)
                 raise self._conflict(f"wait for its end; if it was killed, run `docker rm --force {names}`")
             self.save()
-            self._process = await spawn.start_async(
+            # asyncio would kill a process of its own if a second Ctrl-C ends this one first.
+            self._process = spawn.start(
                 spawn.python_command("-m", __name__, str(self.folder), str(LEASE_SECONDS if has_lease else 0)),
                 spawn.inherited_environment(),
                 stdin=PIPE,
                 stdout=PIPE,
                 pass_fds=[lock],
+                bufsize=0,
                 process_group=0,
             )
             assert self._process.stdin is not None
             assert self._process.stdout is not None
             try:
-                await asyncio.wait_for(self._process.stdout.readline(), _START_SECONDS)
+                with self._process.stdout as readiness:
+                    await asyncio.to_thread(select.select, [readiness], [], [], _START_SECONDS)
                 self._docker.process_group = self._process.pid
                 yield
             finally:
@@ -102,7 +106,8 @@ class Watchdog:
                 self._process.stdin.close()
                 with contextlib.suppress(ProcessLookupError, PermissionError):
                     os.killpg(self._process.pid, signal.SIGCONT)
-                await self._process.wait()  # Each of its commands has a timeout.
+                while self._process.poll() is None:  # noqa: ASYNC110 - Each of its commands has a timeout.
+                    await asyncio.sleep(_EXIT_POLL_SECONDS)
                 await restore(self.folder)  # The record remains only if the watchdog has failed.
 
     @contextlib.contextmanager
@@ -124,9 +129,10 @@ class Watchdog:
     async def send_heartbeats(self) -> None:
         """Keep the watchdog waiting. Raises ConnectionError once it has ended."""
         assert self._process.stdin is not None
-        while not self._process.stdin.is_closing():
-            self._process.stdin.write(b".")
-            await asyncio.sleep(LEASE_SECONDS / 10)
+        with contextlib.suppress(BrokenPipeError):
+            while True:
+                self._process.stdin.write(b".")
+                await asyncio.sleep(LEASE_SECONDS / 10)
         raise ConnectionAbortedError("the process that restores the project has ended")
 
     def save(self) -> None:
@@ -200,7 +206,7 @@ async def restore(folder: Path, *, is_late: bool = False) -> None:
             if not remaining_attempts:
                 raise HostEnvironmentError(
                     f"the Compose project could not be restored: {error.message}",
-                    hint=f"run `docker compose -p {record.replacement} down`, and then `docker compose up --detach`",
+                    hint=f"remove the containers {record.replacement}-*, and run `docker compose up --detach`",
                 ) from None
             await asyncio.sleep(_RETRY_SECONDS)
     (folder / _RECORD_NAME).unlink()
@@ -211,19 +217,19 @@ async def _undo(docker: Docker, record: UndoRecord) -> None:
     # `--volumes` removes only the anonymous volumes that the engine has created for the container itself.
     remove_containers = ["rm", "--force", "--volumes"]
     own_label = f"{COMPOSE_PROJECT_LABEL}={record.replacement}"
-    await _apply(docker, remove_containers, await docker.labeled("container", own_label))
+    await _apply(docker, remove_containers, await docker.labeled("container", own_label, COMPOSE_SERVICE_LABEL))
     existing = set(await docker.labeled("container", record.project_label))
     if record.is_stopping:  # The engine carries on with a stop whose client has died, and would ignore the start.
         await _apply(docker, ["stop"], existing.intersection(record.stopped))
-    await _apply(docker, ["start"], existing.intersection(record.stopped))
+    await _apply(docker, ["start"], [stopped for stopped in record.stopped if stopped in existing])
+    # The placeholders have kept the originals at their addresses until now.
+    await _apply(docker, remove_containers, await docker.labeled("container", own_label))
     await _apply(docker, ["stop"], existing.intersection(record.started))
     if record.created or record.before_creation is not None:
         created = await _created(docker, record)
         await _apply(docker, remove_containers, created["container"])
         await _apply(docker, ["network", "rm"], created["network"])
         await _apply(docker, ["volume", "rm"], created["volume"])
-    # The engine also finishes a creation whose client has died.
-    await _apply(docker, remove_containers, await docker.labeled("container", own_label))
 
 
 def _main(folder: Path, lease_seconds: float | None) -> None:

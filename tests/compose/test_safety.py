@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 import os
 import shutil
 import signal
@@ -98,11 +99,33 @@ def test_a_kill_while_the_original_stops_starts_it_again(shop: ScriptedShop) -> 
     shop.wait_for("'FIRST_RUN' in os.environ", False)
 
 
+def test_the_service_keeps_its_address_and_survives_repeated_interrupts(shop: ScriptedShop) -> None:
+    shop.services["migrate"] = {"image": REDIS_IMAGE}
+    shop.services["cache"]["networks"] = ["default"]
+    shop.write(networks=["default"], depends_on=["cache", "migrate"])
+    shop.up()
+    shop.project.compose("stop", "migrate")
+    own_address = "socket.gethostbyname('shop')"
+    address = shop.evaluate(own_address)
+    before = shop.project.engine_state()
+    capture = shop.capture()
+    assert shop.evaluate(own_address) == address
+    capture.process.terminate()
+    while capture.process.poll() is None:
+        capture.process.send_signal(signal.SIGINT)
+        time.sleep(0.1)
+    wait_until_restored(shop.project, before)
+    shop.wait_for(own_address, address)
+
+
 def test_only_what_the_scan_has_created_is_removed(shop: ScriptedShop) -> None:
     shop.sections["volumes"] = {"old": {}, "new": {}}
     shop.services["cache"]["volumes"] = ["old:/old", "/anonymous"]
     shop.write(volumes=[*shop.service["volumes"], "old:/old", "new:/new", "/anonymous"])
     shop.project.compose("create", "--scale=cache=2", "cache")
+    shop.project.write({"orphan": shop.services["cache"]}, "old.yaml", **shop.sections)
+    shop.project.compose("--file=old.yaml", "create")
+    shop.project.environment["COMPOSE_REMOVE_ORPHANS"] = "true"
     before = shop.project.engine_state()
     start_scan(shop).process.kill()
     wait_until_restored(shop.project, before)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+from raftchaos.scan.cases import ScanStopped
 import asyncio
 import itertools
 
@@ -100,6 +102,18 @@ async def test_a_service_that_exits_is_restarted(dependencies: Dependencies) -> 
     result = await engine_for(dependencies, [Endpoint("GET /cart", service.handle)], service, SETTINGS).run()
     assert fingerprints(result) == {"recovery:a:exited"}
     assert result.is_complete
+
+
+async def test_the_trial_in_which_a_sidecar_fails_is_discarded(dependencies: Dependencies, monkeypatch: pytest.MonkeyPatch) -> None:
+    service = FragileService(dependencies)
+
+    async def verify() -> None:
+        if service.exit_code() is not None:
+            raise ScanStopped(Gap.SIDECAR_FAILED)
+
+    monkeypatch.setattr(dependencies, "verify", verify, raising=False)
+    result = await engine_for(dependencies, [Endpoint("GET /cart", service.handle)], settings=SETTINGS).run()
+    assert (result.findings, result.stopped_by) == ((), Gap.SIDECAR_FAILED)
 
 
 async def test_a_service_that_cannot_be_restarted_ends_the_scan(dependencies: Dependencies) -> None:
