@@ -15,6 +15,7 @@ import shutil
 import statistics
 import sys
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
@@ -147,8 +148,10 @@ def _findings(result: ScanResult) -> set[tuple[str, str]]:
 
 def compare_scans(subject: str) -> bool:
     """Print the findings and the durations of both scans, and return whether the findings are the same."""
-    host, _ = _scan(subject, is_on_host=True)
-    compose, start_seconds = _scan(subject, is_on_host=False)
+    with ThreadPoolExecutor() as pool:  # Both meet the same load.
+        on_host = pool.submit(_scan, subject, is_on_host=True)
+        compose, start_seconds = _scan(subject, is_on_host=False)
+        host, _ = on_host.result()
     ratio = (compose.duration_seconds - start_seconds) / host.duration_seconds
     print(
         f"{subject}: {len(host.findings)} findings in {host.duration_seconds:.0f} s on the host, "

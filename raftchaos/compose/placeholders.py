@@ -22,7 +22,10 @@ _MAX_PER_NETWORK: Final = 16
 async def start_placeholders(replacement: Replacement) -> None:
     """Occupy the free addresses below those of the running original. Raises `DockerFailed`."""
     docker = replacement.project.engine.docker
-    labels = (f"--label={COMPOSE_PROJECT_LABEL}={replacement.name}", f"--label={REPLACED_PROJECT_LABEL}={replacement.project.name}")
+    labels = (
+        f"--label={COMPOSE_PROJECT_LABEL}={replacement.name}",
+        f"--label={REPLACED_PROJECT_LABEL}={replacement.project.name}",
+    )
     program = ("--cap-drop=ALL", "--entrypoint=python3", sidecar_image(), "-c", "import signal; signal.pause()")
     numbers = itertools.count(1)
     for name in replacement.original.network_settings.networks or ():

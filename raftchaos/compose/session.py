@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from raftchaos.compose.placeholders import start_placeholders
 import asyncio
 import contextlib
 import dataclasses
@@ -22,6 +21,7 @@ from raftchaos.compose import trust
 from raftchaos.compose.container import ServiceContainer
 from raftchaos.compose.docker import Container
 from raftchaos.compose.options import ComposeOptions, ComposeStep
+from raftchaos.compose.placeholders import start_placeholders
 from raftchaos.compose.project import Project, wait_for_condition
 from raftchaos.compose.replacement import Additions, Replacement
 from raftchaos.compose.router import Router

@@ -146,14 +146,14 @@ def test_other_destinations_get_faults_only_if_they_are_allowed(shop: ScriptedSh
     foreign_address = shop.evaluate("socket.gethostbyname('foreign')")
     capture.wait_for(f"no proxy for {foreign_address}:6379")
     capture.wait_for('the proxy "allowed"')
-    inject(shop, "http_error", proxy="api.example.com", status=503)
+    inject(shop, "http_error", proxy="api.example.com", statusCode=503)
     shop.wait_for("https_status('api.example.com')", 503)
 
 
 def test_container_faults_take_the_name_of_a_service(shop: ScriptedShop) -> None:
     shop.up()
     capture = shop.capture()
-    inject(shop, "process_kill", seconds=1, process={"container": "shop"})
+    inject(shop, "process_kill", seconds=1, container="shop")
     wait_until(lambda: capture.log.read_text().count("listening") == 2, 60, "the restart policy has started the copy")
-    inject(shop, "process_pause", process={"container": "cache"})
+    inject(shop, "process_pause", container="cache")
     shop.wait_for("ping(timeout=3)", "TimeoutError")

@@ -13,9 +13,9 @@ TESTCONTAINERS_TEST = f"""
 import urllib.request
 from testcontainers.core.container import DockerContainer
 from testcontainers.core.wait_strategies import LogMessageWaitStrategy
-payments = DockerContainer("{PYTHON_IMAGE}", command="python3 -u -m http.server 8123", ports=[8123])
+payments = DockerContainer("{PYTHON_IMAGE}", command="python3 -u -m http.server 8000", ports=[8000])
 with payments.waiting_for(LogMessageWaitStrategy("Serving")):
-    port = payments.get_docker_client().port(payments.get_wrapped_container().id, 8123)
+    port = payments.get_docker_client().port(payments.get_wrapped_container().id, 8000)
     urllib.request.urlopen(f"http://127.0.0.1:{{port}}", timeout=5).read()
 """
 
@@ -25,7 +25,7 @@ def test_a_testcontainer_of_an_ordinary_user_keeps_its_identity(project: Compose
     project.environment["TESTCONTAINERS_RYUK_DISABLED"] = "true"  # There is no registry for its image.
     project.become_ordinary_user()
     result = project.scan("--check=retry_storm", "--", str(python), "-c", TESTCONTAINERS_TEST, codes=(0,)).result
-    assert [dependency.name for dependency in result.dependencies] == ["python:8123"]
+    assert [dependency.name for dependency in result.dependencies] == ["python:8000"]
 
 
 def test_an_ordinary_user_reaches_one_proxy_by_bridge_address_and_published_port(project: ComposeProject) -> None:

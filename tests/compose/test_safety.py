@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import time
 import os
 import shutil
 import signal
+import time
 
 import pytest
 
@@ -122,7 +122,8 @@ def test_only_what_the_scan_has_created_is_removed(shop: ScriptedShop) -> None:
     shop.sections["volumes"] = {"old": {}, "new": {}}
     shop.services["cache"]["volumes"] = ["old:/old", "/anonymous"]
     shop.write(volumes=[*shop.service["volumes"], "old:/old", "new:/new", "/anonymous"])
-    shop.project.compose("create", "--scale=cache=2", "cache")
+    shop.project.compose("up", "--detach", "--scale=cache=2", "cache")
+    shop.project.compose("stop")
     shop.project.write({"orphan": shop.services["cache"]}, "old.yaml", **shop.sections)
     shop.project.compose("--file=old.yaml", "create")
     shop.project.environment["COMPOSE_REMOVE_ORPHANS"] = "true"

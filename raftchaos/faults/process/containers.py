@@ -141,9 +141,7 @@ def _running_containers() -> list[RunningContainer]:
 def list_engine_containers(socket_path: str, timeout: float = _ENGINE_TIMEOUT_SECONDS) -> list[RunningContainer]:
     """Return the running containers of one engine. Raises `OSError` or `ValueError`."""
     endpoint = HttpEndpoint("localhost", unix_socket=Path(socket_path))
-    response = fetch(
-        endpoint, "GET", "/containers/json", timeout=timeout, max_bytes=_MAX_RESPONSE_BYTES
-    )
+    response = fetch(endpoint, "GET", "/containers/json", timeout=timeout, max_bytes=_MAX_RESPONSE_BYTES)
     if response.status != 200:
         raise ValueError(f"the container engine returned {response.status} with {len(response.body)} bytes")
     return parse_container_list(json.loads(response.body))

@@ -26,6 +26,8 @@ from tests.support.processes.cluster_driver import wait_until
 COMPOSE_VERSION = "5.5.1"
 _PACKAGES = ("docker.io", "containerd", "runc", "tini", "iptables")
 _CGROUP_ROOT = Path("/sys/fs/cgroup")
+_CPU_SHARES = 3 * 1024
+"""The weight of an engine, a scan and a service. By default, all of them together would count as one process."""
 
 
 @contextlib.contextmanager
@@ -45,6 +47,8 @@ def _own_cgroup(parent: Path) -> Iterator[None]:
         for name in ("cpuset.cpus", "cpuset.mems"):
             if (parent / name).exists():
                 (group / name).write_text((parent / name).read_text())
+        if (group / "cpu.shares").exists():
+            (group / "cpu.shares").write_text(str(_CPU_SHARES))
         (group / "cgroup.procs").write_text("0")
         yield
     finally:

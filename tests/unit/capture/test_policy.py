@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from raftchaos.capture.policy import ContainerPort, ProxyDecision
 from dataclasses import replace
 from typing import Any
 
 import pytest
 
-from raftchaos.capture.policy import Destination, Program, ProxyDecision, decide
+from raftchaos.capture.policy import ContainerPort, Destination, Program, ProxyDecision, decide
 from raftchaos.model.untouched import UntouchedReason, describe_untouched
 
 

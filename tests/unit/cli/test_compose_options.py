@@ -29,6 +29,9 @@ def test_a_mistake_is_refused(raftchaos: Callable[..., CliResult], arguments: st
     assert (result.code, advice in result.err) == (2, True), result.err
 
 
-@pytest.mark.parametrize("script", ["docker compose up -d db && npm start", "docker compose up -d\nnpm test", "docker compose run web npm start"])
+@pytest.mark.parametrize(
+    "script",
+    ["docker compose up -d db && npm start", "docker compose up -d\nnpm test", "docker compose run web npm start"],
+)
 def test_a_command_may_use_compose_for_other_purposes(script: str) -> None:
     refuse_compose_up(["sh", "-c", script])

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import pytest
-from raftchaos.scan.cases import ScanStopped
 import asyncio
 import itertools
 
 import pytest
 
-from raftchaos.scan.cases import Gap
+from raftchaos.scan.cases import Gap, ScanStopped
 from raftchaos.scan.check import Check
 from raftchaos.scan.registry import select_checks
 from raftchaos.scan.replay import Replay
@@ -104,7 +102,9 @@ async def test_a_service_that_exits_is_restarted(dependencies: Dependencies) -> 
     assert result.is_complete
 
 
-async def test_the_trial_in_which_a_sidecar_fails_is_discarded(dependencies: Dependencies, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_trial_in_which_a_sidecar_fails_is_discarded(
+    dependencies: Dependencies, monkeypatch: pytest.MonkeyPatch
+) -> None:
     service = FragileService(dependencies)
 
     async def verify() -> None:
