@@ -94,7 +94,7 @@ def _prepare_shop(project: ComposeProject, language: str, *, is_on_host: bool) -
     if is_on_host:
         command = shop_command(language, ports, repaired=False)
     subject = ["--", *command.arguments] if is_on_host else ["--compose=shop"]
-    return [*command.url_options(SHOPS[language].requests), *subject]
+    return [project.start_peer(), *command.url_options(SHOPS[language].requests), *subject]
 
 
 def _prepare_application(project: ComposeProject, application: Application, *, is_on_host: bool) -> list[str]:

@@ -1,6 +1,6 @@
 """Chooses the proxy for each connection that the sidecar has redirected.
 
-A proxy cannot reach a container, so its upstream is a *return port* on loopback, which leads back through the tunnel.
+If a proxy cannot reach its server, its upstream is a *return port* on loopback, which leads back through the tunnel.
 """
 
 from __future__ import annotations
@@ -23,16 +23,17 @@ from raftchaos.capture import policy
 from raftchaos.capture.addresses import split_address
 from raftchaos.capture.hosts import HostPattern
 from raftchaos.capture.https import HttpsPlan, https_upstream
-from raftchaos.capture.listeners import ListenerTable
+from raftchaos.capture.listeners import ListenerTable, source_host
 from raftchaos.capture.name_relay import NameRelay
 from raftchaos.capture.router import DATABASE_PROTOCOLS, CapturedDependency, CaptureEvent, UntouchedCounter
 from raftchaos.client.temporary_proxies import TemporaryProxies
 from raftchaos.compose.docker import Container
 from raftchaos.compose.project import Project
+from raftchaos.compose.sidecar import SHORTCUT_SECONDS
 from raftchaos.compose.sidecar_client import SidecarClient
 from raftchaos.compose.supervision import Supervision
 from raftchaos.compose.tunnel import Address, connect
-from raftchaos.errors import RaftchaosError
+from raftchaos.errors import NotFound, RaftchaosError
 from raftchaos.model.api.faults import ProxyView
 from raftchaos.model.untouched import UntouchedReason
 from raftchaos.network.address import HTTP_PREFIX, HTTPS_PREFIX, format_address, is_wildcard_domain
@@ -90,7 +91,7 @@ class Router:
         self._return_ports: dict[str, _ReturnPort] = {}
         self._creation_locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._upstreams: dict[Address, str] = {}
-        """The return port of each destination that has a proxy."""
+        """The upstream of the proxy for each destination."""
         self._refused: list[Address] = []
         self._listeners: ListenerTable | None = None
         self._name_relay = NameRelay(self._route_by_server_name)
@@ -212,13 +213,13 @@ class Router:
             return await self._route_untouched(destination, container.service, UntouchedReason.TUNNEL)
         return await self._route_to_dependency(container.service, destination, program.service)
 
+    def _is_nearby(self, host: str) -> bool:
+        return any(ipaddress.ip_address(host) in ipaddress.ip_network(subnet, strict=False) for subnet in self._subnets)
+
     async def _find_container(self, host: str) -> Container | None:
-        is_nearby = any(
-            ipaddress.ip_address(host) in ipaddress.ip_network(subnet, strict=False) for subnet in self._subnets
-        )
         async with self._refresh_lock:
             is_known = host in self._containers or host in self._foreign_addresses
-        if is_nearby and not is_known:
+        if self._is_nearby(host) and not is_known:
             await self._read_containers()
             self._foreign_addresses.add(host)
         return self._containers.get(host)
@@ -230,22 +231,57 @@ class Router:
     async def _route_to_dependency(self, name: str, destination: Address, known_service: str) -> str:
         _, port = destination
         address = format_address(name, port)
-        upstream = await self._return_port(address, destination)
+        return_port = await self._return_port(address, destination)
         async with self._creation_locks[address]:
-            if (proxy := self._proxies.get(upstream)) is None:
+            upstream = self._upstreams.get(destination) or await self._direct_upstream(destination) or return_port
+            proxy = self._proxies.get(upstream)
+            known = self.dependencies.get(address)
+            if proxy is None or known is None or proxy.name != known.proxy:
                 if not await self._sidecar.call("accepts", *destination):
                     raise ConnectionRefusedError(f"{address} accepts no connection")
-                has_other_port = any(other.label == name for key, other in self.dependencies.items() if key != address)
-                label = address if has_other_port else name
-                service = "" if self.verifies_database_tls else known_service or SERVICES_BY_PORT.get(port, "")
+                if proxy is not None:  # Another dependency has had this IP address, and its proxy still points there.
+                    upstream = return_port
                 try:
-                    proxy = await self._proxies.open(label, upstream, database=DATABASE_PROTOCOLS.get(service, ""))
+                    proxy = await self._point_proxy_at(upstream, name, port, known_service)
                 except RaftchaosError as error:
                     log.debug("There is no proxy for %s: %s", address, error)
                     return await self._route_untouched(destination, name, UntouchedReason.NO_PROXY)
-                self._record_dependency(proxy, address, label)
-        self._upstreams[destination] = upstream
+            self._upstreams[destination] = upstream
         return proxy.listen
+
+    async def _direct_upstream(self, destination: Address) -> str:
+        """Return the address at which a proxy can reach a container without the tunnel, or an empty string."""
+        host, port = destination
+        container = self._containers.get(host)
+        networks = self._project.definition["networks"].values()
+        # The dependency would see the gateway as its client. A fixed address suggests that it admits only that one.
+        has_fixed_address = any("ipv4_address" in (settings or ()) for settings in networks)
+        if container is None or has_fixed_address or not self._sidecar.has_shortcut:
+            return ""
+        has_several_addresses = any(
+            other.service == container.service and address != host and self._is_nearby(address)
+            for address, other in self._containers.items()
+        )
+        if has_several_addresses or source_host(host) not in self._gateways:
+            return ""
+        try:
+            (await connect(destination, SHORTCUT_SECONDS)).close()
+        except OSError:
+            return ""
+        return format_address(host, port)
+
+    async def _point_proxy_at(self, upstream: str, name: str, port: int, known_service: str) -> ProxyView:
+        """Give a dependency's proxy an upstream, and create it if necessary. Raises `RaftchaosError`."""
+        address = format_address(name, port)
+        if address in self.dependencies:
+            with contextlib.suppress(NotFound):  # The peer has lost it.
+                return await self._proxies.redirect(self.dependencies[address].proxy, upstream)
+        has_other_port = any(other.label == name for key, other in self.dependencies.items() if key != address)
+        label = address if has_other_port else name
+        service = "" if self.verifies_database_tls else known_service or SERVICES_BY_PORT.get(port, "")
+        proxy = await self._proxies.open(label, upstream, database=DATABASE_PROTOCOLS.get(service, ""))
+        self._record_dependency(proxy, address, label)
+        return proxy
 
     async def _route_by_server_name(self, address: str, host: str, port: int) -> str:
         destination = split_address(address)

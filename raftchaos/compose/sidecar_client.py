@@ -82,6 +82,7 @@ class SidecarClient:
     def __init__(self, engine: Engine, supervision: Supervision) -> None:
         self._engine = engine
         self._supervision = supervision
+        self.has_shortcut = False
 
     @contextlib.asynccontextmanager
     async def running(self, name: str, dial: Dial) -> AsyncIterator[None]:
@@ -156,6 +157,7 @@ class SidecarClient:
                 return
             on_error.pop_all()
         _, self.data = await loop.create_connection(lambda: Tunnel(dial, {}, is_sidecar=False), sock=sock)
+        self.has_shortcut = True
 
 
 def _pipe() -> tuple[IO[bytes], IO[bytes]]:

@@ -125,6 +125,23 @@ def test_refusals_arrive_as_refusals_even_at_a_new_address(shop: ScriptedShop) -
     capture.wait_for('the proxy "cache:7000"')
 
 
+def test_dependencies_that_swap_their_addresses_keep_their_proxies(shop: ScriptedShop) -> None:
+    shop.services["sessions"] = shop.services["cache"]
+    shop.write()
+    shop.up()
+    shop.capture()
+    shop.wait_for("ping('cache'), ping('sessions')", ["+PONG", "+PONG"])
+    by_address = "sorted(['cache', 'sessions'], key=socket.gethostbyname)"
+    lower, higher = shop.evaluate(by_address)
+    shop.project.compose("stop", lower, higher)
+    for name in (higher, lower):
+        shop.project.compose("start", name)
+    assert shop.evaluate(by_address) == [higher, lower]
+    inject(shop, "connection_refused", proxy="cache")
+    shop.wait_for("ping('cache')", "ConnectionRefusedError")
+    shop.wait_for("ping('sessions')", "+PONG")
+
+
 def test_other_destinations_get_faults_only_if_they_are_allowed(shop: ScriptedShop) -> None:
     project = shop.project
     certificate, key = write_certificate(project.folder, "api.example.com")
