@@ -109,6 +109,7 @@ def _prepare_application(project: ComposeProject, application: Application, *, i
         server = processes.stop(application.name)
     (folder / "application.yaml").write_text(json.dumps(scanned_document(application, deployment.base_url)))
     options = [project.start_peer(secrets=str(folder / SECRETS_FOLDER)), "--application=application.yaml"]
+    options.append(f"--start-timeout={WAIT_SECONDS}")
     command = ["env", *(f"{name}={value}" for name, value in server.environment.items()), *map(str, server.command)]
     if is_on_host:
         return [*options, "--", *command]
