@@ -11,7 +11,7 @@ from typing import Final
 from raftchaos.capture.addresses import split_address
 from raftchaos.capture.listeners import is_local_host, source_host
 from raftchaos.capture.policy import ContainerPort, Program
-from raftchaos.faults.process.containers import ENGINE_SOCKETS, RunningContainer, list_engine_containers
+from raftchaos.network.container_engine import ENGINE_SOCKETS, RunningContainer, list_engine_containers
 
 _SESSION_LABELS: Final = ("org.testcontainers.session-id", "org.testcontainers.sessionId")
 _ENGINE_TIMEOUT_SECONDS: Final = 3.0

@@ -17,7 +17,7 @@ from typing import Any, Final
 import msgspec
 
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.faults.process.containers import COMPOSE_SERVICE_LABEL
+from raftchaos.network.container_engine import COMPOSE_SERVICE_LABEL
 from raftchaos.subprocesses import spawn
 
 SLOW_COMMAND_SECONDS: Final = 3600.0
@@ -111,7 +111,7 @@ class Container(_Inspected):
 
     @property
     def addresses(self) -> list[str]:
-        """Its IP addresses in all networks."""
+        """The IP addresses in all networks."""
         endpoints = (self.network_settings.networks or {}).values()
         return [address for endpoint in endpoints for address in (endpoint.ipv4, endpoint.ipv6) if address]
 
@@ -123,7 +123,7 @@ class Container(_Inspected):
 
     @property
     def published_ports(self) -> dict[int, int]:
-        """Its TCP ports, by the ports of the host that lead to them."""
+        """The TCP ports, by the ports of the host that lead to them."""
         return {
             int(binding.host_port): int(port.removesuffix("/tcp"))
             for port, bindings in (self.network_settings.ports or {}).items()

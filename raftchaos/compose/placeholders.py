@@ -1,6 +1,6 @@
 """Keeps a service at its IP addresses, because a reverse proxy such as nginx resolves its name only once.
 
-Docker gives a container the lowest free address, and lets nobody choose one in a default subnet. So idle containers
+Docker gives a container the lowest free address, and accepts no choice in a default subnet. So idle containers
 fill the gaps below the service, such as the one that a finished migration has left.
 """
 
@@ -13,7 +13,7 @@ from typing import Final
 
 from raftchaos.compose.replacement import Replacement
 from raftchaos.compose.sidecar_client import sidecar_image
-from raftchaos.faults.process.containers import COMPOSE_PROJECT_LABEL, REPLACED_PROJECT_LABEL
+from raftchaos.network.container_engine import COMPOSE_PROJECT_LABEL, REPLACED_PROJECT_LABEL
 
 _MAX_PER_NETWORK: Final = 16
 """A larger gap means that the address was not assigned in this way."""

@@ -15,7 +15,7 @@ from typing import Any, Final
 from raftchaos.compose.docker import SLOW_COMMAND_SECONDS, Container, Docker, DockerFailed
 from raftchaos.compose.options import ComposeOptions
 from raftchaos.errors import HostEnvironmentError, UsageError
-from raftchaos.faults.process.containers import COMPOSE_PROJECT_LABEL
+from raftchaos.network.container_engine import COMPOSE_PROJECT_LABEL
 
 NOT_ONE_OFF: Final = "com.docker.compose.oneoff=False"
 """The label of all containers except those of `docker compose run`."""
@@ -178,10 +178,12 @@ class Project:
 
     def dependents(self) -> set[str]:
         """Return the services that depend on the chosen one, directly or not."""
-        found = {self.options.service}
+        reached = {self.options.service}
         for _ in self.services:
-            found |= {name for name, definition in self.services.items() if found & {*definition.get("depends_on", ())}}
-        return found - {self.options.service}
+            reached |= {
+                name for name, definition in self.services.items() if reached & {*definition.get("depends_on", ())}
+            }
+        return reached - {self.options.service}
 
     async def up(self, services: Collection[str], *options: str) -> None:
         """Create or start services. Existing containers keep their settings and their number."""

@@ -14,7 +14,7 @@ from typing import Final
 from raftchaos.compose.docker import Container
 from raftchaos.compose.project import Json, Project
 from raftchaos.errors import UsageError
-from raftchaos.faults.process.containers import REPLACED_PROJECT_LABEL
+from raftchaos.network.container_engine import REPLACED_PROJECT_LABEL
 
 _NETWORK_KEYS: Final = frozenset(
     {"networks", "ports", "expose", "hostname", "domainname", "mac_address", "extra_hosts", "external_links"}
@@ -31,7 +31,7 @@ SIDECAR_SERVICE: Final = "raftchaos-sidecar"
 
 @dataclass
 class Additions:
-    """What the copy gets in addition to the settings of the service."""
+    """The settings that the copy gets in addition to those of the service."""
 
     environment: dict[str, str] = field(default_factory=dict)
     mounts: dict[str, Path] = field(default_factory=dict)

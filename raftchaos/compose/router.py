@@ -134,7 +134,7 @@ class Router:
             self._containers = {address: container for container in containers for address in container.addresses}
             self._foreign_addresses.clear()
         for address in previous.keys() | self._containers.keys():
-            old_run, new_run = (_run_of(known.get(address)) for known in (previous, self._containers))
+            old_run, new_run = (_run_of(table.get(address)) for table in (previous, self._containers))
             if old_run != new_run:
                 self._upstreams = {key: port for key, port in self._upstreams.items() if key[0] != address}
             if old_run != new_run and new_run is not None:
@@ -235,8 +235,8 @@ class Router:
         async with self._creation_locks[address]:
             upstream = self._upstreams.get(destination) or await self._direct_upstream(destination) or return_port
             proxy = self._proxies.get(upstream)
-            known = self.dependencies.get(address)
-            if proxy is None or known is None or proxy.name != known.proxy:
+            dependency = self.dependencies.get(address)
+            if proxy is None or dependency is None or proxy.name != dependency.proxy:
                 if not await self._sidecar.call("accepts", *destination):
                     raise ConnectionRefusedError(f"{address} accepts no connection")
                 if proxy is not None:  # Another dependency has had this IP address, and its proxy still points there.

@@ -29,7 +29,7 @@ from raftchaos.compose.project import NOT_ONE_OFF, Project
 from raftchaos.compose.sidecar import LEASE_SECONDS
 from raftchaos.config import state_home
 from raftchaos.errors import Conflict, HostEnvironmentError, RaftchaosError
-from raftchaos.faults.process.containers import COMPOSE_PROJECT_LABEL, COMPOSE_SERVICE_LABEL, REPLACED_PROJECT_LABEL
+from raftchaos.network.container_engine import COMPOSE_PROJECT_LABEL, COMPOSE_SERVICE_LABEL, REPLACED_PROJECT_LABEL
 from raftchaos.subprocesses import spawn
 from raftchaos.system.files import open_lock, write_atomically
 

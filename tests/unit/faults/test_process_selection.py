@@ -26,6 +26,7 @@ from raftchaos.faults.process.undo import resume
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.faults.host.process_kill import ProcessKillParameters
 from raftchaos.model.schema.validator import parse_model_or_raise
+from raftchaos.network import container_engine
 
 NGINX = ProcessStatus(10, 1, "S", "nginx", ("nginx: master process", "/usr/sbin/nginx"))
 JAVA = ProcessStatus(11, 2, "S", "java", ("/usr/bin/java", "-jar", "checkout.jar"))
@@ -174,7 +175,9 @@ def engine(data_dir: Path) -> Iterator[str]:
 
 
 def test_a_container_name_is_resolved_through_the_engine(engine: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert containers.list_engine_containers(engine) == [containers.RunningContainer(CONTAINER_ID, ("web",))]
+    assert container_engine.list_engine_containers(engine) == [
+        container_engine.RunningContainer(CONTAINER_ID, ("web",))
+    ]
     monkeypatch.setattr(containers, "ENGINE_SOCKETS", (engine,))
     groups = {10: f"0::/system.slice/docker-{CONTAINER_ID}.scope", 11: "0::/"}
     monkeypatch.setattr(containers, "read_cgroup_file", lambda pid: groups.get(pid))
@@ -184,8 +187,8 @@ def test_a_container_name_is_resolved_through_the_engine(engine: str, monkeypatc
 
 
 def test_a_compose_service_selects_a_container_only_if_it_has_one() -> None:
-    labels = {containers.COMPOSE_SERVICE_LABEL: "db"}
-    running = [containers.RunningContainer(name, (name,), labels=labels) for name in ("shop-db-1", "blog-db-1")]
+    labels = {container_engine.COMPOSE_SERVICE_LABEL: "db"}
+    running = [container_engine.RunningContainer(name, (name,), labels=labels) for name in ("shop-db-1", "blog-db-1")]
     assert containers.find_container("db", running[:1]).id == "shop-db-1"
     with pytest.raises(Refused) as refusal:
         containers.find_container("db", running)
@@ -204,9 +207,9 @@ def test_an_id_needs_no_engine(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_malformed_container_list_is_rejected() -> None:
     with pytest.raises(ValueError, match="not a list of containers"):
-        containers.parse_container_list([{"Names": ["/web"]}])
+        container_engine.parse_container_list([{"Names": ["/web"]}])
     with pytest.raises(ValueError, match="not a list of containers"):
-        containers.parse_container_list([1])
+        container_engine.parse_container_list([1])
 
 
 # ---- pods
