@@ -19,8 +19,8 @@ WATCHDOG = "raftchaos.compose.watchdog"
 
 
 def start_scan(shop: ScriptedShop) -> Background:
-    """Start a scan that finds nothing unless it blames the shop for its own failure, and wait for its trials."""
-    scan = shop.project.start(RAFTCHAOS, "scan", *shop.scan_options, "--skip-check=shutdown", "--report=report.json")
+    """Start a scan that outlasts the test, and finds nothing unless it blames the shop for its own failure."""
+    scan = shop.project.start(RAFTCHAOS, "scan", *shop.scan_options, "--timeout=300", "--report=report.json")
     scan.wait_for("Faults will be injected")
     return scan
 
@@ -44,7 +44,6 @@ def wait_until_restored(project: ComposeProject, state: set[str]) -> None:
 )
 def test_a_kill_or_freeze_leaves_nothing_and_is_no_finding(shop: ScriptedShop, victim: str, number: int) -> None:
     project = shop.project
-    shop.write(environment={"TIMEOUT": "1"})
     shop.up()
     before = project.engine_state()
     scan = start_scan(shop)
