@@ -102,7 +102,7 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
                 return await self._stop.stop_during_request(trial)
 
     def judge(self, check: DeploymentCheck, history: DeploymentHistory) -> Judgment:
-        exemption = self._why_not_applicable(check, history.trial.site)
+        exemption: Exemption | None = self._why_not_applicable(check, history.trial.site)
         if exemption is None and not check.judges_aftermath:
             exemption = history.gap
         return exemption or check.judge(history, self._service.knowledge.settings)
