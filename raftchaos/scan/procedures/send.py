@@ -235,9 +235,7 @@ class TrialRunner:
     async def _keep_sending(self, trial: Trial) -> History:
         profile = self._knowledge.profiles[trial.request]
         settings = self._knowledge.settings
-        # These faults affect only open connections, and a pool may have closed its idle ones.
-        await send_once(self._tracer, self._requests[trial.request], settings.timeout_seconds + profile.seconds)
-        await self._tracer.watch(2 * profile.linger_seconds)
+        await self._reopen_pool(trial)
         faults = await self._tracer.inject(trial.faults)
         started_at = now()
         failed_sends = 0
@@ -265,6 +263,20 @@ class TrialRunner:
         if any(fault.spares_new_connections for fault in faults):  # Avoiding the fault is the correct reaction.
             took_effect = any(call.proxy == trial.dependency for call in calls)
         return History(trial, outcome, seconds, took_effect, calls, failed_sends=failed_sends)
+
+    async def _reopen_pool(self, trial: Trial) -> None:
+        """Send the request several times, ahead of a fault that affects only open connections.
+
+        Earlier trials leave closed connections in a pool. One that uses them in turn replaces one for each request.
+        """
+        profile = self._knowledge.profiles[trial.request]
+        timeout = self._knowledge.settings.timeout_seconds + profile.seconds
+        deadline = now() + timeout
+        for _ in range(CONCURRENT_REQUESTS):
+            await send_once(self._tracer, self._requests[trial.request], timeout)
+            if now() >= deadline:
+                break
+        await self._tracer.watch(2 * profile.linger_seconds)
 
     async def _keeps_affected_connection(self, faults: Sequence[TrialFault]) -> bool:
         """Return whether a connection is still open on which a call has met a fault that spares new connections."""
