@@ -82,7 +82,7 @@ class Caller:
     """The frames of the user's own code, the innermost first. There is at least one."""
     callees: tuple[Frame, ...]
     """The frames of other code that the innermost one has called, in the same order."""
-    is_task: bool = False
+    stack: Stack
 
 
 def waiting_stacks(snapshots: Snapshots) -> list[Stack]:
@@ -122,6 +122,15 @@ def library_modules(stacks: Sequence[Stack], caller: Caller | None) -> tuple[str
     return tuple(dict.fromkeys(frame.module for frame in frames if not _is_in(frame, _DISPATCHERS + _COORDINATORS)))
 
 
+def language_of(stacks: Sequence[Stack]) -> str:
+    """Return the language of the waiting code, or an empty string without any. Java stands for all JVM languages."""
+    if not stacks:
+        return ""
+    if any(stack.created_at is not None for stack in stacks):
+        return "JavaScript"
+    return "Python" if any(frame.file.endswith(".py") for stack in stacks for frame in stack.frames) else "Java"
+
+
 def _is_in(frame: Frame, modules: Iterable[str]) -> bool:
     prefixes = tuple(prefix for module in modules for prefix in (f"{module}.", f"@{module}/"))
     return frame.origin is not Origin.PROJECT and f"{frame.module}.".startswith(prefixes)
@@ -134,7 +143,7 @@ def _caller_in(stack: Stack, own_packages: Collection[str]) -> Caller | None:
         if frame.origin is Origin.PROJECT
         or (frame.origin is Origin.LIBRARY and _is_in(frame, own_packages) and not _is_in(frame, _DISPATCHERS))
     )
-    return Caller(own_frames, stack.frames[: stack.frames.index(own_frames[0])], stack.is_task) if own_frames else None
+    return Caller(own_frames, stack.frames[: stack.frames.index(own_frames[0])], stack) if own_frames else None
 
 
 def _may_make_call(caller: Caller) -> bool:
@@ -151,7 +160,7 @@ def _line_of(frame: Frame) -> tuple[str, int]:
 def _only_caller(callers: Sequence[Caller]) -> Caller | None:
     candidates = list(filter(_may_make_call, callers))
     # A task that awaits a bare future, as from `run_in_executor`, waits for the other candidate.
-    candidates = [caller for caller in candidates if caller.callees or not caller.is_task] or candidates
+    candidates = [caller for caller in candidates if caller.callees or not caller.stack.is_task] or candidates
     return candidates[0] if len({_line_of(caller.frames[0]) for caller in candidates}) == 1 else None
 
 
@@ -172,7 +181,8 @@ def _innermost_await(callers: Sequence[Caller]) -> Caller | None:
 
 
 def _function_called_at(line: tuple[str, int], caller: Caller) -> tuple[str, str] | None:
-    for inner, outer in itertools.pairwise((*caller.callees, *caller.frames)):
+    for inner, outer in itertools.pairwise(caller.stack.frames):
         if _line_of(outer) == line != _line_of(inner):
-            return inner.file, inner.function
+            # A library counts as one function: one that passes on another's promise is missing from later stacks.
+            return (inner.file, inner.function) if inner in caller.frames else (inner.module, "")
     return None

@@ -33,6 +33,14 @@ def test_only_a_certain_caller_is_named(stacks: list[tuple[Frame, ...]], expecte
     assert (caller and caller.frames[0]) == expected
 
 
+def test_the_await_in_a_callback_is_named_rather_than_the_call_of_its_library() -> None:
+    facade = Frame("database.js", 1, "transaction", "orm", Origin.LIBRARY)
+    session = Frame("session.js", 1, "transaction", "orm", Origin.LIBRARY)
+    promises = [(session, facade, HANDLER), (HANDLER,), (OTHER, session, HANDLER), (session, HANDLER)]
+    caller = find_caller([Stack(frames, created_at=1.0) for frames in promises], ())
+    assert (caller and caller.frames[0]) == OTHER
+
+
 def test_a_stack_that_outlasts_the_call_did_not_wait_for_it() -> None:
     handler, other = Stack((HANDLER,)), Stack((OTHER,))
     assert waiting_stacks(Snapshots([], [handler, other], [other], called_at=1.0)) == [handler]

@@ -94,10 +94,19 @@ def _stacks() -> list[dict[str, Any]]:
     return [*threads, *({"frames": list(map(_describe, frames)), "isTask": True} for frames in tasks)]
 
 
+def _is_wait_callback(frame: Any) -> bool:
+    """Return whether psycopg2 waits in this frame. The user may have written it, but it is the same for all queries."""
+    get_callback = getattr(sys.modules.get("psycopg2.extensions"), "get_wait_callback", None)
+    return get_callback is not None and getattr(get_callback(), "__code__", None) is frame.f_code
+
+
 def _describe(frame: Any) -> dict[str, Any]:
     file = frame.f_code.co_filename
     module = str(frame.f_globals.get("__name__"))
-    if (
+    if _is_wait_callback(frame):
+        module = "psycopg2"
+        origin = "library"
+    elif (
         "/site-packages/" in file
         or "/dist-packages/" in file
         or os.path.dirname(file) == os.path.join(sys.prefix, "bin")
