@@ -17,7 +17,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Tests already run in parallel, so extra threads for linear algebra would not help.
 export OPENBLAS_NUM_THREADS := 1
 
-.PHONY: demo docs test coverage test-simulations test-documents test-wheel test-system test-system-parallel test-system-timing applications applications-scan verdicts scans data-scans job-queues test-compose test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
+.PHONY: demo docs test coverage test-simulations test-documents test-wheel test-system test-system-parallel test-system-timing applications applications-scan verdicts scans data-scans advice job-queues test-compose test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
 
 help:
 	@echo "make demo         run the demo: a shop fails an experiment, is repaired, and passes although the leader is killed (a minute)"
@@ -33,6 +33,7 @@ help:
 	@echo "make verdicts     check verdicts against real services with known behavior (as root)"
 	@echo "make scans        scan three sample shops with planted weaknesses, replay the findings, and scan their repaired versions ten times each"
 	@echo "make data-scans   scan services on real libraries that damage data, and their repaired versions: WORDS=pony RUNS=5"
+	@echo "make advice       apply each piece of library advice to its sample, and scan before and after: WORDS=knex or WORDS=python"
 	@echo "make job-queues   scan the workers of examples/workers, and check the table of their guide: WORDS=celery JOBS=4"
 	@echo "make test-compose test --compose and containers on a private Docker engine (as root); ENGINE= uses this machine's engine"
 	@echo "make test-pods    test the image in a real Kubernetes cluster, from installation to removal (as root; eight minutes on an idle machine)"
@@ -126,6 +127,10 @@ scans: $(READY)
 # tests/support/services/data_services describes the services.
 data-scans: $(READY)
 	$(BIN)/python -m tests.applications.data_scans --runs $(or $(RUNS),1) --jobs $(or $(JOBS),3) $(WORDS)
+
+# docs/advice.md lists the advice and its samples.
+advice: $(READY)
+	$(BIN)/python -m tests.applications.advice --jobs $(or $(JOBS),2) $(WORDS)
 
 # docs/how-to/job-queues.md has the results. The first run installs the queues into build/applications/cache.
 job-queues: $(READY)

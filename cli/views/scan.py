@@ -18,7 +18,7 @@ from raftchaos.cli.views.output import can_redraw, colorize, escape, output_widt
 from raftchaos.cli.views.progress import progress_bar
 from raftchaos.model.api.finding_details import FindingDetails, details_of
 from raftchaos.model.api.scan_report import Need, Severity
-from raftchaos.report.scan.details import detail_lines
+from raftchaos.report.scan.details import detail_lines, fix_code_lines
 from raftchaos.report.scan.findings import acceptance_notes, check_label, new_findings, replay_advice
 from raftchaos.report.text import count_of
 from raftchaos.scan import progress
@@ -153,6 +153,7 @@ def scan_parts(report: ScanReport, replay_arguments: Sequence[str] | None = None
     """
     lines = []
     earlier_details: list[FindingDetails] = []
+    first_number_by_code: dict[str, int] = {}
     for number, finding in enumerate(new_findings(report), start=1):
         label = f"{number}. "
         indent = " " * len(label)
@@ -162,6 +163,12 @@ def scan_parts(report: ScanReport, replay_arguments: Sequence[str] | None = None
         lines += (escape(indent + _one_line(line)) for line in detail_lines(details_of(finding), earlier_details))
         earlier_details.append(details_of(finding))
         lines += map(escape, _wrap(f"Fix: {finding.fix}", indent, indent))
+        if code := details_of(finding).fix_code:
+            first_number = first_number_by_code.setdefault(code, number)
+            if first_number == number:
+                lines += [*(escape(indent + line).rstrip() for line in fix_code_lines(details_of(finding))), ""]
+            else:
+                lines.append(f"{indent}The code under finding {first_number} fixes this too.")
         if replay_arguments is None:
             lines += map(escape, _wrap(f"Replay: {replay_advice(finding)}", indent, indent))
         else:  # A command is not wrapped, so that it can be copied.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
+from docs.pages.advice import advice_page
 from docs.pages.api import api_page
 from docs.pages.experiments import experiments_page
 from docs.pages.faults import faults_page
@@ -19,6 +20,7 @@ ROOT: Final = Path(__file__).parents[2]
 def generated() -> dict[str, str]:
     """Return the text of each generated file, by its path in the repository."""
     return {
+        "docs/advice.md": advice_page(),
         "docs/api.md": api_page((ROOT / "docs/api.md").read_text()),
         "docs/experiments.md": experiments_page(),
         "docs/faults.md": faults_page(),

@@ -21,12 +21,10 @@ def errors_from(names: str) -> str:
     return f"errors from {names}" if names else "the error"
 
 
-def add_timeout(names: str, setting: str = "") -> str:
-    """Return the fix for a request that waits too long. `setting` says how to set the timeout, if that is known."""
+def add_timeout(names: str) -> str:
+    """Return the fix for a request that waits too long."""
     if not names:
         return "Find out what the request waits for, and limit that wait with a timeout."
-    if setting:
-        return f"{setting} After a timeout, use a fallback or respond with 503."
     return (
         f"Give calls to {names} a shorter timeout that also covers retries and the wait for a connection. When it "
         "expires, discard the connection, and use a fallback or respond with 503."
@@ -40,7 +38,10 @@ def reconnect(names: str) -> str:
 
 def keep_running(names: str) -> str:
     """Return the fix for a service that exits because of a fault."""
-    return f"Handle errors on the connection to {names}, including those of idle connections and background jobs."
+    return (
+        f"Find the uncaught error at the end of the service's log, and handle it. Look for a call to {names} that "
+        "nothing waits for, such as a background write, and for an error on an idle connection."
+    )
 
 
 def report_failure(names: str) -> str:

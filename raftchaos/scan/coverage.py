@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from raftchaos.model.api.finding_details import FindingDetails
 from raftchaos.model.api.scan_report import CaseStatus, Severity
+from raftchaos.scan.advice.catalog import with_advice
 from raftchaos.scan.cases import AnyTrial, Case, Exemption, Gap, NotApplicable, Site
 from raftchaos.scan.check import BaseCheck, CheckErrors, Judgment, Weakness
 from raftchaos.scan.replay import Replay
@@ -101,7 +102,8 @@ class Coverage:
         }
         for symptom_key, cause_key in self._causes().items():
             findings[cause_key] = _with_symptom(findings[cause_key], findings.pop(symptom_key))
-        return tuple(sorted(findings.values(), key=lambda finding: list(Severity).index(finding.severity)))
+        advised = with_advice(list(findings.values()), dependencies)
+        return tuple(sorted(advised, key=lambda finding: list(Severity).index(finding.severity)))
 
     def _by_fingerprint(self) -> dict[str, list[_Sighting]]:
         by_fingerprint: defaultdict[str, list[_Sighting]] = defaultdict(list)

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from raftchaos.model.api.finding_details import FindingDetails, SourceLine, TimelineEvent
 from raftchaos.scan.cases import AnyTrial
 from raftchaos.scan.check import Weakness
-from raftchaos.scan.evidence.logs import TrialLogs, error_messages, logged_frames
+from raftchaos.scan.evidence.logs import TrialLogs, error_messages, has_unhandled_error_event, logged_frames
 from raftchaos.scan.evidence.redaction import Redactor
-from raftchaos.scan.evidence.stacks import Stack, find_caller, library_modules
+from raftchaos.scan.evidence.stacks import Stack, find_caller, language_of, library_modules
 from raftchaos.scan.targets.inspector import Inspector
 from raftchaos.scan.workloads.base import AnyHistory, Workload
 
@@ -33,6 +33,7 @@ class DetailCollector:
         self._logs = TrialLogs()
         self._sightings: dict[str, tuple[AnyHistory, Weakness]] = {}
         self._stacks: dict[str, Sequence[Stack]] = {}
+        self._native_drivers: tuple[str, ...] = ()
 
     def continued_with(self, workload: Workload[Any, Any, Any]) -> DetailCollector:
         """Return a collector for a later workload of the same target, which knows its normal output."""
@@ -66,6 +67,7 @@ class DetailCollector:
             for fingerprint in fingerprints:
                 history, weakness = self._sightings[fingerprint]
                 self._stacks[fingerprint] = await self._workload.waiting_stacks(history, weakness.call, self._inspector)
+            self._native_drivers = self._inspector.native_drivers()
         finally:
             await self._inspector.end_snapshots()
 
@@ -90,6 +92,9 @@ class DetailCollector:
         return FindingDetails(
             location=self._shown_location(location),
             library_modules=library_modules(stacks, caller),
+            language=language_of(stacks),
+            native_drivers=self._native_drivers,
+            has_unhandled_error_event=has_unhandled_error_event(lines),
             timeline=self._without_secrets(timeline),
             normal_timeline=self._without_secrets(normal_timeline),
             log_lines=tuple(dict.fromkeys(map(self._redactor.log_line, error_messages(lines)))),

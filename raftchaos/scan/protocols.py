@@ -1,4 +1,4 @@
-"""The properties of each protocol that a scan uses. The advice for client libraries is in `report.libraries`."""
+"""The properties of each protocol that a scan uses. The advice for client libraries is in `advice`."""
 
 from __future__ import annotations
 
@@ -31,8 +31,6 @@ class ProtocolTraits:
     """The fault that rejects a call. None of these errors asks for an immediate retry."""
     demotion: FaultTemplate | None = None
     """The fault that turns the server into a replica."""
-    dead_client_advice: str = ""
-    """How to make the server notice a dead connection sooner."""
 
 
 _TRAITS: Final[dict[str, ProtocolTraits]] = {
@@ -41,8 +39,6 @@ _TRAITS: Final[dict[str, ProtocolTraits]] = {
     CallProtocol.GRPC: ProtocolTraits(is_http=True, error_reply=FaultTemplate("grpc", {"status": "UNAVAILABLE"})),
     CallProtocol.AMQP: ProtocolTraits(
         error_reply=FaultTemplate("amqp_error", {"error": "nack"}),
-        dead_client_advice="With RabbitMQ, lower the connection's `heartbeat`: a dead connection is noticed after "
-        "two or three.",
     ),
     CallProtocol.REDIS: ProtocolTraits(
         call_unit="commands",
@@ -55,7 +51,6 @@ _TRAITS: Final[dict[str, ProtocolTraits]] = {
         is_sql=True,
         error_reply=FaultTemplate("postgresql_error", {"error": "query_canceled"}),
         demotion=FaultTemplate("postgresql_error", {"error": "read_only_sql_transaction"}),
-        dead_client_advice="With PostgreSQL, set `idle_in_transaction_session_timeout`.",
     ),
     CallProtocol.MYSQL: ProtocolTraits(
         call_unit="queries",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from enum import StrEnum
 from typing import Any
 
 from raftchaos.model.api.finding_details import FindingDetails
@@ -14,6 +15,24 @@ from raftchaos.scan.history.jobs import ScannedWorker
 from raftchaos.scan.history.outcomes import Outcome
 
 
+class Problem(StrEnum):
+    """A kind of finding for which the catalog in `advice` may have code. One check can report several kinds."""
+
+    TIMEOUT = "timeout"
+    FAILOVER = "failover"
+    UNHANDLED_ERROR_EVENT = "unhandled_error_event"
+    LEAKED_TRANSACTION = "leaked_transaction"
+    PARTIAL_WRITE = "partial_write"
+    DUPLICATE_WRITE = "duplicate_write"
+    DUPLICATE_TRANSACTION = "duplicate_transaction"
+    LATE_WRITE = "late_write"
+    LOST_GUARD = "lost_guard"
+    IGNORED_WRITE_ERROR = "ignored_write_error"
+    IGNORED_COMMIT_ERROR = "ignored_commit_error"
+    EFFECT_AFTER_FAILED_COMMIT = "effect_after_failed_commit"
+    STALE_CACHE = "stale_cache"
+
+
 class Description(Record, frozen=True):
     """The wording of a finding."""
 
@@ -23,6 +42,8 @@ class Description(Record, frozen=True):
     """What was measured, in full sentences. Likely causes belong in the fix."""
     fix: str
     """What to change, in full sentences. Code is enclosed in backticks."""
+    problem: Problem | None = None
+    """The key by which advice for the client library is added to the fix. A check itself names no library."""
 
 
 class Finding(Record, frozen=True, kw_only=True):

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import argparse
 import shutil
+import subprocess
 import sys
 import tempfile
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from raftchaos.scan.results import ScanResult
@@ -20,7 +23,7 @@ def _check_service(folder: Path, service: DataService, runs: int, options: list[
     with data_dependencies(folder) as ports, running_peer(folder) as peer:
 
         def scan(*replay: str, repaired: bool) -> ScanResult:
-            return run_scan(peer, *options, *replay, *service.scan_arguments(ports, repaired=repaired))
+            return run_scan(peer, *options, *replay, *service.scan_arguments(folder, ports, repaired=repaired))
 
         for run in range(runs):
             result = scan(repaired=True)
@@ -39,6 +42,26 @@ def _check_service(folder: Path, service: DataService, runs: int, options: list[
     return f"{checks}; {result.trials} trials, {result.duration_seconds:.0f} s"
 
 
+def check_services(services: Sequence[DataService], check: Callable[[Path, DataService], str], jobs: int) -> bool:
+    """Check each service in a folder of its own, print the summaries, and return whether no assertion has failed."""
+
+    def is_right(service: DataService) -> bool:
+        folder = Path(tempfile.mkdtemp(prefix="raftchaos-data-"))
+        try:
+            summary = check(folder, service)
+        except (AssertionError, subprocess.SubprocessError) as error:
+            print(f"WRONG  {service.name}: {error}\n    The logs are in {folder}.", flush=True)
+            return False
+        print(f"right  {service.name}: {summary}", flush=True)
+        shutil.rmtree(folder)
+        return True
+
+    with ThreadPoolExecutor(jobs) as pool:
+        results = list(pool.map(is_right, services))
+    print(f"{sum(results)} of {len(results)} right")
+    return all(results)
+
+
 def main() -> int:
     """Return the exit code, which is 1 if a scan missed a weakness, reported a false one, or did not complete."""
     parser = argparse.ArgumentParser(prog="python -m tests.applications.data_scans", description=__doc__)
@@ -48,26 +71,15 @@ def main() -> int:
     parser.add_argument("--data-checks", action="store_true", help="run only the checks for damaged data")
     parser.add_argument("--repaired", action="store_true", help="scan only the repaired versions")
     arguments = parser.parse_args()
-    by_name = {service.name: replace(service, check=None) if arguments.repaired else service for service in SERVICES}
+    services = [service for service in SERVICES if service.check or not service.advice]
+    by_name = {service.name: replace(service, check=None) if arguments.repaired else service for service in services}
     if unknown := set(arguments.names) - by_name.keys():
         parser.error(f"found {', '.join(unknown)}, expected some of {', '.join(by_name)}")
     options = [f"--check={name}" for name in DATA_CHECKS if arguments.data_checks]
-
-    def is_right(name: str) -> bool:
-        folder = Path(tempfile.mkdtemp(prefix="raftchaos-data-"))
-        try:
-            summary = _check_service(folder, by_name[name], arguments.runs, options)
-        except AssertionError as error:
-            print(f"WRONG  {name}: {error}\n    The logs are in {folder}.", flush=True)
-            return False
-        print(f"right  {name}: {summary}", flush=True)
-        shutil.rmtree(folder)
-        return True
-
-    with ThreadPoolExecutor(arguments.jobs) as pool:
-        results = list(pool.map(is_right, arguments.names or by_name))
-    print(f"{sum(results)} of {len(results)} right")
-    return int(not all(results))
+    selected = [by_name[name] for name in arguments.names or by_name]
+    return int(
+        not check_services(selected, partial(_check_service, runs=arguments.runs, options=options), arguments.jobs)
+    )
 
 
 if __name__ == "__main__":

@@ -38,11 +38,19 @@ class FindingDetails(ApiObject, frozen=True):
     """The line that makes the call, followed by its callers."""
     library_modules: tuple[str, ...] = ()
     """The modules, packages or classes through which that line makes the call, the outermost first."""
+    language: str = ""
+    """The language of those modules: Python, JavaScript or Java."""
+    native_drivers: tuple[str, ...] = ()
+    """The drivers that the service has loaded, and that no stack shows because they are written in C."""
     timeline: tuple[TimelineEvent, ...] = ()
     normal_timeline: tuple[TimelineEvent, ...] = ()
     """The same request without faults."""
     log_lines: tuple[str, ...] = ()
     """The errors that the service printed only during the trial, without their values."""
+    has_unhandled_error_event: bool = False
+    """Whether Node.js has reported an `error` event without a listener during the trial."""
+    fix_code: str = ""
+    """The tested code that fixes the finding in the service's client library."""
 
 
 class DetailedFinding(ReportedFinding, frozen=True):

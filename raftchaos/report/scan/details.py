@@ -27,6 +27,12 @@ def detail_lines(details: FindingDetails, earlier: Sequence[FindingDetails] = ()
     return lines + [f"Service log: {line}" for line in details.log_lines]
 
 
+def fix_code_lines(details: FindingDetails) -> list[str]:
+    """Return the code of the fix as an indented block after an empty line, or no lines if there is none."""
+    lines = [f"    {line}".rstrip() for line in details.fix_code.splitlines()]
+    return ["", *lines] if lines else []
+
+
 def location_lines(location: Sequence[SourceLine]) -> list[str]:
     """Return the line that makes the call with its code, and the positions of its callers."""
     if not location:

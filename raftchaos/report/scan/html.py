@@ -33,6 +33,7 @@ def render(report: ScanReport) -> str:
 
 
 def _finding_item(finding: ReportedFinding) -> Markup:
+    fix_code = details_of(finding).fix_code
     return tag(
         "li",
         tag("b", finding.title),
@@ -41,6 +42,7 @@ def _finding_item(finding: ReportedFinding) -> Markup:
         tag("p", finding.text),
         *_details(details_of(finding)),
         tag("p", tag("b", "Fix: "), *with_code_spans(finding.fix)),
+        tag("pre", fix_code) if fix_code else None,
         tag("p", tag("b", "Replay: "), *with_code_spans(replay_advice(finding))),
         tag("p", "Fingerprint: ", tag("code", finding.fingerprint), class_="hint"),
     )

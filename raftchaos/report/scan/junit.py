@@ -10,7 +10,7 @@ from __future__ import annotations
 from raftchaos.model.api.finding_details import details_of
 from raftchaos.model.api.scan_report import CaseStatus, CheckOutcome, Need, ReportedFinding, ScanReport
 from raftchaos.report.junit import ELEMENT_BY_VERDICT, build_case, build_suite, render_suites
-from raftchaos.report.scan.details import detail_lines
+from raftchaos.report.scan.details import detail_lines, fix_code_lines
 from raftchaos.report.scan.findings import check_label, replay_advice
 
 
@@ -48,10 +48,11 @@ def _outcome(entry: CheckOutcome, report: ScanReport) -> tuple[str, str]:
 def _finding_outcome(finding: ReportedFinding, report: ScanReport) -> tuple[str, str]:
     if finding.accepted is not None:
         return "skipped", f"Accepted: {finding.text} {finding.accepted.reason}".strip()
+    fix = "\n".join([finding.fix, *fix_code_lines(details_of(finding))])
     evidence = "\n".join([finding.text, *detail_lines(details_of(finding))])
     # The findings that fail the scan come first. The others are below the severity of `--fail-on`.
     return (
         "failure" if report.findings.index(finding) < report.tally.new_findings else "skipped",
-        f"{evidence}\nFix: {finding.fix}\nReplay: {replay_advice(finding)}\n"
+        f"{evidence}\nFix: {fix}\nReplay: {replay_advice(finding)}\n"
         f"Severity: {finding.severity}\nFingerprint: {finding.fingerprint}",
     )

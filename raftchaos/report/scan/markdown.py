@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from raftchaos.model.api.finding_details import details_of
 from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.report.markdown import escape, escape_outside_code, table_lines
-from raftchaos.report.scan.details import detail_lines
+from raftchaos.report.scan.details import detail_lines, fix_code_lines
 from raftchaos.report.scan.findings import acceptance_notes, new_findings, replay_advice
 
 
@@ -25,6 +25,7 @@ def _lines(report: ScanReport) -> Iterator[str]:
             # Unlike a fenced block of code, an indented one cannot be ended by its content.
             yield from ("", *(f"    {' '.join(line.splitlines())}" for line in details))
         yield from ("", f"**Fix:** {escape_outside_code(finding.fix)}")
+        yield from fix_code_lines(details_of(finding))
         yield from ("", f"**Replay:** {escape_outside_code(replay_advice(finding))}")
     matrix = report.matrix
     if matrix.rows:

@@ -10,6 +10,7 @@ from urllib.parse import quote
 from raftchaos._version import VERSION
 from raftchaos.model.api.finding_details import SourceLine, details_of
 from raftchaos.model.api.scan_report import ReportedFinding, ScanReport, Severity
+from raftchaos.report.scan.details import fix_code_lines
 from raftchaos.report.scan.findings import check_label, replay_advice
 
 _LEVELS: Final = {Severity.HIGH: "error", Severity.MEDIUM: "warning", Severity.LOW: "note"}
@@ -37,11 +38,12 @@ def render(report: ScanReport) -> str:
 
 def _result(finding: ReportedFinding) -> dict[str, Any]:
     innermost, *callers = list(filter(_is_in_project, details_of(finding).location)) or [_FALLBACK_LOCATION]
+    fix = "\n".join([finding.fix, *fix_code_lines(details_of(finding))])
     accepted = finding.accepted
     return {
         "ruleId": finding.check,
         "level": _LEVELS[finding.severity],
-        "message": _message(f"{finding.title}. {finding.text}\nFix: {finding.fix}\nReplay: {replay_advice(finding)}"),
+        "message": _message(f"{finding.title}. {finding.text}\nFix: {fix}\nReplay: {replay_advice(finding)}"),
         "locations": [_location(innermost)],
         "relatedLocations": [{"id": number, **_location(caller)} for number, caller in enumerate(callers, start=1)],
         "partialFingerprints": {"raftchaosFingerprint/v1": finding.fingerprint},

@@ -23,9 +23,8 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Procedure
 from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.report.libraries import client_advice
 from raftchaos.scan.report.wording import format_times, paragraph, request_label, without_backticks
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.results import Dependency, Description, Finding, Problem
 
 MAY_BE_REPEATABLE: Final = NotTested(
     "may_be_repeatable",
@@ -150,14 +149,16 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     detail = "with a different idempotency key" if evidence.has_changed_key else "without an idempotency key"
     if dependency.protocol != CallProtocol.HTTP:
         detail = f"and {name} accepted it each time"
+    is_transaction = "EXEC" in finding.calls
     return Description(
         title=f"Duplicate write to {name}: {without_backticks(finding.cause)}",
         text=f"After a lost reply from {name}, {request} sent {finding.site.call} "
         f"{format_times(evidence.times_sent)}, {detail}.",
         fix=paragraph(
             "Do not retry a write that may have succeeded, unless an idempotency key makes repeating it harmless.",
-            client_advice(dependency).duplicate_write,
+            "Create that key once, and use it in every attempt.",
         ),
+        problem=Problem.DUPLICATE_TRANSACTION if is_transaction else Problem.DUPLICATE_WRITE,
     )
 
 

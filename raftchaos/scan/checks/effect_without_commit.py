@@ -31,7 +31,7 @@ from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_
 from raftchaos.scan.planning.trials import Stage, Trial
 from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.report.wording import request_label, without_backticks
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.results import Dependency, Description, Finding, Problem
 
 _MESSAGE_CALLS: Final = frozenset({AMQP_PUBLISH_CALL, "produce", "lpush", "rpush", "xadd", "publish", "spublish"})
 """The calls that hand a message to AMQP, Kafka or Redis, in lower case."""
@@ -166,12 +166,13 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     )
     if evidence.follows_commit:
         verb = "still sent"
-        fix = "Make the call only once COMMIT has succeeded. Sequelize's `afterCommit` also runs when it has failed."
+        fix = "Make the call only once COMMIT has succeeded."
     return Description(
         title=f"Effect without a commit to {name}: {without_backticks(finding.cause)}",
         text=f"When {finding.site.call} failed at {name}, {request} {verb} {evidence.call} to {evidence.dependency}. "
         "It stored no record of that call, and did not undo it.",
         fix=fix,
+        problem=Problem.EFFECT_AFTER_FAILED_COMMIT if evidence.follows_commit else None,
     )
 
 

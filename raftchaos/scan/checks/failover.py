@@ -24,7 +24,7 @@ from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
 from raftchaos.scan.planning.trials import Procedure, Stage, Trial
 from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.results import Dependency, Description, Finding, Problem
 
 _NAME: Final = "failover"
 _MIN_REFUSALS: Final = 3
@@ -97,6 +97,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         f"{describe_outcome(evidence.outcome)} ({count_of(evidence.failed_requests, 'failure')} in a row).",
         fix="Close a connection when a write on it is refused as read-only. If your failovers always close the old "
         "connections, accept this finding.",
+        problem=Problem.FAILOVER,
     )
 
 

@@ -26,9 +26,8 @@ from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Stage
-from raftchaos.scan.report.libraries import client_advice
-from raftchaos.scan.report.wording import describe_outcome, paragraph, request_label, without_backticks
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
+from raftchaos.scan.results import Dependency, Description, Finding, Problem
 
 MAY_BE_FOLLOW_UP: Final = NotTested(
     "may_be_follow_up",
@@ -104,10 +103,8 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         title=f"Late write to {name}: {without_backticks(finding.cause)}",
         text=f"{request} {describe_outcome(evidence.outcome)} while {name} was failing. After that response, the "
         f"service still sent {evidence.call}, and {name} accepted it.",
-        fix=paragraph(
-            "When a request gives up, cancel its retries and the writes that it has queued.",
-            client_advice(dependency).late_write,
-        ),
+        fix="When a request gives up, cancel its retries and the writes that it has queued.",
+        problem=Problem.LATE_WRITE,
     )
 
 

@@ -23,8 +23,7 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
 from raftchaos.scan.planning.trials import Stage, Trial
 from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.report.libraries import client_advice
-from raftchaos.scan.report.wording import paragraph, precise_duration, request_label, without_backticks
+from raftchaos.scan.report.wording import precise_duration, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
 
 _MIN_SEQUENTIAL_CALLS: Final = 20
@@ -131,7 +130,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         f"{precise_duration(evidence.added_latency_seconds)} into "
         f"{precise_duration(evidence.slowed_seconds - evidence.normal_seconds)}. "
         f"{evidence.repetitions} of them are {evidence.repeated_call}.",
-        fix=paragraph(fixes.make_fewer_calls(name, unit), client_advice(dependency).batching),
+        fix=fixes.make_fewer_calls(name, unit),
     )
 
 

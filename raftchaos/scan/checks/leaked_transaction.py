@@ -31,7 +31,7 @@ from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_
 from raftchaos.scan.planning.trials import Procedure
 from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.results import Dependency, Description, Finding, Problem
 
 NOT_USED_AGAIN: Final = NotTested(
     "not_used_again",
@@ -105,8 +105,9 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         title=f"Leaked transaction when {name} fails",
         text=f"When {fault}, {request} {describe_outcome(evidence.outcome)} and left its transaction open. "
         f"The next user of the connection {result}.",
-        fix="Roll back after every error, and close the connection unless the rollback succeeds. With node-postgres, "
-        "whose `query_timeout` also drops the ROLLBACK, check out the client yourself and call `release(true)`.",
+        fix=f"No ROLLBACK reached {name} before the connection was used again. Send ROLLBACK on every path that "
+        "does not commit, and close the connection unless that succeeds.",
+        problem=Problem.LEAKED_TRANSACTION,
     )
 
 

@@ -20,7 +20,7 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.report.wording import request_label, without_backticks
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.results import Dependency, Description, Finding, Problem
 
 _NO_GUARD: Final = NotApplicable("no_guard", "the call is not between WATCH and EXEC")
 
@@ -76,8 +76,8 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         title=f"Lost guard at {name}",
         text=f"When the connection broke after WATCH, {request} ran EXEC with {format_names(evidence.writes)} on a new "
         "one, which watched nothing. That overwrites what another client has stored meanwhile.",
-        fix="Give the transaction its own client that does not reconnect, such as ioredis with "
-        "`retryStrategy: () => null`. Or compare and write in one Lua script.",
+        fix="Give the transaction its own client that does not reconnect, or compare and write in one Lua script.",
+        problem=Problem.LOST_GUARD,
     )
 
 

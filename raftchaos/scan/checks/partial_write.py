@@ -26,7 +26,7 @@ from raftchaos.scan.planning import interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.results import Dependency, Description, Finding, Problem
 
 MAY_BE_INTENDED: Final = NotTested(
     "may_be_intended",
@@ -114,7 +114,8 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         text=f"When {finding.site.call} failed, {request} stored {format_names(evidence.stored)} without "
         f"{format_names(missing)}, and {describe_outcome(evidence.outcome)}. They normally share a transaction.",
         fix="After an error, roll back, and retry the whole transaction or nothing. Keep your database library from "
-        "reconnecting within a transaction: in DBUtils, call `begin()` first.",
+        "reconnecting within a transaction.",
+        problem=Problem.PARTIAL_WRITE,
     )
 
 

@@ -22,16 +22,14 @@ from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
 from raftchaos.scan.planning.trials import Procedure
-from raftchaos.scan.report.libraries import client_advice
 from raftchaos.scan.report.wording import (
     describe_exit,
     describe_outcome,
-    paragraph,
     precise_duration,
     request_label,
     without_backticks,
 )
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.results import Dependency, Description, Finding, Problem
 
 _MIN_FAILED_REQUESTS: Final = 3
 """The number of later failures that make a finding. Most clients notice a broken connection only by failing once."""
@@ -168,24 +166,25 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request) if finding.site.request else "a pause between requests"
     name = without_backticks(dependency.name)
     evidence: LaterRequestsFailed | NeverRecovered | ServiceExited = finding.evidence
-    client = client_advice(dependency)
     fault = _PAST_FAULTS.get(evidence.fault_type, "{} failed for a while").format(name)
     if evidence.fault_type == "reset_peer" and not finding.site.call:
         fault = f"a short outage of {name}"
     if isinstance(evidence, ServiceExited):
+        lacks_listener = finding.details.has_unhandled_error_event
         return Description(
             title=f"The service exits after a fault at {name}",
             text=f"After {fault} during {request}, the service {describe_exit(evidence.exit_code)}.",
-            fix=paragraph(fixes.keep_running(name), client.exit),
+            fix="Add a listener for the `error` event that ended the process."
+            if lacks_listener
+            else fixes.keep_running(name),
+            problem=Problem.UNHANDLED_ERROR_EVENT if lacks_listener else None,
         )
     if isinstance(evidence, NeverRecovered) and evidence.damaged_request:
         fault += f" during {request}"
         request = request_label(evidence.damaged_request)
-    fix = paragraph(fixes.reconnect(name), client.reconnect)
+    fix = fixes.reconnect(name)
     if evidence.fault_type == "half_open":  # Only a timeout reveals that a connection has gone silent.
-        fix = paragraph(
-            f"Close a connection to {name} when a call on it times out, and open a new one.", client.timeout
-        )
+        fix = f"Close a connection to {name} when a call on it times out, and open a new one."
     return Description(
         title=f"Poor recovery from a fault at {name}: {_CAUSES[finding.cause]}",
         text=f"After {fault}, {_symptom(evidence, request, name)}.",

@@ -22,8 +22,7 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Stage
 from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.report.libraries import client_advice
-from raftchaos.scan.report.wording import paragraph, precise_duration, request_label, without_backticks
+from raftchaos.scan.report.wording import precise_duration, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
 
 _MIN_ATTEMPTS: Final = 8
@@ -152,20 +151,19 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     name = without_backticks(dependency.name)
     evidence: RapidRetries | RetryAfterIgnored = finding.evidence
     call = finding.site.call
-    setting = client_advice(dependency).retries
     if isinstance(evidence, RetryAfterIgnored):
         return Description(
             title=f"Retry storm against {name}: Retry-After is ignored",
             text=f"When {name} asked for a pause of {format_duration(evidence.retry_after_seconds)} with Retry-After, "
             f"{request} repeated {call} after {precise_duration(evidence.waited_seconds)}.",
-            fix=paragraph("Wait as long as `Retry-After` says, or fail the request if that is too long.", setting),
+            fix="Wait as long as `Retry-After` says, or fail the request if that is too long.",
         )
     action = "tried to connect" if call in ("", CONNECT_CALL) else f"sent {call}"
     return Description(
         title=f"Retry storm against {name}: no pauses",
         text=f"While {name} was failing, a single {request} {action} {evidence.attempts} times in "
         f"{precise_duration(evidence.duration_seconds)}.",
-        fix=paragraph(fixes.limit_retries(), setting),
+        fix=fixes.limit_retries(),
     )
 
 

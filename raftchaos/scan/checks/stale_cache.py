@@ -24,7 +24,7 @@ from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
 from raftchaos.scan.planning.trials import Procedure
 from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.results import Dependency, Description, Finding, Problem
 
 NOT_VISIBLE: Final = NotTested(
     "not_visible",
@@ -93,8 +93,8 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         title=f"Stale cache in {name}: {without_backticks(finding.cause)}",
         text=f"When {finding.site.call} failed, {request} {describe_outcome(evidence.outcome)}, but {readers} still "
         f"returned the old value {format_duration(evidence.waited_seconds)} after {name} was back.",
-        fix="Let the request fail if the entry cannot be updated, or let entries expire soon. Keyv and cache-manager "
-        "hide such errors unless Keyv and its adapter have `throwOnErrors`.",
+        fix="Let the request fail if the entry cannot be updated, or let entries expire soon.",
+        problem=Problem.STALE_CACHE,
     )
 
 

@@ -44,7 +44,7 @@ from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_
 from raftchaos.scan.planning.trials import Stage
 from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.report.wording import describe_outcome, paragraph, request_label, without_backticks
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.results import Dependency, Description, Finding, Problem
 
 _REDIS_STORING_COMMANDS: Final = frozenset({"HSET", "HMSET", "LPUSH", "RPUSH", "SADD", "ZADD", "XADD"})
 """The commands that add to a collection. The others, such as SET, DEL and INCR, mostly serve caches and rate limits."""
@@ -194,7 +194,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     evidence: FailedWriteConfirmed | FailedCommitConfirmed = finding.evidence
     if isinstance(evidence, FailedCommitConfirmed):
         result = "the transaction was not committed"
-        fix = "Let the request fail if COMMIT does. In Knex, `trx.commit()` hides that: pass `transaction` a callback."
+        fix = "Let the request fail if COMMIT does."
         if evidence.is_rolled_back:
             result = "COMMIT was answered with ROLLBACK"
             fix = "Any error aborts a PostgreSQL transaction. Let it fail the request, or roll back to a savepoint."
@@ -202,11 +202,13 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
             title=f"Success without a commit to {name}: {without_backticks(finding.cause)}",
             text=f"When {finding.site.call} failed, {result}, but {request} {describe_outcome(evidence.outcome)}.",
             fix=fix,
+            problem=None if evidence.is_rolled_back else Problem.IGNORED_COMMIT_ERROR,
         )
     return Description(
         title=f"Swallowed error from {name}: {without_backticks(finding.cause)}",
         text=f"When {finding.site.call} never reached {name}, {request} still {describe_outcome(evidence.outcome)}.",
         fix=paragraph(fixes.report_failure(name), "If this write may be lost, accept the finding."),
+        problem=Problem.IGNORED_WRITE_ERROR,
     )
 
 

@@ -15,9 +15,9 @@ from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
 from raftchaos.scan.planning.trials import Procedure, Stage
-from raftchaos.scan.report.libraries import client_advice
+from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.report.wording import paragraph, request_label, without_backticks
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.results import Dependency, Description, Finding, Problem
 
 
 class StillWaiting(Evidence, frozen=True, tag="still_waiting"):
@@ -93,14 +93,18 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
             title=f"Long timeout for {name}",
             text=f"{request} gave up on {awaited} only after {format_duration(evidence.gave_up_after_seconds)}.",
             fix="Shorten that timeout or, if your clients wait that long, raise the scan's `--timeout`.",
+            problem=Problem.TIMEOUT,
         )
+    is_database = traits_of(dependency.protocol).is_database
     return Description(
         title=f"Missing or long timeout for {name}",
         text=f"{request} was still waiting for {awaited} after {format_duration(evidence.waited_seconds)}.",
         fix=paragraph(
             "Limit the time for opening a connection too, including its handshake." if evidence.is_connecting else "",
-            fixes.add_timeout(name, client_advice(dependency).timeout),
+            fixes.add_timeout(name),
+            "A limit that the server enforces does not help when the network hangs." if is_database else "",
         ),
+        problem=Problem.TIMEOUT,
     )
 
 

@@ -10,7 +10,6 @@ from raftchaos.report.text import format_duration
 from raftchaos.scan.cases import NotTested
 from raftchaos.scan.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
-from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.report.workers import describe_trials, share_of_jobs, was_or_were
 from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.settings import WorkerSettings
@@ -45,20 +44,7 @@ _DELIVERY_LIMIT_FIX: Final = (
     "A quorum queue of RabbitMQ 4 deletes a message after 20 redeliveries, even if it was only prefetched. Give the "
     "queue a dead-letter exchange, or set its `x-delivery-limit` to -1."
 )
-_LIBRARY_FIXES: Final = {
-    ("celery", "redis"): "In Celery, set `task_acks_late`, and lower `visibility_timeout` in "
-    "`broker_transport_options` from its default of an hour.",
-    ("celery", ""): "In Celery, set `task_acks_late` and `task_reject_on_worker_lost`. With Redis, also lower "
-    "`visibility_timeout` in `broker_transport_options`.",
-    ("dramatiq", "redis"): "In Dramatiq, a higher `socket_timeout` in the broker's URL helps against a pause. We know "
-    "no setting that helps if the reply to a fetch is lost: its jobs stay assigned to the worker for as long as that "
-    "process lives. A lower `heartbeat_timeout` and a higher `maintenance_chance` bring them back sooner after that.",
-    ("dramatiq", ""): "In Dramatiq with Redis, lower `heartbeat_timeout` and raise `maintenance_chance`.",
-    ("rq", "redis"): "In RQ, give jobs a `Retry`, and lower `--maintenance-interval`: only the maintenance of a "
-    "worker finds such jobs.",
-    ("rq", ""): "In RQ, give jobs a `Retry`, and lower `--maintenance-interval` and `--job-monitoring-interval`.",
-}
-"""The settings for jobs that are not done, by queue library and protocol. A killed worker has no protocol."""
+_GUIDE: Final = "`docs/how-to/job-queues.md` has tested settings for common queues."
 
 
 def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
@@ -71,7 +57,7 @@ def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
 def describe(finding: Finding, dependency: Dependency) -> Description:
     fixes = [_fix(result, dependency.protocol) for result in (finding.evidence, *finding.further_evidence)]
     sentences = dict.fromkeys(sentence for fix in fixes for sentence in fix)
-    return describe_trials(finding, "Jobs are not done", _effect, *sentences)
+    return describe_trials(finding, "Jobs are not done", _effect, *sentences, _GUIDE)
 
 
 def _effect(result: WorkerTrialResult) -> str:
@@ -88,8 +74,7 @@ def _fix(result: WorkerTrialResult, protocol: str) -> list[str]:
     fault = result.trial.fault
     if fault is WorkerFault.RESETS and protocol == CallProtocol.AMQP:
         return [_DELIVERY_LIMIT_FIX, "Acknowledge a message only after its job has run."]
-    server_timeout = traits_of(protocol).dead_client_advice if fault is WorkerFault.HALF_OPEN else ""
-    return [_UNFINISHED_FIXES[fault], server_timeout, _LIBRARY_FIXES.get((result.queue_library, protocol), _REDELIVERY)]
+    return [_UNFINISHED_FIXES[fault], _REDELIVERY]
 
 
 CHECK = JobCheck(

@@ -5,7 +5,6 @@ from __future__ import annotations
 from raftchaos.model.api.scan_report import Severity
 from raftchaos.scan.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerState, WorkerTrialResult
-from raftchaos.scan.report.libraries import client_advice
 from raftchaos.scan.report.wording import describe_exit
 from raftchaos.scan.report.workers import describe_trials, queue_label
 from raftchaos.scan.results import Dependency, Description, Finding
@@ -26,7 +25,6 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         "The worker exits",
         lambda result: f"the worker {describe_exit(result.exit_code or 0)}",
         f"Catch errors from {name} in the loop that fetches and acknowledges jobs, and reconnect with a backoff.",
-        client_advice(dependency).exit,
         "If a supervisor restarts the worker, accept the finding.",
     )
 

@@ -7,8 +7,6 @@ from raftchaos.report.text import format_duration
 from raftchaos.scan.cases import NotTested
 from raftchaos.scan.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrial, WorkerTrialResult
-from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.report.libraries import client_advice
 from raftchaos.scan.report.workers import describe_trials, queue_label, share_of_jobs
 from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.settings import WorkerSettings
@@ -35,16 +33,13 @@ def _effect(result: WorkerTrialResult) -> str:
 
 def _fix(trial: WorkerTrial, dependency: Dependency) -> list[str]:
     name = queue_label(dependency)
-    client = client_advice(dependency)
     if trial.fault is WorkerFault.HALF_OPEN:
-        advice = f"Give every call to {name} a timeout, including the blocking fetch, and reconnect when it expires."
-        return [advice, client.timeout, traits_of(dependency.protocol).dead_client_advice]
+        return [f"Give every call to {name} a timeout, including the blocking fetch, and reconnect when it expires."]
     if not trial.dependency:
         return ["Let the locks and leases of a dead worker expire, so that its successor can take jobs."]
     return [
         f"After any error from {name}, reconnect and start consuming again, with a limited backoff. Let the "
         "process exit if its consumer has ended, so that a supervisor notices.",
-        client.reconnect,
     ]
 
 

@@ -69,6 +69,11 @@ def error_messages(lines: Sequence[str]) -> list[str]:
     return (list(filter(_EXCEPTION.search, messages)) or list(filter(_PROBLEM.search, messages)))[:_SHOWN_LINES]
 
 
+def has_unhandled_error_event(lines: Sequence[str]) -> bool:
+    """Return whether Node.js has ended because an `error` event had no listener."""
+    return any("Unhandled 'error' event" in line for line in lines)
+
+
 def _message_of(line: str) -> str:
     """Return a line without its time or, for a structured log, only its message and its error."""
     try:

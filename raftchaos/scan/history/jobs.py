@@ -149,8 +149,6 @@ class WorkerTrialResult(Record, frozen=True, kw_only=True):
     """If the worker has exited: its exit code, or the negated number of the signal that ended it."""
     are_duplicates_counted: bool = True
     """Whether `done_twice` is known. A file that was rewritten repeats completions that had already been read."""
-    queue_library: Text = ""
-    """The library that the worker's command names, such as `celery`, or an empty string."""
     failed_write: FailedWrite | None = None
     lost_subscriptions: Texts | None = None
     """The names of the subscriptions at the dependency that did not return, or None if none was awaited."""

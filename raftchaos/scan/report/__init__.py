@@ -1,6 +1,6 @@
 """Turns the result of a scan into a `ScanReport`, which `raftchaos.report.scan` renders. Nothing here names a check.
 
 - `summary` builds the report, and `coverage` words the matrix and the gaps.
-- `wording`, `workers` and `libraries` have the phrases and the advice that several checks share.
+- `wording` and `workers` have the phrases that several checks share.
 - `accepted` reads and writes the file of accepted findings.
 """

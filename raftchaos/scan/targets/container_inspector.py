@@ -56,6 +56,10 @@ class ContainerInspector:
                 self._seen_files.add(frame.file)
         return stacks
 
+    def native_drivers(self) -> tuple[str, ...]:
+        """Return none, since the processes of a container may be on another machine."""
+        return ()
+
     async def end_snapshots(self) -> None:
         """Make the hooks idle, and fetch the source files, for which there was no time while calls were held."""
         if self._hooks is not None:

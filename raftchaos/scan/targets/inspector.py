@@ -26,6 +26,9 @@ class Inspector(Protocol):
     async def stacks(self) -> Sequence[Stack] | None:
         """Return the stacks of all processes, or None if the runtime reports none or a process has failed to."""
 
+    def native_drivers(self) -> tuple[str, ...]:
+        """Return the modules of the loaded drivers that have no frames in a stack."""
+
     async def end_snapshots(self) -> None:
         """Make the hooks in the target idle again."""
 

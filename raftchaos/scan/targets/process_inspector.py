@@ -37,6 +37,7 @@ _WAKE_SECONDS: Final = 0.2
 """The time for idle hooks to notice the first request. They look every 0.1 s."""
 _REPLY_TIMEOUT_SECONDS: Final = 2.0
 _POLL_SECONDS: Final = 0.005
+_NATIVE_DRIVER_FILES: Final = {"psycopg2": b"/psycopg2/_psycopg."}
 
 
 class _Reply(msgspec.Struct):
@@ -111,6 +112,15 @@ class ProcessInspector:
     async def end_snapshots(self) -> None:
         if self._hooks is not None:
             self._hooks.make_idle()
+
+    def native_drivers(self) -> tuple[str, ...]:
+        mapped_files = b""
+        for process in self._command.processes():
+            try:
+                mapped_files += Path(f"/proc/{process.pid}/maps").read_bytes()
+            except OSError as error:
+                log.debug("The libraries of process %d are unknown: %r", process.pid, error)
+        return tuple(module for module, file in _NATIVE_DRIVER_FILES.items() if file in mapped_files)
 
     def source_line(self, frame: Frame) -> SourceLine | None:
         path = Path(frame.file).absolute()

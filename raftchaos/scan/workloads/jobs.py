@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
@@ -42,8 +41,6 @@ from raftchaos.scan.targets.base import WorkerTarget
 from raftchaos.scan.tracer import Tracer
 from raftchaos.scan.workloads.base import Workload
 
-_QUEUE_LIBRARIES: Final = ("celery", "dramatiq", "rq")
-"""The libraries for which a report names settings, if the worker's command names them."""
 _ACKNOWLEDGMENT_SECONDS: Final = 0.25
 """The time after a job is done in which the calls of the worker may still belong to it."""
 _LAST_LOOK_SECONDS: Final = 1.0
@@ -255,7 +252,6 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
                     done_later=done_later,
                     done_twice=self._count_duplicates(index),
                     are_duplicates_counted=not self._worker.jobs.reader.has_gaps,
-                    queue_library=_queue_library(self._worker.command.arguments),
                 )
             )
         return tuple(results)
@@ -278,8 +274,3 @@ def _check_selection(selection: Sequence[str], schedule: WorkerSchedule) -> None
         if selector not in list(WorkerFault) and not any(trial.matches(selector) for trial in schedule.trials):
             names = dict.fromkeys(trial.name for trial in (*schedule.trials, *schedule.unselected))
             raise UsageError(f"this worker has no trial {selector!r}", hint=f"its trials are: {', '.join(names)}")
-
-
-def _queue_library(command: Sequence[str]) -> str:
-    words = map(os.path.basename, command)
-    return next((word for word in words if word in _QUEUE_LIBRARIES), "")

@@ -18,8 +18,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from raftchaos.scan.report.libraries import client_advice
-from raftchaos.scan.results import Dependency
+from raftchaos.scan.advice.catalog import CATALOG
 from raftchaos.testing.chaos import Chaos
 from tests.applications.installation import install_from_npm
 from tests.support.processes.cluster_driver import wait_until
@@ -57,8 +56,7 @@ def node_client(library: str, port: int, *, has_safeguard: bool) -> Iterator[Cal
 
 @pytest.mark.parametrize("has_safeguard", [True, False])
 def test_node_postgres_commits_nothing_of_a_failed_transaction(raftchaos: Chaos, has_safeguard: bool) -> None:
-    for library in ("node-postgres", ""):  # By default, the library does not reveal its name.
-        assert "`client.release(true)`" in client_advice(Dependency("db", "postgresql", library)).timeout
+    assert "client.release(true)" in CATALOG["pg"].code
     with (
         real_servers.postgres() as port,
         psycopg.connect(f"postgresql://shop@127.0.0.1:{port}/postgres", autocommit=True) as server,
@@ -74,8 +72,7 @@ def test_node_postgres_commits_nothing_of_a_failed_transaction(raftchaos: Chaos,
 
 @pytest.mark.parametrize("has_safeguard", [True, False])
 def test_ioredis_does_not_repeat_a_rejected_command(raftchaos: Chaos, tmp_path: Path, has_safeguard: bool) -> None:
-    advice = client_advice(Dependency("cache", "redis", "ioredis"))
-    assert all("`maxRetriesPerRequest: 0`" in text for text in (advice.timeout, advice.reconnect))
+    assert "maxRetriesPerRequest: 0" in CATALOG["ioredis"].code
     with (
         real_servers.redis(tmp_path) as port,
         redis.Redis(port=port) as server,
@@ -89,8 +86,7 @@ def test_ioredis_does_not_repeat_a_rejected_command(raftchaos: Chaos, tmp_path: 
 
 
 def test_redis_py_without_retries_repeats_only_a_watched_transaction(raftchaos: Chaos, tmp_path: Path) -> None:
-    advice = client_advice(Dependency("cache", "redis", "redis-py"))
-    for text in (advice.timeout, advice.duplicate_write):
+    for text in (CATALOG["redis-py"].text, CATALOG["redis-py-watch"].text):
         assert "`retry=Retry(NoBackoff(), 0)`" in text
         assert "WATCH" in text
 

@@ -24,7 +24,7 @@ def test_verify_decides_what_the_scan_can_only_note(tmp_path):
 
         def scan(*options, repaired=False):
             run_sql(ports, "DELETE FROM entries")
-            return run_scan(peer, *options, *TRANSFERS.scan_arguments(ports, repaired=repaired, port=port))
+            return run_scan(peer, *options, *TRANSFERS.scan_arguments(tmp_path, ports, repaired=repaired, port=port))
 
         result = scan()
         assert not result.findings
@@ -42,7 +42,7 @@ def test_a_saved_verification_that_fails_without_faults_is_an_error(tmp_path):
     config.write_text("verify: sh -c 'echo no such table >&2; exit 3'\ntimeout: 2s\n")
     with data_dependencies(tmp_path) as ports, running_peer(tmp_path) as peer:
         command = [sys.executable, "-m", "raftchaos.cli.main", "scan", f"--peer=127.0.0.1:{peer.api}"]
-        command += [f"--config={config}", *TRANSFERS.scan_arguments(ports, repaired=True)]
+        command += [f"--config={config}", *TRANSFERS.scan_arguments(tmp_path, ports, repaired=True)]
         process = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     assert process.returncode == 4
     assert "exited with code 3: no such table" in process.stderr

@@ -19,7 +19,6 @@ from raftchaos.scan.cases import Case, Gap, Site
 from raftchaos.scan.checks.duplicate_write import WriteRepeated
 from raftchaos.scan.checks.timeout import StillWaiting
 from raftchaos.scan.checks.wrong_status import MisleadingStatus
-from raftchaos.scan.report.libraries import client_advice
 from raftchaos.scan.report.summary import build_scan_report, with_result
 from raftchaos.scan.results import Dependency, ScanResult
 from tests.support.report.scan_results import DUPLICATE_WRITE, FINDINGS, RESULT, TIMEOUT, finding, untested
@@ -80,25 +79,6 @@ def test_only_new_findings_fail_a_scan(result: ScanResult, accepted: list[result
     assert [entry.fingerprint for entry in report.absent_findings] == absent
     for form in ("html", "markdown", "junit"):
         assert report.summary in render_reports(report, form=form)
-
-
-@pytest.mark.parametrize(
-    ("protocol", "library", "setting"),
-    [
-        ("redis", "redis-py 6.1.0", "`socket_timeout`"),
-        ("redis", "go-redis(,go1.22.1) 9.5.1", "`ReadTimeout`"),
-        ("postgresql", "PostgreSQL JDBC Driver", "pgjdbc"),
-        ("postgresql", "", "deadline"),
-        ("mysql", "MySQL Connector/J 8.4.0", "Connector/J"),
-        ("http", "Stripe/v1 PythonBindings/11.0.0", "RequestsClient"),
-        ("http", "Python/3.11 aiohttp/3.12", "ClientTimeout"),
-        ("http", "python-urllib3/2.2", "PoolManager"),
-        ("http", "Python-urllib/3.11", "urlopen"),
-        ("http", "node", "AbortSignal"),
-    ],
-)
-def test_the_fix_names_the_setting_of_the_client_library(protocol: str, library: str, setting: str) -> None:
-    assert setting in client_advice(Dependency("server", protocol, library)).timeout
 
 
 def test_junit_never_passes_what_was_accepted_or_only_partly_reached() -> None:

@@ -258,15 +258,13 @@ def test_lost_replies_at_several_calls_share_a_finding() -> None:
 
 
 def test_the_wording_of_jobs_that_are_not_done() -> None:
-    (finding,) = report_of(
-        [trial_result(not_done=8, done_later=1, waited_seconds=32.0, queue_library="celery")]
-    ).findings
+    (finding,) = report_of([trial_result(not_done=8, done_later=1, waited_seconds=32.0)]).findings
     assert finding.title == "Jobs are not done after a restart of queue"
     assert " ".join(finding.text.split()) == (
         "After a restart of queue while the worker was busy, 8 of 30 jobs were not done within 32 s, although the "
         "worker did later jobs. 7 were still missing at the end of the scan."
     )
-    assert "`visibility_timeout`" in finding.fix
+    assert "Acknowledge a job only after it has run" in finding.fix
 
 
 @pytest.mark.parametrize("form", ["html", "markdown", "junit", "json"])

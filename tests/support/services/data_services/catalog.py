@@ -3,16 +3,26 @@
 from __future__ import annotations
 
 import contextlib
+import os
+import re
+import shutil
+import subprocess
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
 import psycopg
+import pymysql
 
+from raftchaos.model.calls import CallProtocol
+from raftchaos.scan.advice.catalog import CATALOG
+from raftchaos.scan.results import Problem
 from raftchaos.subprocesses.ports import free_port
 from tests.applications.installation import install_from_npm, install_from_pypi
+from tests.support.requirements import find_program
+from tests.support.services.real_servers import mariadb
 from tests.support.services.sample_shops.catalog import PAYMENTS, POSTGRESQL, REDIS
-from tests.support.services.sample_shops.deployment import running_dependencies
+from tests.support.services.sample_shops.deployment import JARS, running_dependencies
 
 DATA_CHECKS = frozenset(
     {
@@ -20,7 +30,11 @@ DATA_CHECKS = frozenset(
         *("lost_guard", "stale_cache", "poisoned_cache", "duplicate_write"),
     }
 )
-_SOURCES = Path(__file__).parent
+SOURCES = Path(__file__).with_name("samples")
+RUNTIMES = {".py": "python", ".js": "node", ".java": "java"}
+WEAK_CODE = re.compile(r"^ *(?:#|//) begin weak$.*end weak$", re.MULTILINE | re.DOTALL)
+_MYSQL = "mysql"
+_COMPILE_SECONDS = 120
 _SCHEMA = """
     CREATE TABLE entries (amount integer);
     CREATE TABLE purchases (id text PRIMARY KEY, state text);
@@ -30,46 +44,137 @@ _SCHEMA = """
 
 @dataclass(frozen=True)
 class DataService:
-    """A service of `node_services.js` or `python_services.py`."""
+    """A program in `samples`, which gets the name of the service as its argument.
+
+    One with advice is repaired by pasting that code in place of its `WEAK_CODE`. The others read `REPAIRED`.
+    """
 
     name: str
     check: str | None
-    """The check that its weak version fails, or None if it has only a correct version."""
-    language: str = "node"
+    """The check for damaged data that its weak version fails in `make data-scans`, if any."""
+    file: str = "node_services.js"
     methods: tuple[str, ...] = ("POST",)
+    advice: str = ""
+    """The name of the advice that `make advice` tests with it."""
+    problems: tuple[Problem, ...] = ()
+    """The problems that it shows, if those are not all that its advice solves."""
+    unfixed: tuple[str, ...] = ()
+    """The checks that it fails both before and after the advice, which does not claim to help with them."""
 
-    def scan_arguments(self, ports: Mapping[str, int], *, repaired: bool, port: int | None = None) -> list[str]:
-        """Return the requests and the command for `raftchaos scan`. The first call installs the libraries."""
+    @property
+    def runtime(self) -> str:
+        return RUNTIMES[Path(self.file).suffix]
+
+    @property
+    def shown_problems(self) -> set[Problem]:
+        return set(self.problems or CATALOG[self.advice].problems)
+
+    @property
+    def needs_mysql(self) -> bool:
+        return bool(self.advice) and CATALOG[self.advice].protocol is CallProtocol.MYSQL
+
+    def scan_arguments(
+        self, folder: Path, ports: Mapping[str, int], *, repaired: bool, port: int | None = None
+    ) -> list[str]:
+        """Write the program below the scan's folder, and return the requests and the command for `raftchaos scan`."""
+        program = shutil.copytree(SOURCES, folder / SOURCES.name, dirs_exist_ok=True) / self.file
+        if repaired and self.advice:
+            # The other runtimes have the value in scope. In Python, that would be an unused import.
+            values = "TIMEOUT_SECONDS = 1\n" if self.runtime == "python" else ""
+            program.write_text(WEAK_CODE.sub(lambda _: values + CATALOG[self.advice].code, program.read_text()))
         port = port or free_port()
-        command = ["env", f"PORT={port}", f"REPAIRED={int(repaired)}", f"POSTGRES_PORT={ports[POSTGRESQL]}"]
+        command = ["env", f"PORT={port}", f"POSTGRES_PORT={ports[POSTGRESQL]}", f"MYSQL_PORT={ports.get(_MYSQL, 0)}"]
         command += [f"REDIS_PORT={ports[REDIS]}", f"PAYMENTS_PORT={ports[PAYMENTS]}"]
-        if self.language == "node":
-            command += [f"NODE_PATH={install_from_npm('data-services')}", "node", str(_SOURCES / "node_services.js")]
-        else:
-            command += [str(install_from_pypi("data-services") / "python"), str(_SOURCES / "python_services.py")]
+        if not self.advice:
+            command.append(f"REPAIRED={int(repaired)}")
         urls = [f"--url={method} http://127.0.0.1:{port}/data" for method in self.methods]
-        return [*urls, "--", *command, self.name]
+        return [*urls, "--", *command, *self._build(program), self.name]
+
+    def _build(self, program: Path) -> list[str]:
+        """Install or compile what a program needs, and return its command."""
+        if self.runtime == "node":
+            return [f"NODE_PATH={install_from_npm('data-services')}", "node", str(program)]
+        if self.runtime == "python":
+            return [str(install_from_pypi("data-services") / "python"), str(program)]
+        class_path = os.pathsep.join(map(str, (program.parent, *JARS)))
+        subprocess.run([find_program("javac"), "-cp", class_path, program], check=True, timeout=_COMPILE_SECONDS)
+        return ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", class_path, program.stem]
 
 
 SERVICES = (
-    DataService("pg", "leaked_transaction"),
-    DataService("drizzle", "leaked_transaction"),
-    DataService("knex-timeout", "leaked_transaction"),
-    DataService("typeorm", "leaked_transaction"),
-    DataService("pg-promise", "leaked_transaction"),
-    DataService("pony", "partial_write", "python"),
-    DataService("dbutils", "partial_write", "python"),
-    DataService("knex-commit", "swallowed_error"),
+    DataService("pg", "leaked_transaction", "pg_query_timeout.js", advice="pg"),
+    DataService("pg-no-rollback", None, "pg_no_rollback.js", advice="pg", problems=(Problem.LEAKED_TRANSACTION,)),
+    DataService("pg-listeners", None, "pg_no_listener.js", advice="pg-listeners"),
+    DataService("drizzle", "leaked_transaction", "drizzle_query_timeout.js", advice="drizzle"),
+    DataService("knex", "leaked_transaction", "knex_query_timeout.js", advice="knex"),
+    DataService("typeorm", "leaked_transaction", "typeorm_query_timeout.js", advice="typeorm"),
+    DataService("pg-promise", "leaked_transaction", "pg_promise_query_timeout.js", advice="pg-promise"),
+    DataService("knex-commit", "swallowed_error", "knex_commit.js", advice="knex-commit"),
+    DataService("sequelize", None, "sequelize_defaults.js", advice="sequelize", unfixed=("failover",)),
+    DataService(
+        "sequelize-after-commit", "effect_without_commit", "sequelize_after_commit.js", advice="sequelize-after-commit"
+    ),
+    DataService(
+        "ioredis",
+        None,
+        "ioredis_defaults.js",
+        advice="ioredis",
+        problems=(Problem.TIMEOUT, Problem.DUPLICATE_WRITE, Problem.FAILOVER),
+    ),
+    DataService(
+        "ioredis-timeout", "late_write", "ioredis_command_timeout.js", advice="ioredis", problems=(Problem.LATE_WRITE,)
+    ),
+    DataService("ioredis-watch", "lost_guard", "ioredis_watch.js", advice="ioredis-watch"),
+    DataService("node-redis", None, "node_redis_defaults.js", advice="node-redis", unfixed=("failover",)),
+    DataService(
+        "node-redis-listener",
+        None,
+        "node_redis_no_listener.js",
+        advice="node-redis-listener",
+        unfixed=("timeout", "failover"),
+    ),
+    DataService(
+        "keyv", "swallowed_error", "keyv_hidden_errors.js", advice="keyv", problems=(Problem.IGNORED_WRITE_ERROR,)
+    ),
+    DataService(
+        "cache-manager",
+        "stale_cache",
+        "keyv_hidden_errors.js",
+        advice="keyv",
+        problems=(Problem.STALE_CACHE,),
+        methods=("POST", "GET"),
+    ),
+    DataService("mysql2", None, "mysql2_defaults.js", advice="mysql2"),
+    DataService("fetch", None, "fetch_defaults.js", advice="fetch"),
+    DataService("axios", None, "axios_defaults.js", advice="axios"),
+    DataService("psycopg2", None, "psycopg2_defaults.py", advice="psycopg2"),
+    DataService("psycopg", None, "psycopg_defaults.py", advice="psycopg"),
+    DataService("asyncpg", None, "asyncpg_defaults.py", advice="asyncpg"),
+    DataService("pymysql", None, "pymysql_defaults.py", advice="pymysql"),
+    DataService("requests", None, "requests_defaults.py", advice="requests"),
+    DataService("aiohttp", None, "aiohttp_defaults.py", advice="aiohttp"),
+    DataService("psycopg2-pool", None, "psycopg2_pool.py", advice="psycopg2-pool"),
+    DataService("psycopg-async", None, "psycopg_asyncio.py", advice="psycopg-async"),
+    DataService("sqlalchemy-psycopg2", None, "sqlalchemy_defaults.py", advice="sqlalchemy-psycopg2"),
+    DataService("sqlalchemy-psycopg", None, "sqlalchemy_defaults.py", advice="sqlalchemy-psycopg"),
+    DataService("sqlalchemy-pymysql", None, "sqlalchemy_defaults.py", advice="sqlalchemy-pymysql"),
+    DataService("django-psycopg2", None, "django_defaults.py", advice="django-psycopg2"),
+    DataService("django-psycopg", None, "django_defaults.py", advice="django-psycopg"),
+    DataService("django-pymysql", None, "django_defaults.py", advice="django-pymysql"),
+    DataService("sqlalchemy-asyncpg", None, "sqlalchemy_asyncio.py", advice="sqlalchemy-asyncpg"),
+    DataService("pony", "partial_write", "pony_reconnect.py", advice="pony"),
+    DataService("dbutils", "partial_write", "dbutils_reconnect.py", advice="dbutils"),
+    DataService("redis-py", None, "redis_defaults.py", advice="redis-py"),
+    DataService("redis-py-async", None, "redis_asyncio.py", advice="redis-py-async"),
+    DataService("redis-py-watch", "duplicate_write", "redis_watch.py", advice="redis-py-watch"),
+    DataService("httpx", None, "httpx_unlimited.py", advice="httpx"),
+    DataService("httpx-async", None, "httpx_asyncio.py", advice="httpx-async"),
+    DataService("hikari", None, "HikariDefaults.java", advice="hikari"),
+    DataService("java-http", None, "HttpClientDefaults.java", advice="java-http"),
     DataService("caught-error", "swallowed_error"),
-    DataService("sequelize", "effect_without_commit"),
-    DataService("ioredis-timeout", "late_write"),
-    DataService("ioredis-watch", "lost_guard"),
     DataService("iovalkey-watch", "lost_guard"),
-    DataService("glide-watch", "lost_guard", "python"),
-    DataService("redis-py-watch", "duplicate_write", "python"),
-    DataService("pottery", "duplicate_write", "python"),
-    DataService("keyv", "swallowed_error"),
-    DataService("cache-manager", "stale_cache", methods=("POST", "GET")),
+    DataService("glide-watch", "lost_guard", "python_services.py"),
+    DataService("pottery", "duplicate_write", "python_services.py"),
     DataService("ignored-invalidation", "stale_cache", methods=("POST", "GET")),
     DataService("cached-failure", "poisoned_cache", methods=("GET",)),
     DataService("memoized-failure", "poisoned_cache", methods=("GET",)),
@@ -87,8 +192,14 @@ def run_sql(ports: Mapping[str, int], statements: str) -> None:
 
 
 @contextlib.contextmanager
-def data_dependencies(folder: Path) -> Iterator[dict[str, int]]:
+def data_dependencies(folder: Path, *, with_mysql: bool = False) -> Iterator[dict[str, int]]:
     """Run the dependencies of the services, and yield their ports by name."""
-    with running_dependencies(folder) as ports:
+    with running_dependencies(folder) as ports, contextlib.ExitStack() as servers:
         run_sql(ports, _SCHEMA)
+        if with_mysql:
+            ports[_MYSQL] = servers.enter_context(mariadb(folder))
+            with pymysql.connect(host="127.0.0.1", port=ports[_MYSQL], user="root") as database:
+                database.query("CREATE DATABASE shop")
+                database.query("CREATE TABLE shop.entries (amount integer)")
+                database.query("CREATE TABLE shop.orders (id serial, product integer)")
         yield ports

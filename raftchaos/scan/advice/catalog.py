@@ -1,0 +1,88 @@
+"""Identifies the libraries that have made the call of a finding, and selects their advice."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos.model.api.finding_details import FindingDetails
+from raftchaos.model.calls import CallProtocol
+from raftchaos.scan.advice import java, node, python
+from raftchaos.scan.advice.model import Advice, Library
+from raftchaos.scan.results import Dependency, Finding
+
+ADVICE_BY_LANGUAGE: Final = {"Python": python.ADVICE, "JavaScript": node.ADVICE, "Java": java.ADVICE}
+CATALOG: Final = {advice.name: advice for pieces in ADVICE_BY_LANGUAGE.values() for advice in pieces}
+_SQL_PROTOCOLS: Final = (CallProtocol.POSTGRESQL, CallProtocol.MYSQL)
+"""An ORM is recognized with both, even if it has advice for only one."""
+
+
+def with_advice(findings: Sequence[Finding], dependencies: Sequence[Dependency]) -> list[Finding]:
+    """Return the findings, each with the advice for its libraries if the catalog has any."""
+    by_name = {dependency.name: dependency for dependency in dependencies}
+    advised = []
+    for finding in findings:
+        dependency = by_name.get(finding.dependency)
+        advice = None if dependency is None else _select_advice(finding, findings, dependency)
+        advised.append(finding if advice is None else _add_advice(finding, advice))
+    return advised
+
+
+def _add_advice(finding: Finding, advice: Advice) -> Finding:
+    fix = f"{finding.description.fix} {advice.text} Tested with {advice.tested_with}."
+    description = replace(finding.description, fix=fix)
+    return replace(finding, description=description, details=replace(finding.details, fix_code=advice.code))
+
+
+def _select_advice(finding: Finding, findings: Sequence[Finding], dependency: Dependency) -> Advice | None:
+    libraries = _identify_libraries(finding, findings, dependency)
+    wrappers = {library for library in libraries if library.hides_driver}
+    for advice in CATALOG.values():
+        is_relevant = advice.protocol == dependency.protocol and finding.description.problem in advice.problems
+        if is_relevant and wrappers <= set(advice.libraries) <= libraries:
+            return advice
+    return None
+
+
+def _identify_libraries(finding: Finding, findings: Sequence[Finding], dependency: Dependency) -> frozenset[Library]:
+    """Return the libraries in a finding's stack, or else the one that the handshake names.
+
+    A finding about a whole dependency has no stack. It takes that of the dependency's other findings if they agree.
+    """
+    witnesses = [finding]
+    if not finding.details.language:
+        witnesses = [other for other in findings if other.dependency == dependency.name and other.details.language]
+    candidates = {_libraries_in_stack(witness.details, dependency.protocol) for witness in witnesses}
+    if len(candidates) > 1:
+        return frozenset()
+    if any(candidates):
+        return candidates.pop()
+    languages = [witness.details.language for witness in witnesses] or list(ADVICE_BY_LANGUAGE)
+    return frozenset(
+        library
+        for language in languages
+        for library in _known_libraries(language, dependency.protocol)
+        if library.handshake and re.match(library.handshake, dependency.client_library, re.IGNORECASE)
+    )
+
+
+def _known_libraries(language: str, protocol: str) -> set[Library]:
+    protocols = _SQL_PROTOCOLS if protocol in _SQL_PROTOCOLS else (protocol,)
+    pieces = ADVICE_BY_LANGUAGE.get(language, ())
+    return {library for advice in pieces if advice.protocol in protocols for library in advice.libraries}
+
+
+def _libraries_in_stack(details: FindingDetails, protocol: str) -> frozenset[Library]:
+    known = _known_libraries(details.language, protocol)
+    libraries = {library for library in known if _is_among(library, details.library_modules)}
+    if all(library.hides_driver for library in libraries):
+        libraries |= {library for library in known if _is_among(library, details.native_drivers)}
+    return frozenset(libraries)
+
+
+def _is_among(library: Library, modules: Sequence[str]) -> bool:
+    prefixes = tuple(f"{module}." for module in library.modules)
+    return any(f"{module}.".startswith(prefixes) for module in modules)

@@ -1,0 +1,55 @@
+"""The types of the catalog of advice."""
+
+from __future__ import annotations
+
+import textwrap
+from dataclasses import dataclass
+
+from raftchaos.model.calls import CallProtocol
+from raftchaos.scan.results import Problem
+
+
+@dataclass(frozen=True)
+class Library:
+    """A client library, and the signs by which a scan recognizes it."""
+
+    name: str
+    package: str
+    """The name under which it is installed. It is empty for a part of the runtime."""
+    version: str
+    """The version with which its advice is tested."""
+    modules: tuple[str, ...]
+    """Its Python modules, npm packages or Java packages, as they appear in a stack."""
+    handshake: str = ""
+    """A regular expression that matches the beginning of the name that it gives a server."""
+    hides_driver: bool = False
+    """Whether its users cannot apply the advice for the library beneath it, as with an ORM."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Advice:
+    """Code that solves some problems in a combination of libraries.
+
+    A timeout abandons a call that may still take effect. So the code that adds one also has whatever keeps the data
+    right, and one piece often solves several problems.
+    """
+
+    name: str
+    libraries: tuple[Library, ...]
+    """The libraries that must all take part in the call, the outermost first."""
+    protocol: CallProtocol
+    problems: tuple[Problem, ...]
+    text: str
+    """Full sentences that make sense without the code, which a peer does not store."""
+    code: str
+    """Names in capitals, such as `TIMEOUT_MS`, stand for the user's own values."""
+
+    @property
+    def tested_with(self) -> str:
+        """The libraries with their versions."""
+        return " and ".join(f"{library.name} {library.version}" for library in self.libraries)
+
+
+def snippet(*blocks: str) -> str:
+    """Return blocks of code without their indentation, separated by empty lines."""
+    return "\n\n".join(textwrap.dedent(block).strip() for block in blocks)

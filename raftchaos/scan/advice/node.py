@@ -1,0 +1,375 @@
+"""The advice for Node.js libraries."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.model.calls import CallProtocol
+from raftchaos.scan.advice.model import Advice, Library, snippet
+from raftchaos.scan.results import Problem
+
+PG: Final = Library("node-postgres", "pg", "8.23.1", ("pg", "pg-pool"))
+DRIZZLE: Final = Library("Drizzle", "drizzle-orm", "0.45.4", ("drizzle-orm",), hides_driver=True)
+KNEX: Final = Library("Knex", "knex", "3.3.0", ("knex",), hides_driver=True)
+TYPEORM: Final = Library("TypeORM", "typeorm", "1.1.4", ("typeorm",), hides_driver=True)
+PG_PROMISE: Final = Library("pg-promise", "pg-promise", "12.7.1", ("pg-promise",), hides_driver=True)
+SEQUELIZE: Final = Library("Sequelize", "sequelize", "6.37.8", ("sequelize",), hides_driver=True)
+MYSQL2: Final = Library("mysql2", "mysql2", "3.27.0", ("mysql2",), "node-mysql-2")
+IOREDIS: Final = Library("ioredis", "ioredis", "6.2.0", ("ioredis",), "ioredis")
+NODE_REDIS: Final = Library("node-redis", "redis", "6.4.0", ("@redis/client",), "node-redis")
+KEYV: Final = Library("Keyv", "keyv", "5.6.0", ("keyv", "@keyv/redis"), hides_driver=True)
+FETCH: Final = Library("Node.js", "", "20", ("fetch",), "node$")
+AXIOS: Final = Library("axios", "axios", "1.23.0", ("axios",), "axios", hides_driver=True)
+
+_CLOSING_ROLLS_BACK: Final = (
+    "Closing rolls the transaction back. A ROLLBACK alone can time out too, and the next request then "
+    "commits half of the failed transaction."
+)
+_PG_TIMEOUTS: Final = "const timeouts = { query_timeout: TIMEOUT_MS, connectionTimeoutMillis: TIMEOUT_MS };"
+_PG_POOL: Final = """
+    const pool = new pg.Pool({ ...DATABASE, ...timeouts });
+    pool.on("error", console.error);
+    pool.on("connect", (client) => client.on("error", console.error));
+"""
+
+ADVICE: Final = (
+    Advice(
+        name="pg",
+        libraries=(PG,),
+        protocol=CallProtocol.POSTGRESQL,
+        problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
+        text="In node-postgres, set both timeouts, and call `client.release(true)` after an error. "
+        f"{_CLOSING_ROLLS_BACK}",
+        code=snippet(
+            _PG_TIMEOUTS,
+            _PG_POOL,
+            """
+            async function transaction(work) {
+              const client = await pool.connect();
+              try {
+                await client.query("BEGIN");
+                const result = await work(client);
+                await client.query("COMMIT");
+                client.release();
+                return result;
+              } catch (error) {
+                client.release(true);
+                throw error;
+              }
+            }
+            """,
+        ),
+    ),
+    Advice(
+        name="pg-listeners",
+        libraries=(PG,),
+        protocol=CallProtocol.POSTGRESQL,
+        problems=(Problem.UNHANDLED_ERROR_EVENT,),
+        text="In node-postgres, both the pool and each of its clients need an `error` listener.",
+        code=snippet(
+            """
+            pool.on("error", console.error);
+            pool.on("connect", (client) => client.on("error", console.error));
+            """
+        ),
+    ),
+    Advice(
+        name="drizzle",
+        libraries=(DRIZZLE, PG),
+        protocol=CallProtocol.POSTGRESQL,
+        problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
+        text="In Drizzle, set both timeouts of the driver, check out the connection for a transaction yourself, "
+        f"and close it after an error. {_CLOSING_ROLLS_BACK}",
+        code=snippet(
+            _PG_TIMEOUTS,
+            _PG_POOL,
+            """
+            async function transaction(work) {
+              const client = await pool.connect();
+              try {
+                const result = await drizzle(client).transaction(work);
+                client.release();
+                return result;
+              } catch (error) {
+                client.release(true);
+                throw error;
+              }
+            }
+            """,
+        ),
+    ),
+    Advice(
+        name="knex",
+        libraries=(KNEX,),
+        protocol=CallProtocol.POSTGRESQL,
+        problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
+        text="In Knex, set both timeouts of the driver, check out the connection for a transaction yourself, and "
+        f"close it after an error. {_CLOSING_ROLLS_BACK}",
+        code=snippet(
+            _PG_TIMEOUTS,
+            """
+            const knex = Knex({
+              client: "pg",
+              connection: { ...DATABASE, ...timeouts },
+              acquireConnectionTimeout: 2 * TIMEOUT_MS,
+            });
+
+            async function transaction(work) {
+              const connection = await knex.client.acquireConnection();
+              try {
+                return await knex.transaction(work, { connection });
+              } catch (error) {
+                await connection.end();
+                throw error;
+              } finally {
+                await knex.client.releaseConnection(connection);
+              }
+            }
+            """,
+        ),
+    ),
+    Advice(
+        name="knex-commit",
+        libraries=(KNEX,),
+        protocol=CallProtocol.POSTGRESQL,
+        problems=(Problem.IGNORED_COMMIT_ERROR,),
+        text="In Knex, `trx.commit()` resolves although COMMIT has failed. Pass `transaction` a callback instead.",
+        code=snippet(
+            """
+            async function transaction(work, options) {
+              return await knex.transaction((trx) => work(trx), options);
+            }
+            """
+        ),
+    ),
+    Advice(
+        name="typeorm",
+        libraries=(TYPEORM,),
+        protocol=CallProtocol.POSTGRESQL,
+        problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
+        text="In TypeORM, set both timeouts of the driver, check out the connection for a transaction yourself, "
+        f"and close it after an error. {_CLOSING_ROLLS_BACK}",
+        code=snippet(
+            _PG_TIMEOUTS,
+            """
+            const source = new DataSource({ type: "postgres", url: DATABASE_URL, extra: timeouts });
+
+            async function transaction(work) {
+              const runner = source.createQueryRunner();
+              const client = await runner.connect();
+              try {
+                return await runner.manager.transaction(work);
+              } catch (error) {
+                client.end();
+                throw error;
+              } finally {
+                await runner.release();
+              }
+            }
+            """,
+        ),
+    ),
+    Advice(
+        name="pg-promise",
+        libraries=(PG_PROMISE,),
+        protocol=CallProtocol.POSTGRESQL,
+        problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
+        text="In pg-promise, set both timeouts of the driver, check out the connection for a transaction yourself, "
+        f"and close it after an error. {_CLOSING_ROLLS_BACK}",
+        code=snippet(
+            _PG_TIMEOUTS,
+            """
+            const database = pgp({ ...DATABASE, ...timeouts });
+
+            async function transaction(work) {
+              const connection = await database.connect();
+              const result = await connection.tx(work).catch((error) => {
+                connection.done(true);
+                throw error;
+              });
+              connection.done();
+              return result;
+            }
+            """,
+        ),
+    ),
+    Advice(
+        name="sequelize",
+        libraries=(SEQUELIZE,),
+        protocol=CallProtocol.POSTGRESQL,
+        problems=(Problem.TIMEOUT,),
+        text="In Sequelize, pass both timeouts of the driver in `dialectOptions`, and set `pool.acquire`.",
+        code=snippet(
+            _PG_TIMEOUTS,
+            """
+            const sequelize = new Sequelize(DATABASE_URL, {
+              dialectOptions: timeouts,
+              pool: { acquire: 2 * TIMEOUT_MS },
+            });
+            """,
+        ),
+    ),
+    Advice(
+        name="sequelize-after-commit",
+        libraries=(SEQUELIZE,),
+        protocol=CallProtocol.POSTGRESQL,
+        problems=(Problem.EFFECT_AFTER_FAILED_COMMIT,),
+        text="Sequelize's `afterCommit` also runs when COMMIT has failed. Make the call after `transaction` has "
+        "resolved.",
+        code=snippet(
+            """
+            async function commitAndNotify(work, notify) {
+              await sequelize.transaction(work);
+              await notify();
+            }
+            """
+        ),
+    ),
+    Advice(
+        name="mysql2",
+        libraries=(MYSQL2,),
+        protocol=CallProtocol.MYSQL,
+        problems=(Problem.TIMEOUT, Problem.FAILOVER),
+        text="In mysql2, set `connectTimeout`, pass `timeout` with every statement including BEGIN and COMMIT, and "
+        "destroy the connection after an error.",
+        code=snippet(
+            """
+            const pool = mysql.createPool({ ...MYSQL_SETTINGS, connectTimeout: TIMEOUT_MS });
+
+            async function transaction(work) {
+              const connection = await pool.getConnection();
+              const query = (sql, values) => connection.query({ sql, timeout: TIMEOUT_MS }, values);
+              try {
+                await query("BEGIN");
+                const result = await work({ query });
+                await query("COMMIT");
+                connection.release();
+                return result;
+              } catch (error) {
+                connection.destroy();
+                throw error;
+              }
+            }
+            """
+        ),
+    ),
+    Advice(
+        name="ioredis",
+        libraries=(IOREDIS,),
+        protocol=CallProtocol.REDIS,
+        problems=(Problem.TIMEOUT, Problem.DUPLICATE_WRITE, Problem.LATE_WRITE, Problem.FAILOVER),
+        text="In ioredis, set both timeouts together with `maxRetriesPerRequest: 0` and `enableOfflineQueue: "
+        "false`, or a command that has failed is sent after reconnecting. Commands then fail until the "
+        "`ready` event. `reconnectOnError` leaves a replica.",
+        code=snippet(
+            """
+            const redis = new Redis(REDIS_URL, {
+              commandTimeout: TIMEOUT_MS,
+              socketTimeout: TIMEOUT_MS,
+              maxRetriesPerRequest: 0,
+              enableOfflineQueue: false,
+              reconnectOnError: (error) => error.message.startsWith("READONLY"),
+            });
+            """
+        ),
+    ),
+    Advice(
+        name="ioredis-watch",
+        libraries=(IOREDIS,),
+        protocol=CallProtocol.REDIS,
+        problems=(Problem.LOST_GUARD,),
+        text="In ioredis, `retryStrategy: () => null` keeps a client from reconnecting.",
+        code=snippet(
+            """
+            function connectForTransaction() {
+              return new Redis(REDIS_URL, { commandTimeout: TIMEOUT_MS, retryStrategy: () => null });
+            }
+            """
+        ),
+    ),
+    Advice(
+        name="node-redis",
+        libraries=(NODE_REDIS,),
+        protocol=CallProtocol.REDIS,
+        problems=(Problem.TIMEOUT,),
+        text="In node-redis, `commandOptions.timeout` covers only the wait to be sent. Give each command a "
+        "deadline, and replace the connection when it expires.",
+        code=snippet(
+            """
+            function connect() {
+              const client = createClient({ url: REDIS_URL });
+              client.on("error", console.error).connect().catch(console.error);
+              return client;
+            }
+            let current = connect();
+
+            async function withRedis(work) {
+              const client = current;
+              const timer = setTimeout(() => {
+                if (client !== current) return;
+                current = connect();
+                client.destroy(); // This rejects its commands.
+              }, TIMEOUT_MS);
+              try {
+                return await work(client);
+              } finally {
+                clearTimeout(timer);
+              }
+            }
+            """
+        ),
+    ),
+    Advice(
+        name="node-redis-listener",
+        libraries=(NODE_REDIS,),
+        protocol=CallProtocol.REDIS,
+        problems=(Problem.UNHANDLED_ERROR_EVENT,),
+        text="In node-redis, every client needs an `error` listener.",
+        code=snippet(
+            """
+            const redis = createClient({ url: REDIS_URL }).on("error", console.error);
+            """
+        ),
+    ),
+    Advice(
+        name="keyv",
+        libraries=(KEYV,),
+        protocol=CallProtocol.REDIS,
+        problems=(Problem.IGNORED_WRITE_ERROR, Problem.STALE_CACHE),
+        text="Keyv, also under cache-manager, hides failed writes unless both it and its adapter have `throwOnErrors`.",
+        code=snippet(
+            """
+            function createKeyv(connection) {
+              const store = new KeyvRedis(connection, { throwOnErrors: true, connectionTimeout: TIMEOUT_MS });
+              return new Keyv({ store, throwOnErrors: true });
+            }
+            """
+        ),
+    ),
+    Advice(
+        name="fetch",
+        libraries=(FETCH,),
+        protocol=CallProtocol.HTTP,
+        problems=(Problem.TIMEOUT,),
+        text="Pass `fetch` a `signal` from `AbortSignal.timeout`.",
+        code=snippet(
+            """
+            async function post(url, body) {
+              return await fetch(url, { method: "POST", body, signal: AbortSignal.timeout(TIMEOUT_MS) });
+            }
+            """
+        ),
+    ),
+    Advice(
+        name="axios",
+        libraries=(AXIOS,),
+        protocol=CallProtocol.HTTP,
+        problems=(Problem.TIMEOUT,),
+        text="In axios, set `timeout`: it has no default.",
+        code=snippet(
+            """
+            const client = axios.create({ timeout: TIMEOUT_MS });
+            """
+        ),
+    ),
+)

@@ -1,0 +1,14 @@
+// ioredis with timeouts, after which it still sends the command.
+const { randomUUID } = require("node:crypto");
+const Redis = require("ioredis");
+const { REDIS_URL, TIMEOUT_MS, redisClient, serve } = require("./serving");
+
+// begin weak
+const redis = redisClient({});
+// end weak
+
+async function rename() {
+  await redis.set("name", randomUUID()); // calls: SET
+}
+
+redis.on("error", console.error).once("ready", () => serve({ write: rename }));

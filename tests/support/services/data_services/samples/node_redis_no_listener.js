@@ -1,0 +1,13 @@
+// node-redis without a listener for errors.
+const { createClient } = require("redis");
+const { REDIS_URL, serve } = require("./serving");
+
+// begin weak
+const redis = createClient({ url: REDIS_URL });
+// end weak
+
+async function deposit() {
+  await redis.incr("balance"); // calls: INCR
+}
+
+redis.connect().then(() => serve({ write: deposit }));

@@ -1,0 +1,28 @@
+// node-postgres without a ROLLBACK after an error.
+const pg = require("pg");
+const { DATABASE, TIMEOUT_MS, TRANSFER, serve } = require("./serving");
+
+// begin weak
+const pool = new pg.Pool({ ...DATABASE, query_timeout: TIMEOUT_MS });
+pool.on("error", console.error);
+pool.on("connect", (client) => client.on("error", console.error));
+
+async function transaction(work) {
+  const client = await pool.connect();
+  try {
+    await client.query("BEGIN"); // calls: BEGIN
+    await work(client);
+    await client.query("COMMIT"); // calls: COMMIT
+  } finally {
+    client.release();
+  }
+}
+// end weak
+
+async function transfer(tx) {
+  for (const statement of TRANSFER) {
+    await tx.query(statement); // calls: INSERT entries
+  }
+}
+
+serve({ write: () => transaction(transfer) });
