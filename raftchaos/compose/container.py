@@ -10,7 +10,7 @@ from typing import IO, Any, Final
 
 import psutil
 
-from raftchaos.compose.docker import SLOW_COMMAND_SECONDS, Container, Docker, DockerFailed
+from raftchaos.compose.docker import Container, Docker, DockerFailed
 from raftchaos.compose.supervision import Supervision
 
 _OUTPUT_DRAIN_SECONDS: Final = 1.0
@@ -82,9 +82,10 @@ class ServiceContainer:
 
     async def stop(self, grace_seconds: int | None = None) -> None:
         """Send the container's stop signal, and kill it after this grace period, or else after its own."""
-        if self.exit_code() is None:
-            options = () if grace_seconds is None else ("-t", str(grace_seconds))
-            await self._docker.run("stop", *options, self.settings.id, timeout=SLOW_COMMAND_SECONDS)
+        if self.exit_code() is None and grace_seconds is None:
+            await self._docker.stop([self.settings])
+        elif self.exit_code() is None:
+            await self._docker.run("stop", "-t", str(grace_seconds), self.settings.id)
         if self._exited is not None:
             await self.wait()
 

@@ -56,6 +56,7 @@ class Config(_Inspected):
     labels: dict[str, str] | None = None
     env: list[str] | None = None
     exposed_ports: dict[str, object] | None = None
+    cmd: list[str] | None = None
     working_dir: str = ""
     stop_signal: str = ""
     stop_timeout: int | None = None
@@ -173,6 +174,14 @@ class Docker:
             problem = errors.decode(errors="replace") or f"it ended with the status {process.returncode}"
             raise DockerFailed(arguments[0], problem, process.returncode)
         return output
+
+    async def stop(self, containers: Sequence[Container]) -> None:
+        """Stop containers with their own signals and grace periods. Raises `DockerFailed` soon after the longest."""
+        if containers:
+            grace_seconds = max(container.config.stop_timeout or 0 for container in containers)
+            await self.run(
+                "stop", *(container.id for container in containers), timeout=grace_seconds + _COMMAND_SECONDS
+            )
 
     async def labeled(self, kind: str, *labels: str) -> list[str]:
         """Return the IDs of all objects of a kind (container, network or volume) that have these `NAME=VALUE`."""

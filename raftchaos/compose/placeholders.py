@@ -30,6 +30,9 @@ async def start_placeholders(replacement: Replacement) -> None:
     numbers = itertools.count(1)
     for name in replacement.original.network_settings.networks or ():
         (network,) = json.loads(await docker.run("network", "inspect", name))
+        # In other networks, the lower addresses may belong to other machines, or are not assigned at all.
+        if network["Driver"] != "bridge" or any(pool.get("IPRange") for pool in network["IPAM"]["Config"] or ()):
+            continue
         addresses = {
             container_id: ipaddress.IPv4Interface(endpoint["IPv4Address"])
             for container_id, endpoint in network["Containers"].items()

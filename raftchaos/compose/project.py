@@ -12,7 +12,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from raftchaos.compose.docker import SLOW_COMMAND_SECONDS, Container, Docker, DockerFailed
+from raftchaos.compose.docker import SLOW_COMMAND_SECONDS, Config, Container, Docker, DockerFailed
 from raftchaos.compose.options import ComposeOptions
 from raftchaos.errors import HostEnvironmentError, UsageError
 from raftchaos.network.container_engine import COMPOSE_PROJECT_LABEL
@@ -150,7 +150,7 @@ class Project:
                     )
 
     async def check_settings(self, original: Container) -> None:
-        """Raise `UsageError` if a running container has other variables, which may name another database."""
+        """Raise `UsageError` if a container has other variables, volumes or arguments, and so perhaps other data."""
         image = await self.engine.docker.image_config(original.image)
         actual = original.config.environment
         expected = (actual if image is None else image.environment) | self.environment
@@ -158,12 +158,30 @@ class Project:
         # The client adds the proxies of its own settings, and a variable without a value unsets that of the image.
         differing -= {name for name in actual.keys() - expected.keys() if name.lower().endswith("_proxy")}
         differing -= self.definition.get("environment", {}).keys() - self.environment.keys() - actual.keys()
+        if not self._has_declared_volumes(original):
+            differing.add("`volumes`")
+        if image is not None and not self._has_declared_command(original, image):
+            differing.add("`command`")
         if differing:
             raise UsageError(
-                f"{original.service} runs with other values of {', '.join(sorted(differing))} than the files give",
+                f"{original.service} has other values of {', '.join(sorted(differing))} than the files give",
                 hint="use the variables and the --compose-options with which you started it, "
                 "or apply the files with `docker compose up --detach`",
             )
+
+    def _has_declared_volumes(self, container: Container) -> bool:
+        """Compare the named volumes. The paths of bind mounts cannot be compared, since an engine may rewrite them."""
+        actual = {mount.destination.rstrip("/"): mount.name for mount in container.mounts}
+        return all(
+            actual.get(mount["target"].rstrip("/")) == self.model["volumes"][mount["source"]]["name"]
+            for mount in self.definition.get("volumes", ())
+            if mount["type"] == "volume" and "source" in mount
+        )
+
+    def _has_declared_command(self, container: Container, image: Config) -> bool:
+        if command := self.definition.get("command"):
+            return bool(container.config.cmd == command)
+        return not container.config.cmd or container.config.cmd == image.cmd
 
     def variable_options(self, container: Container) -> list[str]:
         """Return the options with which another project gets the same variables, which secrets may refer to."""
@@ -193,11 +211,12 @@ class Project:
             command = ("compose", *self.options.arguments, "up", *_KEEP_CONTAINERS, *scales, *options, *services)
             await self.engine.docker.run(*command, timeout=SLOW_COMMAND_SECONDS)
 
-    async def wait_for_dependencies(self) -> None:
-        """Wait for the conditions in `depends_on` of the chosen service. `wait_for_condition` lists the errors."""
-        for container in await self.containers():
-            dependency = self.definition.get("depends_on", {}).get(container.service)
-            if dependency is not None and dependency.get("required", True):
+    async def wait_for_dependencies(self, started: Collection[str]) -> None:
+        """Wait until the started services meet the `depends_on` of all others. Raises as `wait_for_condition`."""
+        waiting = [definition for name, definition in self.services.items() if name not in started]
+        for container, definition in itertools.product(await self.containers(), waiting):
+            dependency = definition.get("depends_on", {}).get(container.service)
+            if container.service in started and dependency is not None and dependency.get("required", True):
                 await wait_for_condition(self.engine.docker, container.id, container.service, dependency["condition"])
 
 

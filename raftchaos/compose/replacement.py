@@ -97,6 +97,7 @@ class Replacement:
         return {key: definition[key] for key in _NETWORK_KEYS & definition.keys()} | {
             "container_name": self.sidecar_name,
             "networks": networks,
+            "expose": list(self.original.config.exposed_ports or ()),
             "ports": list(map(self._with_current_host_port, definition.get("ports", ()))),
             "external_links": [*definition.get("external_links", ()), *links],
             "sysctls": {

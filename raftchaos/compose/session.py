@@ -31,8 +31,10 @@ from raftchaos.compose.watchdog import Watchdog
 from raftchaos.errors import UsageError
 from raftchaos.model.untouched import UntouchedDestination
 from raftchaos.network.address import UNIX_PREFIX, is_loopback, parse_address
+from raftchaos.system.portability import raise_open_file_limit
 
 _KEYS_THAT_COMPOSE_APPLIES_AT_START: Final = frozenset({"secrets", "configs", "post_start"})
+_HOOK_KEYS: Final = frozenset({"post_start", "pre_stop"})
 _RESTART_PAUSE_SECONDS: Final = 0.5
 _CLIENT_CHECK_SECONDS: Final = 1.0
 
@@ -113,6 +115,7 @@ class ComposeCapture:
         if await self._docker.image_config(sidecar_image()) is None:
             self._on_event(ComposeStep.PULLING_IMAGE)
         await check_sidecar(self._docker)
+        raise_open_file_limit()  # Each relayed connection has a socket in this process.
         async with contextlib.AsyncExitStack() as stack:
             await stack.enter_async_context(self.proxies)
             await stack.enter_async_context(self._watchdog.guarding())
@@ -124,13 +127,13 @@ class ComposeCapture:
                 await _create_project(self.project, self._watchdog)
                 others = self.project.services.keys() - self._unstarted_dependents - {self.project.options.service}
                 await self.project.up(others, "--detach")
-                await self.project.wait_for_dependencies()
+                await self.project.wait_for_dependencies(others)
             replacement = Replacement(self._watchdog.record.replacement, self.project, await self.project.containers())
             await self._create(replacement, checks_health=checks_health or self._is_health_awaited())
             if originals:
                 self._on_event(ComposeStep.STOPPING_SERVICE)
                 await start_placeholders(replacement)
-                await self._watchdog.stop_containers([container.id for container in originals])
+                await self._watchdog.stop_containers(originals)
             await stack.enter_async_context(self._sidecar.running(replacement.sidecar_name, self.router.dial))
             await stack.enter_async_context(self.router.running(self.supervision))
             await stack.enter_async_context(self.supervision.running(self._check_client_regularly()))
@@ -229,12 +232,17 @@ class ComposeCapture:
 async def running_originals(project: Project) -> list[Container]:
     """Return the running containers of the chosen service. Raises `UsageError` if they cannot be replaced."""
     service = project.options.service
-    originals = [entry for entry in await project.containers() if entry.service == service and entry.state.running]
+    originals = [entry for entry in await project.containers() if entry.service == service]
     for original in originals:
         if original.state.paused:
             raise UsageError(f"{service} is paused", hint="resume it with `docker compose unpause`")
+        if original.state.running and not _HOOK_KEYS.isdisjoint(project.definition):
+            raise UsageError(
+                f"{service} has `post_start` or `pre_stop`, which would not run when it is stopped and restored",
+                hint=f"run `docker compose stop {service}` first",
+            )
         await project.check_settings(original)
-    return originals
+    return [original for original in originals if original.state.running]
 
 
 async def _create_project(project: Project, watchdog: Watchdog) -> None:

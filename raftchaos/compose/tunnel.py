@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import itertools
 import json
 import socket
@@ -21,6 +22,8 @@ WINDOW_BYTES: Final = 1024 * 1024
 _READ_BYTES: Final = 64 * 1024
 _HEADER: Final = struct.Struct("!BQI")  # The kind, the number of the connection or call, and the payload's length.
 _LINGER_RESET: Final = struct.pack("ii", 1, 0)
+_OWN_FAILURES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
+"""These end the tunnel. As a reset, they would look like a failure of the dependency."""
 
 Address = tuple[str, int]
 Dial = Callable[[Address], Awaitable[socket.socket]]
@@ -156,6 +159,8 @@ class Tunnel(asyncio.BufferedProtocol, asyncio.Protocol):
             sock = await self._dial(destination)
             await asyncio.get_running_loop().create_connection(lambda: connection, sock=sock)
         except OSError as error:
+            if error.errno in _OWN_FAILURES:
+                raise
             connection.connection_lost(error)
 
     async def _answer(self, number: int, function: str, *arguments: object) -> None:

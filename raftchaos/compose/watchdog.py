@@ -24,7 +24,7 @@ from typing import Final
 
 import msgspec
 
-from raftchaos.compose.docker import SLOW_COMMAND_SECONDS, Docker, DockerFailed
+from raftchaos.compose.docker import SLOW_COMMAND_SECONDS, Container, Docker, DockerFailed
 from raftchaos.compose.project import NOT_ONE_OFF, Project
 from raftchaos.compose.sidecar import LEASE_SECONDS
 from raftchaos.config import state_home
@@ -83,7 +83,7 @@ class Watchdog:
             if others := await self._docker.containers(f"{REPLACED_PROJECT_LABEL}={self._project.name}"):
                 names = " ".join(container.name.lstrip("/") for container in others)
                 raise self._conflict(f"wait for its end; if it was killed, run `docker rm --force {names}`")
-            self.save()
+            self._write_record()
             # asyncio would kill a process of its own if a second Ctrl-C ends this one first.
             self._process = spawn.start(
                 spawn.python_command("-m", __name__, str(self.folder), str(LEASE_SECONDS if has_lease else 0)),
@@ -136,7 +136,19 @@ class Watchdog:
         raise ConnectionAbortedError("the process that restores the project has ended")
 
     def save(self) -> None:
-        """Write the record to the disk. Raises `HostEnvironmentError`."""
+        """Write the record to the disk. Raises `HostEnvironmentError`, also if it has already been carried out."""
+        assert self._process.stdin is not None
+        try:
+            self._process.stdin.write(b".")
+        except BrokenPipeError:
+            # The user may have started the project meanwhile, and their volumes must not be recorded as ours.
+            raise HostEnvironmentError(
+                "the process that restores the project has ended, as it does if raftchaos is suspended",
+                hint="run the command again",
+            ) from None
+        self._write_record()
+
+    def _write_record(self) -> None:
         try:
             self.folder.mkdir(mode=0o700, exist_ok=True)
             write_atomically(self.folder / _RECORD_NAME, msgspec.json.encode(self.record))
@@ -153,12 +165,12 @@ class Watchdog:
         self.record.before_creation = None
         self.save()
 
-    async def stop_containers(self, ids: list[str]) -> None:
+    async def stop_containers(self, containers: list[Container]) -> None:
         """Stop containers of the user with their own signals and grace periods, until the project is restored."""
-        self.record.stopped = ids
+        self.record.stopped = [container.id for container in containers]
         self.record.is_stopping = True
         self.save()
-        await _apply(self._docker, ["stop"], ids)
+        await self._docker.stop(containers)
         self.record.is_stopping = False
         self.save()
 
@@ -217,7 +229,14 @@ async def _undo(docker: Docker, record: UndoRecord) -> None:
     # `--volumes` removes only the anonymous volumes that the engine has created for the container itself.
     remove_containers = ["rm", "--force", "--volumes"]
     own_label = f"{COMPOSE_PROJECT_LABEL}={record.replacement}"
-    await _apply(docker, remove_containers, await docker.labeled("container", own_label, COMPOSE_SERVICE_LABEL))
+    replacements = await docker.containers(own_label, COMPOSE_SERVICE_LABEL)
+    # A service that asks for a grace period may need it to leave the user's volumes in order.
+    await docker.stop([container for container in replacements if container.config.stop_timeout])
+    try:
+        await _apply(docker, remove_containers, [container.id for container in replacements])
+    except DockerFailed:  # Containers that have ended must not keep the originals down. They are tried again below.
+        if any(container.state.running for container in await docker.containers(own_label, COMPOSE_SERVICE_LABEL)):
+            raise
     existing = set(await docker.labeled("container", record.project_label))
     if record.is_stopping:  # The engine carries on with a stop whose client has died, and would ignore the start.
         await _apply(docker, ["stop"], existing.intersection(record.stopped))

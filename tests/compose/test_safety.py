@@ -158,3 +158,31 @@ def test_problems_are_reported_before_anything_changes(shop: ScriptedShop) -> No
     project.run(RAFTCHAOS, "doctor", peer, "--compose=shop")
     assert project.engine_state() == before
     assert shop.evaluate("'FIRST_RUN' in os.environ")
+
+
+def test_a_scan_that_was_suspended_does_not_claim_what_the_user_has_created(shop: ScriptedShop) -> None:
+    project = shop.project
+    shop.sections["volumes"] = {"data": {}}
+    shop.write(volumes=[*shop.service["volumes"], "data:/data"])
+    empty = project.engine_state()
+    client = project.folder / "docker"
+    client.write_text(f'#!/bin/bash\n[[ "$*" = *--no-start* ]] && kill -STOP $PPID\nexec {shutil.which("docker")} "$@"')
+    client.chmod(0o755)
+    scan = project.start("env", f"PATH={project.folder}:{os.environ['PATH']}", RAFTCHAOS, "scan", *shop.scan_options)
+    wait_until(lambda: project.engine_state() != empty, WAIT_SECONDS, "the project is created")
+    wait_until_restored(project, empty)
+    shop.up()
+    before = project.engine_state()
+    scan.process.send_signal(signal.SIGCONT)
+    assert scan.process.wait(WAIT_SECONDS) != 0
+    assert project.engine_state() == before
+    assert "Traceback" not in scan.log.read_text()
+
+
+def test_a_stopped_service_with_other_data_than_its_files_is_refused(shop: ScriptedShop) -> None:
+    volumes = shop.service["volumes"]
+    shop.sections["volumes"] = {"test": {}, "real": {}}
+    shop.write(volumes=[*volumes, "test:/data"])
+    shop.project.compose("create")
+    shop.write(volumes=[*volumes, "real:/data"], command=["other"])
+    assert "other values of `command`, `volumes`" in shop.project.run(RAFTCHAOS, "scan", *shop.scan_options, codes=(2,))

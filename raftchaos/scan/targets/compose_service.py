@@ -83,9 +83,13 @@ class ComposeService(LoggedProgram):
     def secrets(self) -> list[str]:
         """Return the credentials in the container's variables and command, and the project's secret files."""
         values = self.capture.copy.settings.config.environment | {"command": " ".join(self.arguments)}
-        files = (Path(secret.get("file", "")) for secret in self.capture.project.model.get("secrets", {}).values())
-        readable_files = (file for file in files if os.path.isfile(file) and os.access(file, os.R_OK))
-        return secrets_in(values) + [file.read_text(errors="replace").strip() for file in readable_files]
+        texts = []
+        for secret in self.capture.project.model.get("secrets", {}).values():
+            file = Path(secret.get("file", ""))
+            if os.path.isfile(file) and os.access(file, os.R_OK):
+                texts.append(file.read_text(errors="replace"))
+            texts.append(os.environ.get(secret.get("environment", ""), ""))
+        return secrets_in(values) + [line.strip() for text in texts for line in text.splitlines() if line.strip()]
 
     @contextlib.contextmanager
     def _stopping_scan_on_failure(self) -> Iterator[None]:
@@ -128,7 +132,9 @@ class ComposeService(LoggedProgram):
 
     async def stop(self) -> None:
         with self._stopping_scan_on_failure():
-            await self.capture.copy.stop(_STOP_GRACE_SECONDS)
+            copy = self.capture.copy
+            # A service that asks for a grace period may need it to leave the user's volumes in order.
+            await copy.stop(None if copy.settings.config.stop_timeout else _STOP_GRACE_SECONDS)
 
     async def kill(self) -> None:
         await self.signal(Signals.SIGKILL)
