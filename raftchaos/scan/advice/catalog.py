@@ -26,19 +26,31 @@ def with_advice(findings: Sequence[Finding], dependencies: Sequence[Dependency])
     advised = []
     for finding in findings:
         dependency = by_name.get(finding.dependency)
-        advice = None if dependency is None else _select_advice(finding, findings, dependency)
-        advised.append(finding if advice is None else _add_advice(finding, advice))
+        witnesses = _findings_with_stack(finding, findings)
+        advice = None if dependency is None else _select_advice(finding, witnesses, dependency)
+        advised.append(finding if advice is None else _add_advice(finding, advice, has_stack=bool(witnesses)))
     return advised
 
 
-def _add_advice(finding: Finding, advice: Advice) -> Finding:
+def _findings_with_stack(finding: Finding, findings: Sequence[Finding]) -> list[Finding]:
+    """Return the finding if it has a stack, and otherwise those whose stacks may stand in for it."""
+    if finding.details.language:
+        return [finding]
+    others = (other for other in findings if other.dependency == finding.dependency and other.details.language)
+    # Another request may make its calls with another library.
+    return [other for other in others if not finding.site.call or other.site.request == finding.site.request]
+
+
+def _add_advice(finding: Finding, advice: Advice, *, has_stack: bool) -> Finding:
     fix = f"{finding.description.fix} {advice.text} Tested with {advice.tested_with}."
     description = replace(finding.description, fix=fix)
-    return replace(finding, description=description, details=replace(finding.details, fix_code=advice.code))
+    # A handshake does not tell a blocking Python client from its asynchronous version, which needs other code.
+    code = advice.code if has_stack or advice not in python.ADVICE else ""
+    return replace(finding, description=description, details=replace(finding.details, fix_code=code))
 
 
-def _select_advice(finding: Finding, findings: Sequence[Finding], dependency: Dependency) -> Advice | None:
-    libraries = _identify_libraries(finding, findings, dependency)
+def _select_advice(finding: Finding, witnesses: Sequence[Finding], dependency: Dependency) -> Advice | None:
+    libraries = _identify_libraries(witnesses, dependency)
     wrappers = {library for library in libraries if library.hides_driver}
     for advice in CATALOG.values():
         is_relevant = advice.protocol == dependency.protocol and finding.description.problem in advice.problems
@@ -47,14 +59,8 @@ def _select_advice(finding: Finding, findings: Sequence[Finding], dependency: De
     return None
 
 
-def _identify_libraries(finding: Finding, findings: Sequence[Finding], dependency: Dependency) -> frozenset[Library]:
-    """Return the libraries in a finding's stack, or else the one that the handshake names.
-
-    A finding about a whole dependency has no stack. It takes that of the dependency's other findings if they agree.
-    """
-    witnesses = [finding]
-    if not finding.details.language:
-        witnesses = [other for other in findings if other.dependency == dependency.name and other.details.language]
+def _identify_libraries(witnesses: Sequence[Finding], dependency: Dependency) -> frozenset[Library]:
+    """Return the libraries in the stacks of findings if those agree, or else the one that the handshake names."""
     candidates = {_libraries_in_stack(witness.details, dependency.protocol) for witness in witnesses}
     if len(candidates) > 1:
         return frozenset()
@@ -78,7 +84,9 @@ def _known_libraries(language: str, protocol: str) -> set[Library]:
 def _libraries_in_stack(details: FindingDetails, protocol: str) -> frozenset[Library]:
     known = _known_libraries(details.language, protocol)
     libraries = {library for library in known if _is_among(library, details.library_modules)}
-    if all(library.hides_driver for library in libraries):
+    # A driver in C has no frames. That it is loaded proves nothing if the call goes through an unknown library.
+    is_unknown_library = bool(details.library_modules) and not libraries
+    if not is_unknown_library and all(library.hides_driver for library in libraries):
         libraries |= {library for library in known if _is_among(library, details.native_drivers)}
     return frozenset(libraries)
 

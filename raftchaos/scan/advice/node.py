@@ -49,7 +49,8 @@ ADVICE: Final = (
               try {
                 await client.query("BEGIN");
                 const result = await work(client);
-                await client.query("COMMIT");
+                const { command } = await client.query("COMMIT");
+                if (command !== "COMMIT") throw new Error("An earlier error has aborted the transaction.");
                 client.release();
                 return result;
               } catch (error) {

@@ -40,6 +40,8 @@ class WriteRepeated(Evidence, frozen=True, tag="write_repeated"):
     times_sent: Count
     has_changed_key: bool = False
     """Whether the repetition had a different idempotency key. Otherwise it had none."""
+    is_guarded: bool = False
+    """Whether the write is part of a transaction after WATCH."""
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
@@ -76,8 +78,12 @@ def _succeeds_without_reply(profile: RequestProfile, call: DistinctCall, knowled
 
 def _is_idempotent(write: Call, profile: RequestProfile) -> bool:
     """Return whether a retry changes nothing. After WATCH, it computes even a SET from the first attempt's result."""
+    return write.is_idempotent and not _is_guarded(write, profile)
+
+
+def _is_guarded(write: Call, profile: RequestProfile) -> bool:
     guarded_writes = (each for group in normal_transactions(profile) if group.is_guarded for each in group.writes)
-    return write.is_idempotent and not (write.in_transaction and call_key(write) in map(call_key, guarded_writes))
+    return write.in_transaction and call_key(write) in map(call_key, guarded_writes)
 
 
 def _is_always_idempotent(call: DistinctCall, profile: RequestProfile) -> bool:
@@ -110,7 +116,9 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
             if not surely_writes(write, profile) or _is_query_of_readers(write, knowledge):
                 judgment = MAY_BE_REPEATABLE
                 continue
-            evidence = WriteRepeated(1 + surplus, has_changed_key=bool(write.idempotency_key_digest))
+            evidence = WriteRepeated(
+                1 + surplus, has_changed_key=bool(write.idempotency_key_digest), is_guarded=_is_guarded(write, profile)
+            )
             # What a reading request writes is usually a counter or a log.
             is_reading = profile.is_concurrent and not profile.writes
             return Weakness(Severity.LOW if is_reading else Severity.HIGH, evidence, write.name)
@@ -149,7 +157,6 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     detail = "with a different idempotency key" if evidence.has_changed_key else "without an idempotency key"
     if dependency.protocol != CallProtocol.HTTP:
         detail = f"and {name} accepted it each time"
-    is_transaction = "EXEC" in finding.calls
     return Description(
         title=f"Duplicate write to {name}: {without_backticks(finding.cause)}",
         text=f"After a lost reply from {name}, {request} sent {finding.site.call} "
@@ -158,7 +165,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
             "Do not retry a write that may have succeeded, unless an idempotency key makes repeating it harmless.",
             "Create that key once, and use it in every attempt.",
         ),
-        problem=Problem.DUPLICATE_TRANSACTION if is_transaction else Problem.DUPLICATE_WRITE,
+        problem=Problem.DUPLICATE_TRANSACTION if evidence.is_guarded else Problem.DUPLICATE_WRITE,
     )
 
 
