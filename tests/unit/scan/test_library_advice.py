@@ -69,7 +69,10 @@ def test_no_check_names_a_library() -> None:
 @pytest.mark.parametrize(
     ("protocol", "handshake", "details", "name"),
     [
-        ("redis", "redis-py 8.2.1", FindingDetails(), "redis-py"),
+        ("redis", "redis-py 8.2.1", FindingDetails(), None),
+        ("redis", "redis-py 8.2.1", stack("Python", "redis.client"), "redis-py"),
+        ("redis", "ioredis 6.2.0", FindingDetails(), "ioredis"),
+        ("postgresql", "", stack("Python", "pg8000.core"), None),
         ("redis", "redis-py 8.2.1", stack("Python", "redis.asyncio.client"), "redis-py-async"),
         ("http", "python-requests/2", stack("Python", "httpx._client"), "httpx"),
         ("http", "node", stack("JavaScript", "knex"), "fetch"),
