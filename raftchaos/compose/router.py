@@ -219,7 +219,7 @@ class Router:
     async def _find_container(self, host: str) -> Container | None:
         async with self._refresh_lock:
             is_known = host in self._containers or host in self._foreign_addresses
-        if self._is_nearby(host) and not is_known:
+        if not is_known and self._is_nearby(host):
             await self._read_containers()
             self._foreign_addresses.add(host)
         return self._containers.get(host)
