@@ -11,7 +11,7 @@ from typing import Final
 from raftchaos.model.calls import CallOutcome
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.scan.cases import Gap, ScanStopped
-from raftchaos.scan.history.requests import History, Recovery
+from raftchaos.scan.history.requests import History, Recovery, Response
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS, brief_delay, outage
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import RequestProfile
@@ -300,15 +300,15 @@ class TrialRunner:
                 lambda: all(map(self._tracer.has_affected_traffic, faults)), profile.patience_seconds
             )
             await self._saturation.grow(trial, profile, waiting, start_send)
-            bystanders = [
-                sends.start(self._requests[name], _bystander_timeout(self._knowledge.profiles[name], self._knowledge))
-                for name in trial.bystanders
-            ]
-            await sends.wait(bystanders, math.inf)
+            responses = await self._send_bystanders(trial, sends)
+            if len(waiting) > CONCURRENT_REQUESTS and not all(response.outcome.is_good for response in responses):
+                # Accepting hundreds of requests can keep a busy machine occupied, whereas a full pool stays full.
+                later_responses = await self._send_bystanders(trial, sends)
+                if not any(send.has_ended for send in waiting[:CONCURRENT_REQUESTS]):
+                    responses = later_responses
             await self._tracer.revert_all()
             await sends.wait(waiting, timeout)
             response = waiting[0].response()
-        responses = tuple(send.response() for send in bystanders)
         return History(
             trial,
             response.outcome,
@@ -319,6 +319,14 @@ class TrialRunner:
             sent_at=waiting[0].sent_at,
             reported_calls=self._tracer.affected_calls(),
         )
+
+    async def _send_bystanders(self, trial: Trial, sends: Sends) -> tuple[Response, ...]:
+        bystanders = [
+            sends.start(self._requests[name], _bystander_timeout(self._knowledge.profiles[name], self._knowledge))
+            for name in trial.bystanders
+        ]
+        await sends.wait(bystanders, math.inf)
+        return tuple(send.response() for send in bystanders)
 
 
 def _bystander_timeout(profile: RequestProfile, knowledge: Knowledge) -> float:

@@ -184,3 +184,28 @@ async def test_the_last_of_several_writes_with_one_name_loses_its_reply_too(depe
     checks = select_checks(Check, only=["duplicate_write"]).checks
     result = await engine_for(dependencies, [Endpoint("POST /orders", order, writes=True)], checks=checks).run()
     assert fingerprints(result) == {"duplicate_write:a:POST /items"}
+
+
+@pytest.mark.parametrize(("blocked_seconds", "expected"), [(1.4, set()), (60.0, {"isolation:a"})])
+async def test_a_brief_overload_is_no_lack_of_isolation(
+    dependencies: Dependencies, blocked_seconds: float, expected: set[str]
+) -> None:
+    clock = asyncio.get_running_loop().time
+    slots = asyncio.Semaphore(20)
+    overloaded_at = 0.0
+
+    async def report() -> int:
+        nonlocal overloaded_at
+        overloaded_at = clock()
+        async with slots:
+            return 200 if await dependencies.call("a", timeout=None) else 503
+
+    async def status() -> int:
+        if slots.locked():
+            await asyncio.sleep(overloaded_at + blocked_seconds - clock())
+        return 200
+
+    endpoints = [Endpoint("GET /report", report), Endpoint("GET /status", status)]
+    settings = ScanSettings(timeout_seconds=1.2, recovery_seconds=2.0)
+    checks = select_checks(Check, only=["isolation"]).checks
+    assert fingerprints(await engine_for(dependencies, endpoints, settings=settings, checks=checks).run()) == expected
