@@ -79,18 +79,17 @@ class DetailCollector:
         timeline, normal_timeline = self._workload.timelines(history)
         lines = self._logs.lines(history.trial.key)
         location: list[SourceLine | None] = []
+        logged_trace: list[SourceLine] = []
         caller = None
         if self._inspector is not None and self._inspector.can_locate:
             caller = find_caller(stacks, self._inspector.command_words)
-            site = history.trial.site
-            # Around a start or a stop, and in the background, a logged trace may belong to any other work.
-            if caller is None and timeline and site.request and not site.event:
-                logged = map(self._inspector.source_line, logged_frames(lines))
-                location = [line for line in logged if line is not None and not os.path.isabs(line.file)]
-            elif caller is not None:
+            if caller is not None:
                 location = list(map(self._inspector.source_line, caller.frames))
+            logged = map(self._inspector.source_line, logged_frames(lines))
+            logged_trace = [line for line in logged if line is not None and not os.path.isabs(line.file)]
         return FindingDetails(
             location=self._shown_location(location),
+            logged_trace=self._shown_location(logged_trace),
             library_modules=library_modules(stacks, caller),
             language=language_of(stacks),
             native_drivers=self._native_drivers,

@@ -193,6 +193,7 @@ class Engine:
         planned_count = finished_count + len(self._agenda.pending)
         self._on_event(TrialStarted(first.site, self._agenda.planners_of(first), finished_count, planned_count))
         try:
+            await self._workload.prepare_batch(batch)
             self._collector.note_output(())
             histories = await self._workload.run(batch)
             await self._workload.tracer.verify()

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 from urllib.parse import parse_qsl
 
+from msgspec.structs import replace
+
+from raftchaos.core.ports.scan import ScanSession
 from raftchaos.model.http_requests import parse_json_body
-from raftchaos.scan.evidence.redaction import secrets_in
+from raftchaos.model.scan.trials import Trace, TrialFault
+from raftchaos.scan.evidence.redaction import Redactor, secrets_in
 from raftchaos.scan.plan import ScanPlan
 from raftchaos.scan.workloads.http.sources import DeclaredRequest
 
@@ -46,3 +50,41 @@ def _named_texts(data: object, name: str = "") -> Iterator[tuple[str, str]]:
     elif isinstance(data, list):
         for item in data:
             yield from _named_texts(item, name)
+
+
+class MaskingSession:
+    """A `ScanSession` whose trace has no known secret in the path of a call, or in the name of a client.
+
+    These names end up in findings, fingerprints and cases. The faults that select a call get its real name back.
+    """
+
+    def __init__(self, session: ScanSession, secrets: Iterable[str]) -> None:
+        self._session = session
+        # A short secret is often a word such as the service's name, which would make the paths unreadable.
+        self._redactor = Redactor(secret for secret in secrets if len(secret) >= _MIN_VALUE_LENGTH)
+        self._real_names: dict[str, str] = {}
+
+    async def exchange(self, faults: Sequence[TrialFault]) -> Trace:
+        trace = await self._session.exchange([self._with_real_names(fault) for fault in faults])
+        calls = (
+            replace(call, name=self._mask(call.name), previous_name=self._mask(call.previous_name))
+            for call in trace.calls
+        )
+        clients = (replace(client, library=self._redactor.known_secrets(client.library)) for client in trace.clients)
+        return replace(trace, calls=tuple(calls), clients=tuple(clients))
+
+    def _mask(self, name: str) -> str:
+        if "/" not in name or (masked := self._redactor.known_secrets(name)) == name:
+            return name
+        while self._real_names.setdefault(masked, name) != name:  # Two calls may differ only in their secrets.
+            masked += "'"
+        return masked
+
+    def _with_real_names(self, fault: TrialFault) -> TrialFault:
+        if "call" not in fault.parameters:
+            return fault
+        selector = {
+            key: self._real_names.get(value, value) if key in ("name", "after") else value
+            for key, value in fault.parameters["call"].items()
+        }
+        return replace(fault, parameters={**fault.parameters, "call": selector})

@@ -56,7 +56,7 @@ from raftchaos.scan.replay import Replay
 from raftchaos.scan.report.summary import build_scan_report
 from raftchaos.scan.report.wording import describe_outcome
 from raftchaos.scan.results import ScannedRequest, ScanResult, SkippedRequest
-from raftchaos.scan.secrets import known_secrets
+from raftchaos.scan.secrets import MaskingSession, known_secrets
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.targets.compose_service import ComposeService, RelayedSession, ScannedProgram
 from raftchaos.scan.targets.container_inspector import ContainerInspector
@@ -198,7 +198,7 @@ class Scan:
             )
             await stack.enter_async_context(session)
             self.task_id = session.task_id
-            named_session = NamedSession(session, self._proxies, self._created_at)
+            named_session = MaskingSession(NamedSession(session, self._proxies, self._created_at), self._secrets())
             trial_session = named_session if self._compose is None else RelayedSession(named_session, self._compose)
             if plan.worker is None:
                 service = self._select_requests(await self._prepare(command))
@@ -298,10 +298,13 @@ class Scan:
         )
 
     def _collector(self, workload: RequestWorkload | JobWorkload) -> DetailCollector:
+        return DetailCollector(workload, self._inspector, self._secrets())
+
+    def _secrets(self) -> list[str]:
         secrets = known_secrets(self._plan, self._declared)
         if self._compose is not None:
             secrets += self._compose.secrets()
-        return DetailCollector(workload, self._inspector, secrets)
+        return secrets
 
     async def _run_engine(self, session: ScanSession, engine: Engine | ServicePhases) -> ScanResult:
         """Run the trials and finish the task. If this is cancelled, the findings so far are stored all the same."""

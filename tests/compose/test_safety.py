@@ -169,7 +169,7 @@ def test_a_scan_that_was_suspended_does_not_claim_what_the_user_has_created(shop
     client.write_text(f'#!/bin/bash\n[[ "$*" = *--no-start* ]] && kill -STOP $PPID\nexec {shutil.which("docker")} "$@"')
     client.chmod(0o755)
     scan = project.start("env", f"PATH={project.folder}:{os.environ['PATH']}", RAFTCHAOS, "scan", *shop.scan_options)
-    wait_until(lambda: project.engine_state() != empty, WAIT_SECONDS, "the project is created")
+    wait_until(lambda: list(project.folder.rglob("undo.json")), WAIT_SECONDS, "the undo record is written")
     wait_until_restored(project, empty)
     shop.up()
     before = project.engine_state()

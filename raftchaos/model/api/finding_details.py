@@ -36,6 +36,8 @@ class FindingDetails(ApiObject, frozen=True):
 
     location: tuple[SourceLine, ...] = ()
     """The line that makes the call, followed by its callers."""
+    logged_trace: tuple[SourceLine, ...] = ()
+    """The user's lines in a stack trace that the service logged. They may handle the error, and not make the call."""
     library_modules: tuple[str, ...] = ()
     """The modules, packages or classes through which that line makes the call, the outermost first."""
     language: str = ""

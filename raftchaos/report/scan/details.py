@@ -16,7 +16,7 @@ def detail_lines(details: FindingDetails, earlier: Sequence[FindingDetails] = ()
     Args:
         earlier: The details of the numbered findings above this one, whose normal timelines are not repeated.
     """
-    lines = location_lines(details.location)
+    lines = location_lines(details)
     if details.timeline:
         lines += ["With the fault:", *_timeline_lines(details.timeline)]
     earlier_timelines = [other.normal_timeline for other in earlier]
@@ -33,11 +33,11 @@ def fix_code_lines(details: FindingDetails) -> list[str]:
     return ["", *lines] if lines else []
 
 
-def location_lines(location: Sequence[SourceLine]) -> list[str]:
-    """Return the line that makes the call with its code, and the positions of its callers."""
-    if not location:
-        return []
-    innermost, *callers = location
+def location_lines(details: FindingDetails) -> list[str]:
+    """Return the line that makes the call with its code, and the positions of its callers, or else a logged trace."""
+    if not details.location:
+        return [f"In a logged stack trace: {_position(line)} | {line.text}" for line in details.logged_trace]
+    innermost, *callers = details.location
     code = f"  {innermost.line:>5} | {innermost.text}"
     return [_position(innermost), code, *(f"  called from {_position(caller)}" for caller in callers)]
 

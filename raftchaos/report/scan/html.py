@@ -49,8 +49,8 @@ def _finding_item(finding: ReportedFinding) -> Markup:
 
 
 def _details(details: FindingDetails) -> Iterable[Markup]:
-    if details.location:
-        yield tag("pre", "\n".join(location_lines(details.location)))
+    if details.location or details.logged_trace:
+        yield tag("pre", "\n".join(location_lines(details)))
     timelines = {"With the fault": details.timeline, "Normally": details.normal_timeline}
     names = (event.dependency for events in timelines.values() for event in events)
     if dependencies := list(dict.fromkeys(filter(None, names))):

@@ -16,6 +16,7 @@ from raftchaos.scan.results import Dependency, Finding
 
 ADVICE_BY_LANGUAGE: Final = {"Python": python.ADVICE, "JavaScript": node.ADVICE, "Java": java.ADVICE}
 CATALOG: Final = {advice.name: advice for pieces in ADVICE_BY_LANGUAGE.values() for advice in pieces}
+_HOW_TO_APPLY: Final = "Keep your other settings, import the library, and replace names in capitals by your values."
 _SQL_PROTOCOLS: Final = (CallProtocol.POSTGRESQL, CallProtocol.MYSQL)
 """An ORM is recognized with both, even if it has advice for only one."""
 
@@ -43,9 +44,9 @@ def _findings_with_stack(finding: Finding, findings: Sequence[Finding]) -> list[
 
 def _add_advice(finding: Finding, advice: Advice, *, has_stack: bool) -> Finding:
     fix = f"{finding.description.fix} {advice.text} Tested with {advice.tested_with}."
-    description = replace(finding.description, fix=fix)
     # A handshake does not tell a blocking Python client from its asynchronous version, which needs other code.
     code = advice.code if has_stack or advice not in python.ADVICE else ""
+    description = replace(finding.description, fix=f"{fix} {_HOW_TO_APPLY}" if code else fix)
     return replace(finding, description=description, details=replace(finding.details, fix_code=code))
 
 

@@ -271,6 +271,8 @@ ADVICE: Final = (
               enableOfflineQueue: false,
               reconnectOnError: (error) => error.message.startsWith("READONLY"),
             });
+            // Await this before the first command.
+            const ready = new Promise((resolve) => redis.once("ready", resolve));
             """
         ),
     ),

@@ -356,7 +356,7 @@ ADVICE: Final = (
             from redis.retry import Retry
 
             client = redis.Redis(
-                REDIS_HOST, REDIS_PORT,
+                **REDIS_SETTINGS,
                 socket_timeout=TIMEOUT_SECONDS, socket_connect_timeout=TIMEOUT_SECONDS,
                 retry=Retry(NoBackoff(), 0), retry_on_error=[redis.ReadOnlyError],
             )
@@ -375,7 +375,7 @@ ADVICE: Final = (
             from redis.asyncio.retry import Retry
 
             client = redis.asyncio.Redis(
-                host=REDIS_HOST, port=REDIS_PORT,
+                **REDIS_SETTINGS,
                 socket_timeout=TIMEOUT_SECONDS, socket_connect_timeout=TIMEOUT_SECONDS,
                 retry=Retry(NoBackoff(), 0), retry_on_error=[redis.ReadOnlyError],
             )

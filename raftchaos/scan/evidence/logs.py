@@ -15,7 +15,7 @@ _MAX_LINE_LENGTH: Final = 4_000
 _SHOWN_LINES: Final = 2
 _COLOR: Final = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
 _WORD_WITH_DIGIT: Final = re.compile(r"\b(?=[\w-]*\d)[\w-]+")
-_TIMESTAMP: Final = re.compile(r"^\[?(\d{4}[-/]\d\d[-/]\d\d[T ])?\d\d:\d\d:\d\d[\d.,:+Z-]*\]?[\s|]*")
+_TIMESTAMP: Final = re.compile(r"^\[?(\d{4}[-/]\d\d[-/]\d\d[T ])?\d\d:\d\d:\d\d[\d.,:+Z-]*( [+-]\d{4})?\]?[\s|]*")
 _TRACE_LINE: Final = re.compile(r"\s|Traceback|During handling|The above exception|\(Background on|\W*$")
 _EXCEPTION: Final = re.compile(r"(Error|Exception|panic)\w*:")
 _EXCEPTION_REPR: Final = re.compile(r"(Error)\('([^' ]* [^']*)'\)$")

@@ -37,6 +37,8 @@ _VALUES: Final = (
 _LOGGED_VALUES: Final = (
     (re.compile(rf"(?i)({_CREDENTIAL_WORD}[\w-]{{0,20}}(?<!error)(?<!exception)\s*[=:]\s*).*"), rf"\1{_MASK}"),
     (re.compile(r"(?i)\b((?:params|parameters|values|args|headers)\b\s*[=:(\[{]).*"), rf"\1{_MASK}"),
+    (re.compile(r"(\bSQL: |Command # \d+ \().*"), rf"\1{_MASK}"),  # Laravel and redis-py quote no values there.
+    (re.compile(r"(?<=\w\?)\w\S*|(?<=LIKE)'.*"), _MASK),
     # A word before a dot is a module, such as psycopg2.
     (re.compile(r"(?i)(?<![\w+-])(?=[\w+-]*\d)(?=[\w+-]*[a-z])(?:[\w+-]{16,}|[\w+-]{7,}+(?!\.[a-z]))"), _MASK),
 )

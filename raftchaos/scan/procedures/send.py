@@ -68,7 +68,7 @@ class TrialRunner:
         # A grace period means that the trial reproduces later failures, which have used up the pool's connections.
         breaks_pool = trial.stage is Stage.OUTAGE or trial.preparation is Preparation.RECONNECT
         is_first_outage = trial.stage is Stage.OUTAGE and trial.dependency not in self._filled_pools
-        if is_first_outage or (breaks_pool and grace_seconds):
+        if is_first_outage or (breaks_pool and (grace_seconds or self._knowledge.is_replay)):
             await self._fill_pool(trial)
         await self._begin([trial])
         if trial.procedure is Procedure.SATURATE:

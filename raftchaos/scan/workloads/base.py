@@ -81,6 +81,9 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
 
     # ---- Running
 
+    async def prepare_batch(self, batch: Sequence[TrialT]) -> None:
+        """Take the steps before trials during which the target's output is no evidence."""
+
     @abstractmethod
     async def run(self, batch: Sequence[TrialT]) -> Sequence[HistoryT]:
         """Carry out trials, and return their histories. A trial that gets none is offered again.

@@ -74,6 +74,10 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
         verifier = self._service.verifier
         return 2 if verifier is None or verifier.latest.is_good else 1  # A second history would replace the evidence.
 
+    async def prepare_batch(self, batch: Sequence[DeploymentTrial]) -> None:
+        if batch[0].site.event == DeploymentEvent.START:
+            await self._start.prepare()
+
     async def run(self, batch: Sequence[DeploymentTrial]) -> Sequence[DeploymentHistory]:
         (trial,) = batch
         history = await self._run(trial, 0.0)
@@ -129,4 +133,6 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
 
     def timelines(self, history: DeploymentHistory) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
         trial = history.trial
+        if trial.site.event == DeploymentEvent.START:  # Its timeline ends with a normal start.
+            return self._timelines[trial.key], ()
         return self._timelines[trial.key], normal_timeline(self._service.knowledge.profiles[trial.request])

@@ -51,6 +51,9 @@ _COLD_TRIALS_SECONDS: Final = 15.0
 """The time for each dependency's trials that need a restart. A framework makes dozens of calls in its first request."""
 _REPEATED_FAILURES_SECONDS: Final = 3.0
 """The time for each dependency after which no further call is made to fail many times."""
+_REPLAYED_OUTAGES: Final = 5
+_REPLAYED_OUTAGES_SECONDS: Final = 10.0
+"""A scan has an outage for each request. A replay repeats its only one within these limits, if later requests fail."""
 _BACKGROUND_CALL: Final = NotApplicable("background_call", "the check tests the calls of requests")
 _MAX_LISTED_CALLS: Final = 50
 _UNREACHABLE_CALLS: Final = {Occurrence.SOMETIMES: Gap.COLD_CALL, Occurrence.UNCERTAIN: Gap.UNATTRIBUTED_CALL}
@@ -257,11 +260,20 @@ class RequestWorkload(Workload[Check, Trial, History]):
             trial = replace(trial, needs_outcome=False)
         started_at = now()
         history = await self._runner.run(trial)
+        if self._knowledge.is_replay and trial.stage is Stage.OUTAGE and history.recovery.failed_requests:
+            history = await self._worst_recovery(history, started_at + _REPLAYED_OUTAGES_SECONDS)
         if trial.preparation is Preparation.RESTART:
             self._cold_trial_seconds[trial.dependency] += now() - started_at
         if trial.procedure is Procedure.FAIL_REPEATEDLY:
             self._repeated_failure_seconds[trial.dependency] += history.seconds + history.recovery.seconds
         return history
+
+    async def _worst_recovery(self, first: History, deadline: float) -> History:
+        """Repeat an outage, since it is a matter of chance how many broken connections background work uses up."""
+        histories = [first]
+        while len(histories) < _REPLAYED_OUTAGES and histories[-1].recovery.is_complete and now() < deadline:
+            histories.append(await self._runner.run(first.trial))
+        return max(histories, key=lambda each: (not each.recovery.is_complete, each.recovery.failed_requests))
 
     def _has_hung_in_outage(self, dependency: str) -> bool:
         outages = (past for past in self._knowledge.past.values() if past.trial.stage is Stage.OUTAGE)

@@ -65,6 +65,9 @@ def test_a_logged_stack_trace_has_frames(line: str) -> None:
 @pytest.mark.parametrize(
     "line",
     [
+        "(Connection: pgsql, SQL: select * from t where code = hidden)",
+        "Command # 1 (SET name hidden) of pipeline caused error",
+        "GET /items?hidden failed",
         "cannot reach postgresql://shop:a@hidden@db/shop",
         "GET /cart?code=hidden failed",
         "Authorization: Bearer hidden",

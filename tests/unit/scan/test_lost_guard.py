@@ -39,7 +39,7 @@ def test_a_new_connection_must_watch_again(retry, expected):
     assert judged(lost_guard.CHECK, DEPOSIT, history) == expected
 
 
-@pytest.mark.parametrize(("value", "expected"), [("2", duplicate_write.WriteRepeated(2)), ("1", None)])
+@pytest.mark.parametrize(("value", "expected"), [("2", duplicate_write.WriteRepeated(2, is_guarded=True)), ("1", None)])
 def test_a_repeated_transaction_counts_only_if_it_stores_another_value(value, expected):
     history = interrupted(DEPOSIT, guarded(1, **RESET) + guarded(2, value), good(), fault="lose_reply")
     assert judged(duplicate_write.CHECK, DEPOSIT, history) == expected

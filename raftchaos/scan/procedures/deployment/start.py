@@ -45,14 +45,18 @@ class StartProcedure:
         self._volatile: set[tuple[str, str]] = set()
         """The request and the path of each value that a normal start has changed."""
 
+    async def prepare(self) -> None:
+        """Note the normal responses if the service is working, and stop it."""
+        if not self._service.needs_start:
+            await self._sample_normal_responses()
+        self._service.needs_start = True
+        await self._target.stop()
+
     async def run(self, trial: DeploymentTrial, grace_seconds: float) -> StartHistory:
         """Run a trial, and give the service `grace_seconds` more for whatever would be a weakness."""
         service = self._service
         dependency = trial.site.dependency
-        if not service.needs_start:
-            await self._sample_normal_responses()
-        service.needs_start = True
-        await self._target.stop()
+        await self.prepare()
         self._tracer.forget()
         await self._tracer.inject([TrialFault("connection_refused", dependency, "connection_refused")])
         started_at = now()

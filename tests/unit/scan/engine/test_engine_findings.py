@@ -17,6 +17,7 @@ from raftchaos.scan.check import Check
 from raftchaos.scan.engine import Engine
 from raftchaos.scan.procedures.learn import Period, WarmUp
 from raftchaos.scan.registry import load_check_file, select_checks
+from raftchaos.scan.secrets import MaskingSession
 from raftchaos.scan.settings import ScanSettings
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from tests.support.scanned_services import (
@@ -209,3 +210,14 @@ async def test_a_brief_overload_is_no_lack_of_isolation(
     settings = ScanSettings(timeout_seconds=1.2, recovery_seconds=2.0)
     checks = select_checks(Check, only=["isolation"]).checks
     assert fingerprints(await engine_for(dependencies, endpoints, settings=settings, checks=checks).run()) == expected
+
+
+async def test_a_secret_in_the_path_of_a_call_appears_nowhere_in_the_result(dependencies: Dependencies) -> None:
+    async def notify() -> int:
+        await dependencies.call("a", query="/open-barley")
+        return 200 if await dependencies.call("a", timeout=None, query="/open-sesame") else 503
+
+    session = MaskingSession(dependencies, ["open-sesame", "open-barley"])
+    result = await engine_for(session, [Endpoint("GET /notify", notify)]).run()
+    assert result.findings[0].site.call == "POST /items/…'"
+    assert "open-" not in repr(result)

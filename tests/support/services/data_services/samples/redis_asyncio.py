@@ -1,10 +1,10 @@
 """The asynchronous client of redis-py with its defaults."""
 
 import redis.asyncio
-from serving import REDIS_HOST, REDIS_PORT, serve_async
+from serving import REDIS_SETTINGS, serve_async
 
 # begin weak
-client = redis.asyncio.Redis(host=REDIS_HOST, port=REDIS_PORT)
+client = redis.asyncio.Redis(**REDIS_SETTINGS)
 # end weak
 
 

@@ -1,10 +1,10 @@
 """redis-py with its defaults."""
 
 import redis
-from serving import REDIS_HOST, REDIS_PORT, serve
+from serving import REDIS_SETTINGS, serve
 
 # begin weak
-client = redis.Redis(REDIS_HOST, REDIS_PORT)
+client = redis.Redis(**REDIS_SETTINGS)
 # end weak
 
 

@@ -20,7 +20,7 @@ DATABASE = {
 REDIS_PORT = int(os.environ["REDIS_PORT"])
 TIMEOUT_SECONDS = 0.5
 TRANSFER = ("INSERT INTO entries VALUES (-1)", "INSERT INTO entries VALUES (1)")
-REDIS_HOST = "127.0.0.1"
+REDIS_SETTINGS = {"host": "127.0.0.1", "port": REDIS_PORT}
 DATABASE_URL = f"postgresql://shop@127.0.0.1:{DATABASE['port']}/postgres"
 MYSQL_SETTINGS = {"host": "127.0.0.1", "port": int(os.environ["MYSQL_PORT"]), "user": "root", "database": "shop"}
 CHARGES_URL = f"http://127.0.0.1:{os.environ['PAYMENTS_PORT']}/charges"
@@ -49,7 +49,7 @@ def redis_client():
     from redis.backoff import NoBackoff
     from redis.retry import Retry
 
-    return Redis(REDIS_HOST, REDIS_PORT, socket_timeout=TIMEOUT_SECONDS, retry=Retry(NoBackoff(), 0))
+    return Redis(**REDIS_SETTINGS, socket_timeout=TIMEOUT_SECONDS, retry=Retry(NoBackoff(), 0))
 
 
 class Server(ThreadingHTTPServer):
