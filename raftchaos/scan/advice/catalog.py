@@ -83,12 +83,12 @@ def _known_libraries(language: str, protocol: str) -> set[Library]:
 
 
 def _libraries_in_stack(details: FindingDetails, protocol: str) -> frozenset[Library]:
-    known = _known_libraries(details.language, protocol)
-    libraries = {library for library in known if _is_among(library, details.library_modules)}
+    candidates = _known_libraries(details.language, protocol)
+    libraries = {library for library in candidates if _is_among(library, details.library_modules)}
     # A driver in C has no frames. That it is loaded proves nothing if the call goes through an unknown library.
     is_unknown_library = bool(details.library_modules) and not libraries
     if not is_unknown_library and all(library.hides_driver for library in libraries):
-        libraries |= {library for library in known if _is_among(library, details.native_drivers)}
+        libraries |= {library for library in candidates if _is_among(library, details.native_drivers)}
     return frozenset(libraries)
 
 

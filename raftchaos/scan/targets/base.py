@@ -49,6 +49,9 @@ class ServiceTarget(Target, Lifecycle, Protocol):
     async def is_listening(self) -> bool:
         """Return whether the service accepts connections."""
 
+    def prepare_signal(self) -> None:
+        """Find the processes that get a signal. That takes too long to be done while a call is held."""
+
     async def development_server(self) -> str:
         """Return the name of the running server if it is known not to be meant for production, or an empty string."""
 

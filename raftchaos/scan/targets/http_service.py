@@ -40,6 +40,9 @@ class RestartableService:
         await self._command.start()
         self.expire_sessions()
 
+    def prepare_signal(self) -> None:
+        self._command.prepare_signal()
+
     async def signal(self, number: Signals) -> None:
         await self._command.signal(number)
 

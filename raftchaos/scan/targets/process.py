@@ -115,6 +115,9 @@ class LoggedProgram(ABC):
         self._keeps_log = True
         return self.log_file
 
+    def prepare_signal(self) -> None:  # noqa: B027 - A container needs no search.
+        """Find the processes that get a signal. That takes too long to be done while a call is held."""
+
     def clear_log(self) -> None:
         """Discard the output so far."""
         self._log.truncate(0)
@@ -182,7 +185,7 @@ class LoggedCommand(LoggedProgram):
         """The process keeps a reference to this, and reads it at each start."""
         self.adjust_environment: Callable[[Mapping[str, str]], Mapping[str, str]] = lambda environment: {}
         """Returns the variables to change in the environment of each start."""
-        self._signaled: list[psutil.Process] = []
+        self._main_processes: list[psutil.Process] = []
 
     async def _start_first_instance(self, options: ProcessOptions) -> SupervisedProcess:
         return await start_process(self.arguments, options)
@@ -219,16 +222,20 @@ class LoggedCommand(LoggedProgram):
         """Return the arguments of the command's processes."""
         return command_lines(self.processes())
 
-    async def signal(self, number: Signals) -> None:
-        """Send a signal to the main process. Wrappers are left out, because production need not have them."""
+    def prepare_signal(self) -> None:
         assert self._process is not None, "the command was started"
         roots = [process for process in self.processes() if process.pid == self._process.pid]
-        self._signaled = [main for root in roots for main in main_processes(root)]
-        _signal_all(self._signaled, number)
+        self._main_processes = [main for root in roots for main in main_processes(root)]
+
+    async def signal(self, number: Signals) -> None:
+        """Send a signal to the main process. Wrappers are left out, because production need not have them."""
+        if not any(map(is_alive, self._main_processes)):
+            self.prepare_signal()
+        _signal_all(self._main_processes, number)
 
     async def has_ended(self) -> bool:
         """Return whether the processes that got the signal have ended."""
-        return not any(map(is_alive, self._signaled))
+        return not any(map(is_alive, self._main_processes))
 
     async def stop(self) -> None:
         """Stop the command and its descendants."""

@@ -74,6 +74,7 @@ class StopProcedure:
             )
         await self._service.ensure_working(trial.request)
         development_server = await self._target.development_server()
+        self._target.prepare_signal()
         grace_seconds = self._settings.stop_grace_seconds
         self._tracer.forget()
         async with Sends(self._tracer) as sends:
@@ -124,8 +125,13 @@ class StopProcedure:
         is_waiting = is_held and not send.has_ended
         if is_waiting and sends_signal:
             await self._signal()
+        signaled_at = now()
         await sends.wait([send], max(release_at - now(), hold_seconds / 2))
         await tracer.revert_all()
+        # A client that has given up before the signal arrived responds whether or not its shutdown is graceful.
+        has_given_up = all((each.ended_at or math.inf) < signaled_at for each in tracer.calls_affected_by(fault))
+        if sends_signal and has_given_up and send.response().outcome.status is not None:
+            return None
         return send if is_waiting else None
 
     async def _signal(self) -> None:
@@ -144,6 +150,7 @@ class StopProcedure:
         if work is None:
             return DeploymentHistory(trial=trial, gap=Gap.NO_LATER_WRITE)
         development_server = await self._target.development_server()
+        self._target.prepare_signal()
         tracer.forget()
         sent_at = now()
         outcome = await self._service.send(trial.request)
