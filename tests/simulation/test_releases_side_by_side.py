@@ -83,7 +83,7 @@ def drain(cluster: Cluster) -> Any:
 def test_a_new_user_command_is_refused_until_all_peers_are_upgraded(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(c.DrainNode, "since", NEW)
+    monkeypatch.setattr(c.DrainNode, "min_release", NEW)
     refused = drain(cluster)
     assert isinstance(refused, Refused)
     assert f"drainNode needs release {NEW}" in refused.message
@@ -96,7 +96,7 @@ def test_a_new_user_command_is_refused_until_all_peers_are_upgraded(
 def test_a_new_leader_command_waits_until_all_peers_are_upgraded(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(c.PlanRuns, "since", NEW)
+    monkeypatch.setattr(c.PlanRuns, "min_release", NEW)
     orchestration = parse("t1", ["parallel", "burn:0.5"])
     assert call_leader(cluster, peer_on(cluster).services.submit("t1", orchestration)).result["ok"]
     cluster.world.run(cluster.world.now + 3)
@@ -108,7 +108,7 @@ def test_a_new_leader_command_waits_until_all_peers_are_upgraded(
 
 
 def test_a_downgraded_peer_stops_before_its_state_diverges(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(c.DrainNode, "since", NEW)
+    monkeypatch.setattr(c.DrainNode, "min_release", NEW)
     upgrade(cluster)
     drain(cluster)
     until(cluster, lambda: all(peer.state.state.nodes["n2"].drained for peer in cluster.peers()))

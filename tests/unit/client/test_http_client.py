@@ -100,8 +100,8 @@ async def test_a_removal_succeeds_even_if_its_response_was_lost() -> None:
 
 def test_every_session_is_made_in_one_place() -> None:
     """`aiohttp.ClientSession` and `aiohttp.request` retry requests on their own."""
-    # The sample shops stand in for other people's services, so they use libraries with their usual behavior.
-    foreign_folders = {"node_modules", "sample_shops"}
+    # The samples stand in for other people's services, so they use libraries with their usual behavior.
+    foreign_folders = {"node_modules", "sample_shops", "samples"}
     folders = ("raftchaos", "cli", "tests", "benchmarks", "examples", "grafana")
     call_sites = [
         f"{path.relative_to(ROOT)}:{node.lineno}"
