@@ -172,17 +172,17 @@ def measure_locating(language: str) -> dict[str, float]:
     """Measure one round, and exit unless both scans have the same findings."""
     seconds = []
     fingerprints = []
-    for options in (["--no-locations"], []):
-        with (
-            tempfile.TemporaryDirectory() as folder,
-            running_dependencies(Path(folder)) as ports,
-            running_peer(Path(folder)) as peer,
-        ):
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        running_dependencies(Path(folder)) as ports,
+        running_peer(Path(folder)) as peer,
+    ):
+        for options in (["--no-locations"], []):
             shop = shop_command(language, ports, repaired=False)
             started_at = time.monotonic()
             result = run_scan(peer, *options, *shop.url_options(SHOPS[language].requests), "--", *shop.arguments)
             seconds.append(time.monotonic() - started_at)
-        fingerprints.append({finding.fingerprint for finding in result.findings})
+            fingerprints.append({finding.fingerprint for finding in result.findings})
     if difference := fingerprints[0] ^ fingerprints[1]:
         raise SystemExit(f"Expected the same findings in both scans, but only one has {sorted(difference)}.")
     return {
