@@ -54,7 +54,7 @@ def test_the_demonstration(tmp_path: Path) -> None:
     )  # It takes 42 s when idle. A busy machine starts its processes late.
     assert summary["seconds"] <= elapsed
 
-    assert {finding["check"] for finding in summary["scan"]["findings"]} == {"timeout", "duplicate_write"}
+    assert {finding["check"] for finding in summary["scan"]["findings"]} == {"timeout", "duplicate_write", "late_write"}
     assert (summary["task"]["status"], summary["task"]["verdict"]) == ("completed", "passed")
     assert [calls["use"] for calls in summary["task"]["service"]["dependencyCalls"]] == ["used"]
     assert summary["firstTask"]["verdict"] == "failed"
