@@ -111,7 +111,7 @@ test-system-timing: $(READY)
 verdicts: $(READY)
 	$(BIN)/python -m tests.system.verdicts --times 2 --jobs $(or $(JOBS),10) $(WORDS)
 
-# docs/applications.md describes this suite. The first run installs the applications into build/applications/cache.
+# docs/explanations/applications.md describes this suite. The first run installs the applications into build/applications/cache.
 applications: $(READY)
 	$(BIN)/python -m tests.applications $(if $(JOBS),--jobs $(JOBS)) $(if $(BUSY),--busy $(BUSY)) $(WORDS)
 
@@ -128,11 +128,11 @@ scans: $(READY)
 data-scans: $(READY)
 	$(BIN)/python -m tests.applications.data_scans --runs $(or $(RUNS),1) --jobs $(or $(JOBS),3) $(WORDS)
 
-# docs/advice.md lists the advice and its samples.
+# docs/reference/advice.md lists the advice and its samples.
 advice: $(READY)
 	$(BIN)/python -m tests.applications.advice --jobs $(or $(JOBS),2) $(WORDS)
 
-# docs/how-to/job-queues.md has the results. The first run installs the queues into build/applications/cache.
+# docs/guides/job-queues.md has the results. The first run installs the queues into build/applications/cache.
 job-queues: $(READY)
 	$(BIN)/python -m tests.applications.job_queues $(if $(JOBS),--jobs $(JOBS)) $(WORDS)
 

@@ -80,7 +80,7 @@ async def _measure(folder: Path, rounds: int) -> None:
 
 
 def main() -> None:
-    """Print the table for docs/performance.md."""
+    """Print the table for docs/explanations/performance.md."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=3)
     with tempfile.TemporaryDirectory() as folder:

@@ -25,7 +25,7 @@ def add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
         for title, links in re.findall(r"^## (.*)\n\n((?:- .*\n)+)", source[0], re.MULTILINE):
             pages = "\n".join(re.findall(r"\]\((.*)\.md\)", links))
             source[0] += f"\n```{{toctree}}\n:hidden:\n:caption: {title}\n\n{pages}\n```\n"
-    elif page == "runbooks/README":
+    elif page == "guides/runbooks/README":
         source[0] += "\n```{toctree}\n:hidden:\n:glob:\n\n*\n```\n"
 
 

@@ -1,4 +1,4 @@
-# What a ChaosEngine of Litmus says, in our words. docs/migrating.md lists more equivalents.
+# What a ChaosEngine of Litmus says, in our words. docs/guides/migrating.md lists more equivalents.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: from-litmus, namespace: shop}

@@ -1,4 +1,4 @@
-# What docs/kubernetes.md runs first: one of the pods behind a service of Kubernetes is cut off for twenty seconds.
+# What docs/guides/kubernetes.md runs first: one of the pods behind a service of Kubernetes is cut off for twenty seconds.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: one-pod-cut-off, namespace: shop}

@@ -23,7 +23,7 @@ To read the code, follow an experiment through these packages:
 - `probes` checks the service, and `report` presents the outcome.
 - `peer` wires these parts into a running process, and `cli` is the command line.
 
-`docs/architecture.md` describes the design, and `docs/style.md` is the glossary.
+`docs/explanations/architecture.md` describes the design, and `docs/reference/glossary.md` is the glossary.
 """
 
 from typing import TYPE_CHECKING, Any

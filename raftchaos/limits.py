@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from typing import Final
 
-# ---- leases and node health (see docs/architecture.md)
+# ---- leases and node health (see docs/explanations/architecture.md)
 
 PING_INTERVAL: Final = 0.5
 """The time between two pings with which a node renews its lease."""

@@ -21,7 +21,7 @@ jobs:
         shell: bash
     steps:
       - uses: actions/checkout@v4
-      - name: Start Grafana with the files where docs/dashboards.md puts them
+      - name: Start Grafana with the files where docs/guides/dashboards.md puts them
         run: >-
           docker run --detach --name grafana --publish 127.0.0.1:3000:3000
           --volume "$PWD/grafana/provisioning/dashboards:/etc/grafana/provisioning/dashboards:ro"

@@ -17,7 +17,7 @@ def command() -> None:
 
 @command.command("export")
 @click.argument("folder", metavar="DIR", type=click.Path(file_okay=False, path_type=Path))
-@click.option("--runbooks", metavar="URL", help="URL of the pages in docs/runbooks, for links in the alerts.")
+@click.option("--runbooks", metavar="URL", help="URL of the pages in docs/guides/runbooks, for links in the alerts.")
 @output_option
 def export_command(folder: Path, runbooks: str | None, output: str) -> None:
     """Export the dashboards, their provisioning, and the Prometheus scrape configuration and rules to DIR.

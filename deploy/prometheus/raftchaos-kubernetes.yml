@@ -1,5 +1,5 @@
 # Scrapes what `kubectl apply -k deploy/kubernetes/production` starts. It asks the voters by the names that their
-# certificates have. Give it the cluster's CA and a token (docs/dashboards.md), and let its service account list pods.
+# certificates have. Give it the cluster's CA and a token (docs/guides/dashboards.md), and let its service account list pods.
 global:
   scrape_interval: 5s
   evaluation_interval: 5s

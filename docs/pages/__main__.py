@@ -20,13 +20,13 @@ ROOT: Final = Path(__file__).parents[2]
 def generated() -> dict[str, str]:
     """Return the text of each generated file, by its path in the repository."""
     return {
-        "docs/advice.md": advice_page(),
-        "docs/api.md": api_page((ROOT / "docs/api.md").read_text()),
-        "docs/experiments.md": experiments_page(),
-        "docs/faults.md": faults_page(),
-        "docs/metrics.md": metrics_page(),
-        "docs/probes.md": probes_page(),
-        "docs/statuses.md": statuses_page(),
+        "docs/reference/advice.md": advice_page(),
+        "docs/reference/api.md": api_page((ROOT / "docs/reference/api.md").read_text()),
+        "docs/reference/experiments.md": experiments_page(),
+        "docs/reference/faults.md": faults_page(),
+        "docs/reference/metrics.md": metrics_page(),
+        "docs/reference/probes.md": probes_page(),
+        "docs/reference/statuses.md": statuses_page(),
         "deploy/kubernetes/crds/raftchaos.yaml": as_yaml(build_crds()),
     }
 

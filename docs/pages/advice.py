@@ -1,4 +1,4 @@
-"""Generate docs/advice.md from the catalog of advice and its samples."""
+"""Generate docs/reference/advice.md from the catalog of advice and its samples."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ _INTRODUCTION = """\
 
 This page is generated (`make pages`); do not edit it.
 
-A [scan](scan.md) prints this code if it recognizes the library in the stack of a call, or in its handshake. For other
-libraries, it states the principle. Names in capitals stand for your own values. Choose a timeout above your slowest
-normal call, and below a third of the scan's `--timeout`, since a request may wait for a ping and a connection as well.
-psycopg2 is recognized only on Linux, and not in a container.
+A [scan](../guides/scan.md) prints this code if it recognizes the library in the stack of a call, or in its handshake.
+For other libraries, it states the principle. Names in capitals stand for your own values. Choose a timeout above your
+slowest normal call, and below a third of the scan's `--timeout`, since a request may wait for a ping and a connection
+as well. psycopg2 is recognized only on Linux, and not in a container.
 
 `make advice` tests each fix on the version that is named here. It scans a sample in
 `tests/support/services/data_services/samples`, expects the findings, and pastes in the code from the report. A second
 full scan must report neither those findings nor a new one. The samples for MySQL run on MariaDB.
-[Job queues](how-to/job-queues.md) have a page of their own.
+[Job queues](../guides/job-queues.md) have a page of their own.
 
 <!-- fmt:off -->"""
 

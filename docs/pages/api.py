@@ -1,4 +1,4 @@
-"""Generate the table of routes in docs/api.md. The rest of that page is written by hand."""
+"""Generate the table of routes in docs/reference/api.md. The rest of that page is written by hand."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Generate docs/experiments.md, the reference of the experiment documents with examples."""
+"""Generate docs/reference/experiments.md, the reference of the experiment documents with examples."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ spec:
     _Section(
         "targetPods",
         "Selects Kubernetes pods instead of nodes, for the whole experiment or for one step. They are chosen when the "
-        "experiment is submitted; `--dry-run` shows them. See [kubernetes.md](kubernetes.md#faults-in-pods).",
+        "experiment is submitted; `--dry-run` shows them. See [kubernetes.md](../guides/kubernetes.md#faults-in-pods).",
         TargetPods,
         """\
 apiVersion: raftchaos.io/v1
@@ -177,7 +177,7 @@ spec:
         "time a request was due, so that stalls are not hidden. `raftchaos analytics` shows the requests as the "
         "endpoint `load NAME`. Link-local addresses are refused unless the peer runs with `--probe-link-local`. "
         "Headers, body and credentials are hidden in API responses, but stored in the cluster's log "
-        "([security.md](security.md)).",
+        "([security.md](../guides/security.md)).",
         Load,
         """\
 apiVersion: raftchaos.io/v1
@@ -245,7 +245,7 @@ spec:
         "Each job records its ID when it is done. `audit.read` says where: a URL that lists all IDs in one response, "
         "or one of the fields below. The format does not matter, but each occurrence of an ID counts as one "
         "completion. IDs of earlier runs are ignored. A file may be rotated by renaming it. Commands run in the "
-        "peer's `--plugins` folder, as their owner and with [few environment variables](security.md). The "
+        "peer's `--plugins` folder, as their owner and with [few environment variables](../guides/security.md). The "
         "node that sends the load runs the commands and reads the file, so on a cluster, name that node in `from`.\n\n"
         "No fault begins before a job is done, which must happen within 30 s. Some workers strand jobs only when they "
         "are busy, so set `audit.backlog` and let each job take a moment. Connect the producer directly to the queue "
@@ -263,7 +263,7 @@ spec:
         "or one node exceeds 50 000 jobs |\n\n"
         "The producer gets one job at a time. A job whose reply takes longer than `timeoutSeconds` counts as a failed "
         "request, but is tracked all the same. Between two steps, only the probes of `steadyState` wait for a "
-        "recovery. [In pytest](pytest.md#jobs), functions take the place of the commands.",
+        "recovery. [In pytest](../guides/pytest.md#jobs), functions take the place of the commands.",
         CompletionSource,
         """\
 apiVersion: raftchaos.io/v1

@@ -1,4 +1,4 @@
-"""Generate docs/faults.md, the catalog of faults."""
+"""Generate docs/reference/faults.md, the catalog of faults."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Generate docs/metrics.md: the catalog of metrics, with the panels and rules that use each."""
+"""Generate docs/reference/metrics.md: the catalog of metrics, with the panels and rules that use each."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Generate docs/probes.md, which describes the steady state and each type of probe."""
+"""Generate docs/reference/probes.md, which describes the steady state and each type of probe."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ nothing.
 Probes do not follow redirects. They open a new connection for each request, and read only the first MiB of a body or
 file. They cannot reach link-local addresses, where clouds serve credentials, unless the peer runs with
 `--probe-link-local`. Headers, bodies and credentials are hidden in API responses, but they are stored in the cluster's
-log, so use a read-only token ([security](security.md)).
+log, so use a read-only token ([security](../guides/security.md)).
 
 ## What counts as a good response
 
@@ -136,7 +136,7 @@ def probes_page() -> str:
     """Return the text of the page."""
     spec = TEMPLATES["steady-state"].partition("  steadyState:\n")
     example_spec = f"spec:\n{spec[1]}{spec[2].partition('  steps:')[0]}".replace(
-        "docs/probes.md lists the types", "see below"
+        "docs/reference/probes.md lists the types", "see below"
     )
     lines = [HEAD.format(example=example_spec), *render_field_table(document_fields(Probe))]
     for name in PROBES:

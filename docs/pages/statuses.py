@@ -1,4 +1,4 @@
-"""Generate docs/statuses.md: state diagrams of tasks and runs, from the state machine's transition tables."""
+"""Generate docs/reference/statuses.md: state diagrams of tasks and runs, from the state machine's transition tables."""
 
 from __future__ import annotations
 

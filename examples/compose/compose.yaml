@@ -1,4 +1,4 @@
-# An ordinary project, which knows nothing of raftchaos. docs/how-to/docker-compose.md scans it.
+# An ordinary project, which knows nothing of raftchaos. docs/guides/docker-compose.md scans it.
 services:
   shop:
     image: python:3.13-slim

@@ -37,7 +37,7 @@ def selector(metric: str, /, **labels: str) -> str:
 
 
 def cluster(metric: str, /, **labels: str) -> str:
-    """Select a cluster-wide metric (see docs/metrics.md) once per scrape job instead of once per peer.
+    """Select a cluster-wide metric (see docs/reference/metrics.md) once per scrape job instead of once per peer.
 
     Only the peers with the highest applied index count, because a partitioned peer still reports old values.
     """

@@ -13,5 +13,5 @@ deterministic, the copies stay identical, a new leader continues where the old o
 - `stats` has the histograms and counters that are used to measure traffic.
 - `ports` defines the interfaces through which the other components of a peer call one another.
 
-`DESIGN.md` gives the reasons for the design, and `docs/style.md` defines the terms.
+`DESIGN.md` gives the reasons for the design, and `docs/reference/glossary.md` defines the terms.
 """

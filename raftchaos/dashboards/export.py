@@ -15,7 +15,7 @@ FOLDERS: Final = ("dashboards", "provisioning", "prometheus")
 FILE_SUFFIXES: Final = frozenset({".json", ".yaml", ".yml"})
 _SAFE_URL: Final = re.compile(r"https?://[A-Za-z0-9._~:/?#@!$&()*+,;=%\[\]-]+")
 """A URL that needs no escaping in a JSON string or in an unquoted YAML scalar."""
-DEFAULT_RUNBOOKS_URL: Final = "https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks"
+DEFAULT_RUNBOOKS_URL: Final = "https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks"
 """The base URL of the runbook links in the bundled files. `export` can replace it with another URL."""
 
 
@@ -23,7 +23,7 @@ def export(folder: Path, runbooks: str = DEFAULT_RUNBOOKS_URL) -> list[Path]:
     """Write all bundled files to `folder` and return their paths. Existing files are replaced atomically.
 
     Args:
-        runbooks: The URL at which `docs/runbooks/*.md` can be read. Alerts and dashboards link to it.
+        runbooks: The URL at which `docs/guides/runbooks/*.md` can be read. Alerts and dashboards link to it.
 
     Raises:
         UsageError: The URL is invalid, or the folder cannot be written.

@@ -155,7 +155,7 @@ def _render_fault_section(
         tls_note = ", and on TLS only if the proxy terminates it" if fault.protocol == "http" else ""
         lines.append(f"- works on {fault.protocol} streams{tls_note}")
     if fault.parameters.supports_pods:
-        lines.append("- can target [Kubernetes pods](kubernetes.md#faults-in-pods)")
+        lines.append("- can target [Kubernetes pods](../guides/kubernetes.md#faults-in-pods)")
     own_fields = [field for field in document_fields(fault.parameters) if field.key not in TIMING_PARAMETERS]
     lines += ["", *render_field_table(own_fields)] if own_fields else ["", "No parameters of its own."]
     for field in own_fields:

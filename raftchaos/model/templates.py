@@ -146,7 +146,7 @@ spec:
       type: traffic
       expect: {maxErrorRate: 0.01}
     - name: checkout answers
-      type: http                  # docs/probes.md lists the types
+      type: http                  # docs/reference/probes.md lists the types
       parameters: {url: "http://127.0.0.1:8080/checkout"}
       expect:
         status: 200

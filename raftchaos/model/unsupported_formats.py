@@ -1,7 +1,7 @@
 """Detection of experiment files that were written for other tools and that raftchaos can neither run nor import.
 
 The commands `raftchaos validate` and `raftchaos import` reject such a file, and refer the user to the table of
-equivalent raftchaos features in docs/migrating.md.
+equivalent raftchaos features in docs/guides/migrating.md.
 """
 
 from __future__ import annotations
@@ -28,4 +28,4 @@ def unsupported_tool(document: Mapping[str, Any]) -> str | None:
 
 def migration_advice(tool: str) -> str:
     """Return the sentence that tells users how to proceed with a file of this tool."""
-    return f"{tool} files cannot be imported, but docs/migrating.md lists the equivalents"
+    return f"{tool} files cannot be imported, but docs/guides/migrating.md lists the equivalents"

@@ -155,7 +155,11 @@ def _check_sandbox() -> Check:
         return Check("sandbox", "ok", ", ".join(errors_by_mechanism))
     affected = ("full isolation of probes, hooks, loads and notifiers",)
     return Check(
-        "sandbox", "limited", f"without {', '.join(missing_mechanisms)}", affected, "docs/security.md, The sandbox"
+        "sandbox",
+        "limited",
+        f"without {', '.join(missing_mechanisms)}",
+        affected,
+        "docs/guides/security.md, The sandbox",
     )
 
 

@@ -62,7 +62,7 @@ async def resolve_pods(orchestration: ResolvedOrchestration, nodes: Mapping[str,
     try:
         server = Kubernetes(in_cluster_url())
     except UsageError:
-        peer_names = ", ".join(peer_by_kubernetes_node.values()) or "there is none, see docs/kubernetes.md"
+        peer_names = ", ".join(peer_by_kubernetes_node.values()) or "there is none, see docs/guides/kubernetes.md"
         raise Refused(
             "this peer does not run in Kubernetes, so it cannot look up pods",
             hint=f"use a peer in Kubernetes (--peer): {peer_names}",

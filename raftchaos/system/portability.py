@@ -1,8 +1,8 @@
 """The Linux-only calls that a proxy experiment needs, each with a fallback for other POSIX systems.
 
 On Linux the Linux call is always used, and its errors are raised: a fallback is never chosen silently. Features that
-have no fallback, such as host faults, capture and the sandbox, test `IS_LINUX` themselves. docs/platforms.md lists what
-differs for users.
+have no fallback, such as host faults, capture and the sandbox, test `IS_LINUX` themselves. docs/reference/platforms.md
+lists what differs for users.
 
 Short commands and the reaper import this module, so psutil and tempfile are imported only when a fallback runs.
 """

@@ -15,5 +15,5 @@ starts the peer, and stops it after the last test process has disconnected.
 - `shared_peer` connects a test process to the keeper.
 - `__main__` is the keeper.
 
-The fixture itself is registered in `raftchaos.pytest_plugin` and documented in docs/pytest.md.
+The fixture itself is registered in `raftchaos.pytest_plugin` and documented in docs/guides/pytest.md.
 """

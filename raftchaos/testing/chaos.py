@@ -74,7 +74,8 @@ class Chaos(FaultInjector):
     ) -> Iterator[CapturedCommand]:
         """Run a program for the duration of the block, with a proxy in front of each local server that it connects to.
 
-        The program needs no changes; see docs/capture.md. The block's end stops it with all of its descendants.
+        The program needs no changes; see docs/explanations/capture.md. The block's end stops it with all of its
+        descendants.
 
         Args:
             hosts: Further destinations that get a proxy, as HOST or HOST:PORT.

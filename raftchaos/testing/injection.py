@@ -91,8 +91,8 @@ class FaultInjector:
     ) -> Iterator[Fault]:
         """Inject a fault on this machine for the duration of the block.
 
-        docs/faults.md lists the types and their parameters. A fault that affects nothing causes an `NoEffectWarning`
-        warning, with `warning_stack_level` as its `stacklevel`.
+        docs/reference/faults.md lists the types and their parameters. A fault that affects nothing causes an
+        `NoEffectWarning` warning, with `warning_stack_level` as its `stacklevel`.
 
         Raises:
             InvalidDocument: The parameters are invalid.
@@ -156,8 +156,8 @@ class FaultInjector:
 class Proxy:
     """A proxy in front of a service, with a method for each proxy fault, such as `latency(latency_ms=300)`.
 
-    Each method takes the parameters that docs/faults.md lists for its fault, but spelled in snake_case. If a parameter
-    is a mapping, its keys keep their camelCase spelling.
+    Each method takes the parameters that docs/reference/faults.md lists for its fault, but spelled in snake_case. If a
+    parameter is a mapping, its keys keep their camelCase spelling.
     """
 
     def __init__(self, injector: FaultInjector, name: str, address: str, label: str) -> None:

@@ -1,4 +1,4 @@
-"""Scan the workers of examples/workers, and check what docs/how-to/job-queues.md says about them.
+"""Scan the workers of examples/workers, and check what docs/guides/job-queues.md says about them.
 
 Each case is scanned with the queue's default settings, which must leave jobs undone, and with the tuned ones, which
 must pass if there is a fix. The counts of each scan must equal those of the files that the producer and the jobs
@@ -235,7 +235,7 @@ def main() -> int:
             right_count = sum(future.result() for future in checks)
         except Interrupted:
             return 1
-    print(f"{right_count} of {len(checks)} scans agree with docs/how-to/job-queues.md and with the files.")
+    print(f"{right_count} of {len(checks)} scans agree with docs/guides/job-queues.md and with the files.")
     return 0 if right_count == len(checks) else 1
 
 

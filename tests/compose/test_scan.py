@@ -37,7 +37,7 @@ for line in sys.stdin:
 
 
 def test_an_ordinary_user_follows_the_guide(project: ComposeProject) -> None:
-    (command,) = shell_commands(read_page("how-to/docker-compose"))
+    (command,) = shell_commands(read_page("guides/docker-compose"))
     _, *arguments = shlex.split(command)
     for name in ("compose.yaml", "shop.py"):
         shutil.copy(REPOSITORY_ROOT / "examples/compose" / name, project.folder)

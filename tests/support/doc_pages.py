@@ -8,7 +8,7 @@ from tests.support.paths import REPOSITORY_ROOT
 
 
 def read_page(name: str) -> str:
-    """Return the text of a documentation page, such as `how-to/redis`."""
+    """Return the text of a documentation page, such as `guides/redis`."""
     return (REPOSITORY_ROOT / "docs" / f"{name}.md").read_text(encoding="utf-8")
 
 

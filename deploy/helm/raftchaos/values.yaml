@@ -1,4 +1,4 @@
-# The image of your registry; see docs/kubernetes.md.
+# The image of your registry; see docs/guides/kubernetes.md.
 image: raftchaos:0.1.0
 
 # Peers that vote. One is enough to try it; three survive the loss of one.

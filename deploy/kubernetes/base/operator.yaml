@@ -1,4 +1,4 @@
-# The operator: experiments applied to Kubernetes are run by the peers. See docs/kubernetes.md.
+# The operator: experiments applied to Kubernetes are run by the peers. See docs/guides/kubernetes.md.
 apiVersion: v1
 kind: Service
 metadata: {name: raftchaos-operator, namespace: raftchaos}

@@ -1,5 +1,5 @@
 # A peer on every node, with the right to do everything there: it injects faults into pods and into the node itself. It
-# joins the cluster of ../base as an observer. Apply it only where you may break things; see docs/kubernetes.md.
+# joins the cluster of ../base as an observer. Apply it only where you may break things; see docs/guides/kubernetes.md.
 apiVersion: v1
 kind: Namespace
 metadata:

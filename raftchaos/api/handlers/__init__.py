@@ -3,7 +3,7 @@
 A handler is a coroutine function that takes a `Context` and a request, and returns a response or raises a
 `RaftchaosError`. `raftchaos.api.routes` assigns each handler a path and a required role, so callers are authorized
 before the handler runs. The first paragraph of a handler's docstring is published in the OpenAPI document and in
-`docs/api.md`, and is therefore written for users of the API.
+`docs/reference/api.md`, and is therefore written for users of the API.
 
 - `queries` reads the status, nodes, tasks, proxies, faults, audit trail, metrics and health.
 - `mutations` submits and controls tasks, changes the membership and the proxies, and handles emergency stops.

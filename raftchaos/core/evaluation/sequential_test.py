@@ -7,7 +7,7 @@ positive expected return, so the capital is an *e-value*: the probability that i
 (Ville's inequality; Ville, "Étude critique de la notion de collectif", 1939).
 
 The test may therefore be evaluated every second, for hours, without raising the rate of false alarms.
-`docs/performance.md` has the measured rates of false alarms and the times to detection.
+`docs/explanations/performance.md` has the measured rates of false alarms and the times to detection.
 
 The capital is divided among several betting strategies, called *bettors*, and a *reserve* that is not bet yet. A
 *block* is a group of consecutive seconds. `SequentialBreachTest` describes the strategies.

@@ -105,7 +105,7 @@ def _check_live_runs(state: ClusterState) -> Iterator[str]:
 
 
 def _check_blast_radius(state: ClusterState) -> Iterator[str]:
-    """Check the limits on simultaneous faults (guarantees G5 and G7 of `docs/guarantees.md`).
+    """Check the limits on simultaneous faults (guarantees G5 and G7 of `docs/explanations/guarantees.md`).
 
     A sequential task has faults on at most one node. No two runs inject the same fault into one target. The number of
     affected nodes and pods in the whole cluster stays within each task's limits. A task's limits are checked only while

@@ -647,7 +647,7 @@ def no_quorum_hint(status: ReplicaStatus) -> Hint:
     if status.quorum.recovering:
         return (
             f"start {_unreachable_voters(status)} "
-            "(if its data is lost for good, see 'The majority is lost for good' in docs/operations.md)"
+            "(if its data is lost for good, see 'The majority is lost for good' in docs/guides/operations.md)"
         )
     return NoQuorum.spec.hint
 

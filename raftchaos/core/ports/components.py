@@ -218,7 +218,7 @@ class ReplicatedLog(Protocol):
 
 
 class Lease(Protocol):
-    """A read-only view of this peer's lease (see "Leases" in `docs/architecture.md`)."""
+    """A read-only view of this peer's lease (see "Leases" in `docs/explanations/architecture.md`)."""
 
     @property
     def end(self) -> float:

@@ -134,7 +134,7 @@ class PodRedirector:
                     f"the pod {pod} does not trust a raftchaos certificate for {host}, "
                     f"but the fault {self._fault_type} needs to decrypt the traffic",
                     hint=f"give the pod the init container `raftchaos proxy trust {host}` "
-                    "(docs/how-to/payment-provider.md), or use a connection-level fault, such as latency",
+                    "(docs/guides/payment-provider.md), or use a connection-level fault, such as latency",
                 )
             targets.append(_proxy_target(pod, f"{host}:{port}".removesuffix(":443")))
             self._resolved[targets[-1]] = PodPort(

@@ -29,7 +29,7 @@ class AnalyticsResponse(ApiResponse, frozen=True, kw_only=True):
 
 
 class AnomalyType(StrEnum):
-    """The six kinds of anomaly; `docs/analytics.md` defines each."""
+    """The six kinds of anomaly; `docs/reference/analytics.md` defines each."""
 
     EVENT_SPIKE = "event_spike"
     UNEXPECTED_QUIET = "unexpected_quiet"

@@ -44,7 +44,7 @@ _DELIVERY_LIMIT_FIX: Final = (
     "A quorum queue of RabbitMQ 4 deletes a message after 20 redeliveries, even if it was only prefetched. Give the "
     "queue a dead-letter exchange, or set its `x-delivery-limit` to -1."
 )
-_GUIDE: Final = "`docs/how-to/job-queues.md` has tested settings for common queues."
+_GUIDE: Final = "`docs/guides/job-queues.md` has tested settings for common queues."
 
 
 def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:

@@ -4,8 +4,8 @@ The module `metric` defines the classes that describe a metric. Each of the othe
 subject. To add a metric, declare it in the module for its subject, and compute its value in one of
 `telemetry/*_series.py`.
 
-`make pages` generates docs/metrics.md from the catalog. Tests check that this page and the output of `/metrics` both
-agree with the catalog.
+`make pages` generates docs/reference/metrics.md from the catalog. Tests check that this page and the output of
+`/metrics` both agree with the catalog.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A Kubernetes cluster of one node, in which raftchaos is installed by the commands of docs/kubernetes.md.
+"""A Kubernetes cluster of one node, in which raftchaos is installed by the commands of docs/guides/kubernetes.md.
 
 By default, the tests start their own cluster (`local_node.py`). These variables name another one, such as kind or k3d:
 
@@ -34,7 +34,7 @@ from tests.support.real_kubernetes.control_plane import missing_program_requirem
 from tests.support.real_kubernetes.kubectl import Json, Kubectl
 from tests.support.real_kubernetes.local_node import LocalNode, missing_node_requirement
 
-_GUIDE: Final = ROOT / "docs" / "kubernetes.md"
+_GUIDE: Final = ROOT / "docs" / "guides" / "kubernetes.md"
 _KUSTOMIZE_COMMAND: Final = "kubectl apply -k deploy/kubernetes/production"
 _KUBECONFIG_VARIABLE: Final = "RAFTCHAOS_TEST_KUBECONFIG"
 _IMPORT_VARIABLE: Final = "RAFTCHAOS_TEST_IMPORT_IMAGE"

@@ -112,7 +112,7 @@ def compose(tmp_path: Path) -> Iterator[Compose]:
 
 @pytest.mark.timeout(300)
 def test_the_shop_of_the_page_passes_until_it_waits_too_long(compose: Compose) -> None:
-    first, second, *lines, last = shell_commands(read_page("how-to/compose-peer"))
+    first, second, *lines, last = shell_commands(read_page("guides/compose-peer"))
     assert (first, last) == ("cd examples/compose", "docker compose down")
     assert second == "export COMPOSE_FILE=with-peer.yaml"
     outputs = [output for line in lines if (output := compose.run_command(line))]

@@ -32,7 +32,7 @@ from tests.support.services.redis_backed_service import REDIS_BACKED_SERVICE
 from tests.support.terminal import UserTerminal
 
 README = (REPOSITORY_ROOT / "README.md").read_text(encoding="utf-8")
-FIRST_STEPS = (REPOSITORY_ROOT / "docs" / "first-steps.md").read_text(encoding="utf-8")
+FIRST_STEPS = (REPOSITORY_ROOT / "docs" / "guides" / "first-steps.md").read_text(encoding="utf-8")
 MAX_COMMANDS_TO_FIRST_VERDICT = 4
 
 

@@ -93,7 +93,7 @@ def service(port: str, query: Callable[[], object], fallback_status: int) -> Ite
 
 
 def test_the_tutorial(terminal: UserTerminal) -> None:
-    text = read_page("tutorial")
+    text = read_page("tutorials/experiment")
     if not os.environ.get("RAFTCHAOS_SOAK"):
         text = text.partition("\n## How slow")[0]  # a search takes minutes
     outputs = follow_page(terminal, text)
@@ -114,7 +114,7 @@ def test_a_service_that_keeps_working_without_redis(terminal: UserTerminal, tmp_
             closing(RedisClient(int(terminal.ports["16379"]), 0.3)) as client,
             service(terminal.ports["8080"], client.ask, fallback_status=200),
         ):
-            assert "verdict passed" in follow_page(terminal, read_page("how-to/redis"))["no-cache"]
+            assert "verdict passed" in follow_page(terminal, read_page("guides/redis"))["no-cache"]
 
 
 @pytest.mark.servers
@@ -125,7 +125,7 @@ def test_a_service_that_recovers_from_a_failover_of_postgresql(terminal: UserTer
             closing(PostgresClient(int(terminal.ports["15432"]), 0.3)) as client,
             service(terminal.ports["8080"], client.ask, fallback_status=503),
         ):
-            assert "verdict passed" in follow_page(terminal, read_page("how-to/postgresql"))["failover"]
+            assert "verdict passed" in follow_page(terminal, read_page("guides/postgresql"))["failover"]
 
 
 @pytest.mark.servers
@@ -147,7 +147,7 @@ def test_a_service_that_keeps_working_while_a_redis_cluster_master_dies(
         """Limit the whole query. After an error, redis-py pauses and asks server after server for the slots."""
         executor.submit(query).result(timeout=0.4)
 
-    page = read_page("how-to/redis-cluster")
+    page = read_page("guides/redis-cluster")
     # The test moves all ports, which would hide a clash with the servers at 7000 and above, or with their cluster bus.
     ((listen, first, last),) = re.findall(r"proxy add cluster \S+:(\d+) \S+:7000 --cluster \S+:(\d+)-(\d+)", page)
     taken_ports = {port + offset for port in range(7000, 7000 + len(nodes)) for offset in (0, 10_000)}
@@ -171,7 +171,7 @@ def test_a_service_that_keeps_working_while_kafka_leaders_move(
     producer = Producer(
         {"bootstrap.servers": terminal.here("127.0.0.1:19092"), "reconnect.backoff.max.ms": 200, **KAFKA_CLIENT_OPTIONS}
     )
-    text = read_page("how-to/kafka").replace("127.0.0.1:19093-19100", spare_ports(8)[0])
+    text = read_page("guides/kafka").replace("127.0.0.1:19093-19100", spare_ports(8)[0])
     with service(terminal.ports["8080"], lambda: producer.produce("orders", b"one"), fallback_status=503):
         outputs = follow_page(terminal, text)
     assert producer.flush(30) == 0
@@ -180,12 +180,12 @@ def test_a_service_that_keeps_working_while_kafka_leaders_move(
 
 def test_a_shop_that_keeps_working_without_its_payment_provider(terminal: UserTerminal) -> None:
     # tests/system/kubernetes/pods covers that section.
-    text = read_page("how-to/payment-provider").partition("\n## In pods")[0]
+    text = read_page("guides/payment-provider").partition("\n## In pods")[0]
     assert "verdict passed" in follow_page(terminal, text)["provider"]
 
 
 def test_a_chat_that_notices_a_truncated_response(terminal: UserTerminal) -> None:
-    assert "verdict passed" in follow_page(terminal, read_page("how-to/language-model"))["stream-cut"]
+    assert "verdict passed" in follow_page(terminal, read_page("guides/language-model"))["stream-cut"]
 
 
 @pytest.mark.parametrize(
@@ -201,7 +201,7 @@ def test_nginx_with_retries(terminal: UserTerminal, tmp_path: Path, name: str, u
         upstream payments {{ {2 * f"server 127.0.0.1:{proxy} {upstream}; "} }}
         server {{ listen 127.0.0.1:{shop}; location / {{ proxy_pass http://payments; }} }}
         server {{ listen 127.0.0.1:{payments}; location / {{ return 200 "paid"; }} }}"""
-    text, _, breaker = read_page("how-to/retries").partition("\n## Does the circuit breaker")
+    text, _, breaker = read_page("guides/retries").partition("\n## Does the circuit breaker")
     if name == "circuit-breaker":  # Run only the second experiment, with the assertions of that section.
         start, _, second = text.split("\n## ")
         text = start + re.sub(r"^  assertions:.*?(?=^```)", fenced_block(breaker, "yaml"), second, flags=re.M | re.S)
@@ -236,7 +236,7 @@ def test_a_service_that_keeps_working_without_a_container(terminal: UserTerminal
             response.read(1000)
 
     wait_until(lambda: query() is None, 20, "the container answers")
-    text = read_page("how-to/container").replace(
+    text = read_page("guides/container").replace(
         "shop-database", f'"{container.name[:12]}"'
     )  # The name is quoted because it may look like a number.
     with service(terminal.ports["8080"], query, fallback_status=200):

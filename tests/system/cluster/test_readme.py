@@ -41,7 +41,7 @@ def test_the_readme_s_cluster_forms_and_can_be_scraped(terminal: UserTerminal) -
 
 @pytest.mark.timeout(400)  # The page has twelve commands, and each is slow on a busy machine.
 def test_three_peers_on_one_machine(terminal: UserTerminal) -> None:
-    text = page_section(read_page("cluster"), "Three peers on one machine")
+    text = page_section(read_page("guides/cluster"), "Three peers on one machine")
     (terminal.folder / "experiment.yaml").write_text(fenced_block(text, "yaml"))
     outputs: dict[str, str] = {}
     traffic: Sampler | None = None
@@ -91,14 +91,16 @@ def test_three_peers_on_one_machine(terminal: UserTerminal) -> None:
 
 def test_the_templates_that_are_named(terminal: UserTerminal) -> None:
     for template in ("steady-state", "parallel", "sequential", "leader-assigned", "peer-to-peer"):
-        assert f"`{template}`" in read_page("running")
+        assert f"`{template}`" in read_page("guides/running")
         assert "document" in terminal.type(f"raftchaos template {template} | raftchaos validate -")
 
 
 def test_the_settings_of_a_peer(terminal: UserTerminal) -> None:
     """The documented config file is accepted. Only its data directory is overridden, as a test may not write there."""
     (terminal.folder / "peer.yaml").write_text(
-        terminal.here(re.findall(r"^```yaml\n(name: .*?)^```", read_page("cluster"), re.MULTILINE | re.DOTALL)[0])
+        terminal.here(
+            re.findall(r"^```yaml\n(name: .*?)^```", read_page("guides/cluster"), re.MULTILINE | re.DOTALL)[0]
+        )
     )
     terminal.start("raftchaos peer --config peer.yaml --data-dir data")
     address = terminal.here("127.0.0.1:7480")
@@ -108,7 +110,7 @@ def test_the_settings_of_a_peer(terminal: UserTerminal) -> None:
 
 
 def test_the_python_of_the_documentation(terminal: UserTerminal) -> None:
-    (terminal.folder / "snippet.py").write_text(fenced_block(read_page("python"), "python"))
+    (terminal.folder / "snippet.py").write_text(fenced_block(read_page("guides/python"), "python"))
     assert terminal.type("python3 snippet.py").split() == ["completed", "inconclusive"]
     assert not terminal.processes()
 

@@ -1,4 +1,4 @@
-"""Tests a rolling restart under running tasks, with the commands of docs/operations.md."""
+"""Tests a rolling restart under running tasks, with the commands of docs/guides/operations.md."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ import pytest
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage
 from tests.support.processes.http_traffic import Upstream
 
-PAGE = Path(__file__).parents[3] / "docs" / "operations.md"
+PAGE = Path(__file__).parents[3] / "docs" / "guides" / "operations.md"
 RESTART = "systemctl restart raftchaos"
 
 

@@ -60,7 +60,7 @@ def test_an_unsupported_format_is_refused_with_a_link_to_the_equivalents(
     assert result.code == 2
     message = " ".join(result.err.split())
     assert f"{tool} files cannot be imported" in message
-    assert "docs/migrating.md" in message
+    assert "docs/guides/migrating.md" in message
     assert "raftchaos init" in message
 
 
@@ -70,4 +70,4 @@ def test_an_unsupported_document_among_others_is_reported(raftchaos: Callable[..
     result = raftchaos("import", str(file))
     assert result.code == 4
     assert "scenario: pod_kill" in result.out
-    assert "docs/migrating.md" in result.err
+    assert "docs/guides/migrating.md" in result.err

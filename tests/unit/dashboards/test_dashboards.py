@@ -29,7 +29,7 @@ def test_a_dashboard_passes_the_lint_rules(name: str, rule: lint.Rule) -> None:
 
 
 def test_links_to_runbooks_resolve() -> None:
-    runbooks = Path(__file__).parents[3] / "docs" / "runbooks"
+    runbooks = Path(__file__).parents[3] / "docs" / "guides" / "runbooks"
     for document in DOCUMENTS.values():
         runbook_names = [link["url"].rpartition("/")[2] for link in document["links"] if link["title"] == "Runbooks"]
         assert runbook_names

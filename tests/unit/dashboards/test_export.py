@@ -83,9 +83,9 @@ def test_an_unwritable_folder_is_reported(tmp_path: Path, capsys: pytest.Capture
 def test_every_alert_has_a_runbook_a_severity_and_a_summary() -> None:
     rules = yaml.safe_load((PROJECT / "deploy" / "prometheus" / "rules" / "raftchaos-alerts.yml").read_text())
     alerts = [rule for group in rules["groups"] for rule in group["rules"]]
-    pages = {file.name for file in (PROJECT / "docs" / "runbooks").glob("*.md")} - {"README.md"}
+    pages = {file.name for file in (PROJECT / "docs" / "guides" / "runbooks").glob("*.md")} - {"README.md"}
     assert {alert["annotations"]["runbook_url"].removeprefix(f"{DEFAULT_RUNBOOKS_URL}/") for alert in alerts} == pages
     assert all(alert["labels"]["severity"] in ("critical", "warning") for alert in alerts)
     assert all(alert["annotations"]["summary"].endswith(".") for alert in alerts)
-    table = (PROJECT / "docs" / "runbooks" / "README.md").read_text()
+    table = (PROJECT / "docs" / "guides" / "runbooks" / "README.md").read_text()
     assert all(f"| {alert['alert']} | {alert['labels']['severity']} |" in table for alert in alerts)

@@ -17,7 +17,7 @@ def test_a_generated_file_is_up_to_date(path: str) -> None:
 
 def test_every_fault_is_documented_with_every_parameter() -> None:
     for fault in FAULTS.values():
-        section = GENERATED["docs/faults.md"].partition(f"\n## {fault.type}\n")[2].partition("\n## ")[0]
+        section = GENERATED["docs/reference/faults.md"].partition(f"\n## {fault.type}\n")[2].partition("\n## ")[0]
         assert fault.kind in section
         for name in set(fault.parameters.field_names()) - {"pulse", "every"}:
             assert f"| {name} |" in section

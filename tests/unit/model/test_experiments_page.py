@@ -1,4 +1,4 @@
-"""Tests that the examples in docs/experiments.md are valid experiments."""
+"""Tests that the examples in docs/reference/experiments.md are valid experiments."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from raftchaos.model.loader import load_documents, resolve
 
-PAGE = Path(__file__).parents[3] / "docs" / "experiments.md"
+PAGE = Path(__file__).parents[3] / "docs" / "reference" / "experiments.md"
 EXAMPLES = re.findall(r"```yaml\n(.*?)```", PAGE.read_text(), re.DOTALL)
 
 

@@ -1,4 +1,4 @@
-"""Runs the examples of docs/how-to/login.md against a shop that rotates its session cookie with every response."""
+"""Runs the examples of docs/guides/login.md against a shop that rotates its session cookie with every response."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from raftchaos.probes.runner import create_prober
 from tests.support.doc_pages import read_page
 from tests.support.documents import resolve_experiment
 
-EXPERIMENT, TOKEN_LOGIN, SEQUENCE = re.findall(r"```yaml\n(.*?)```", read_page("how-to/login"), re.DOTALL)
+EXPERIMENT, TOKEN_LOGIN, SEQUENCE = re.findall(r"```yaml\n(.*?)```", read_page("guides/login"), re.DOTALL)
 CREDENTIALS = {"user": "alice", "password": "the password"}
 
 
