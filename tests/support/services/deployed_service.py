@@ -25,6 +25,7 @@ _SHORT_TIMEOUT_SECONDS = 0.4
 _IDLE_SECONDS = 0.45
 _WORK_SECONDS = 1.0
 _RETRY_SECONDS = 0.2
+_HEARTBEAT_SECONDS = 5.0
 
 
 class Service:
@@ -43,7 +44,7 @@ class Service:
     async def start(self) -> None:
         while not self.currency:
             try:
-                if self.mode != "abandons-work":
+                if not self.mode.startswith("abandons-work"):
                     await self.load()
             except RedisError:
                 if self.mode == "strict":
@@ -100,6 +101,12 @@ class Service:
         await asyncio.sleep(_WORK_SECONDS)
         await self.redis.srem("running", name)
 
+    async def send_heartbeats(self) -> None:
+        while True:
+            with contextlib.suppress(RedisError):
+                await self.redis.hset("instances", "web", "alive")
+            await asyncio.sleep(_HEARTBEAT_SECONDS)
+
     async def finished(self) -> object:
         if await self.redis.scard("running"):
             raise web.HTTPConflict
@@ -116,6 +123,8 @@ class Service:
 async def main(port: int, redis_port: int, mode: str) -> None:
     service = Service(redis_port, mode)
     await service.start()
+    if mode == "abandons-work-with-heartbeat":
+        service.tasks.append(asyncio.create_task(service.send_heartbeats()))
     stopping = asyncio.Event()
     if not mode.startswith("no-handler"):
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopping.set)
@@ -128,7 +137,7 @@ async def main(port: int, redis_port: int, mode: str) -> None:
     await runner.cleanup()
     if mode == "never-ends":
         await asyncio.Event().wait()
-    if mode != "abandons-work":
+    if not mode.startswith("abandons-work"):
         await asyncio.gather(*service.tasks, return_exceptions=True)
 
 

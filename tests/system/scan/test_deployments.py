@@ -70,6 +70,11 @@ def test_a_service_may_exit_or_wait_without_a_required_dependency(scan: ScanServ
     assert [case.check for case in scan(mode, ["/settings", "/stock"], "--check=startup").passed] == ["startup"]
 
 
+def test_a_slow_heartbeat_does_not_count_as_finished_work(scan: ScanService) -> None:
+    result = scan("abandons-work-with-heartbeat", ["POST /exports"], "--check=accepted_work", "--check=wrong_status")
+    assert {case.check for case in result.passed} == {"wrong_status"}
+
+
 def test_a_failover_meets_a_pool_that_closes_idle_connections(scan: ScanService) -> None:
     (finding,) = scan("sound", ["PUT /notes"], "--check=failover").findings
     assert scan("sound", ["PUT /notes"], f"--replay={finding.replay}").has_replayed_finding

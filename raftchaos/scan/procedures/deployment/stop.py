@@ -37,6 +37,8 @@ class _AcceptedWork(NamedTuple):
     """The time from the response to the last write."""
     heartbeats: Collection[tuple[str, str]]
     """The destinations of the periodic writes, which do not belong to the work."""
+    possible_heartbeats: Collection[tuple[str, str]]
+    """The destinations that slow work may write, but a slow heartbeat too. They support no pass and no finding."""
 
     def is_finished_by(self, writes: Sequence[Call]) -> bool:
         """Return whether the last write is among these as often as usual."""
@@ -165,11 +167,12 @@ class StopProcedure:
         await tracer.refresh()
         resources = set(map(resource_of, work.writes))
 
+        def written_destinations() -> set[tuple[str, str]]:
+            writes = (write for write in self._writes_since(signaled_at) if resource_of(write) in resources)
+            return set(map(_destination, writes)).difference(work.heartbeats)
+
         def was_written() -> bool:
-            return any(
-                resource_of(write) in resources and _destination(write) not in work.heartbeats
-                for write in self._writes_since(signaled_at)
-            )
+            return bool(written_destinations().difference(work.possible_heartbeats))
 
         if not was_written():
             if work.is_finished_by(self._writes_since(sent_at)):
@@ -182,7 +185,7 @@ class StopProcedure:
             trial=trial,
             last_write=work.writes[-1].name,
             was_written=was_written(),
-            was_looked_up=not resources.isdisjoint(map(resource_of, later_calls)),
+            was_looked_up=bool(written_destinations() or resources.intersection(map(resource_of, later_calls))),
             waited_seconds=now() - restarted_at,
             development_server=development_server,
         )
@@ -196,20 +199,33 @@ class StopProcedure:
         """Send a request, and return its writes, or None if none follows the response."""
         await self._service.ensure_working(name)
         work_seconds = min(_MAX_WORK_SECONDS, self._settings.recovery_seconds)
-        await self._tracer.watch(work_seconds)  # The work of earlier sends ends meanwhile.
+        first_sent_at = now()
+        await self._service.send(name)
+        await self._tracer.watch(work_seconds)  # The work of earlier sends ends meanwhile, too.
+        after_each_send = self._destinations_since(first_sent_at)
         sent_at = now()
         await self._service.send(name)
         responded_at = now()
         await self._tracer.watch(work_seconds)
-        heartbeats = set(map(_destination, self._writes_since(responded_at)))
+        after_each_send &= self._destinations_since(sent_at)
+        work_ended_at = now()
+        heartbeats = self._destinations_since(responded_at)
+        idle_seconds = work_seconds if heartbeats else 0.0
         for _ in range(_IDLE_PERIODS):
             idle_since = now()
-            await self._tracer.watch(work_seconds if heartbeats else 0.0)
-            heartbeats &= set(map(_destination, self._writes_since(idle_since)))
+            await self._tracer.watch(idle_seconds)
+            heartbeats &= self._destinations_since(idle_since)
         writes = [write for write in self._writes_since(sent_at) if _destination(write) not in heartbeats]
         if not writes or writes[-1].started_at <= responded_at:
             return None
-        return _AcceptedWork(writes, writes[-1].started_at - responded_at, heartbeats)
+        # A periodic write that falls into both periods after the sends must also fall into the idle ones.
+        certain = after_each_send - self._destinations_since(work_ended_at)
+        certain |= {_destination(write) for write in writes if write.started_at <= responded_at}
+        possible_heartbeats = self._destinations_since(first_sent_at) - certain
+        return _AcceptedWork(writes, writes[-1].started_at - responded_at, heartbeats, possible_heartbeats)
+
+    def _destinations_since(self, start: float) -> set[tuple[str, str]]:
+        return set(map(_destination, self._writes_since(start)))
 
     def _writes_since(self, start: float) -> list[Call]:
         """Return the stored writes, without those whose names suggest that they may be lost."""
