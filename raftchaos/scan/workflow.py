@@ -36,6 +36,7 @@ from raftchaos.scan.check import Check, DeploymentCheck, JobCheck
 from raftchaos.scan.dependencies import DependencyProxies, NamedSession, select_proxies
 from raftchaos.scan.details import DetailCollector
 from raftchaos.scan.engine import Engine
+from raftchaos.scan.evidence.redaction import Redactor
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.phases import ServicePhases
 from raftchaos.scan.plan import (
@@ -185,6 +186,8 @@ class Scan:
             raise self._no_dependency_error(None)
         async with contextlib.AsyncExitStack() as stack:
             command = await self._open_program(client, stack)
+            if command is not None:
+                command.redactor = Redactor(self._secrets())
             plan = self._plan
             configured = [proxy for proxy in proxies if not proxy.temporary or proxy in selected]
             self._proxies = DependencyProxies(configured, selected, command)

@@ -17,6 +17,7 @@ import psutil
 from raftchaos.capture.process import ProcessOptions, SupervisedProcess, start_process
 from raftchaos.capture.unavailable import CaptureUnavailable
 from raftchaos.client import Client
+from raftchaos.scan.evidence.redaction import Redactor, secrets_in
 from raftchaos.scan.plan import CaptureSkipped, ScanNotice, ScanPlan
 from raftchaos.scan.targets.process_tree import command_lines, is_alive, main_processes
 from raftchaos.scan.workloads.http import readiness
@@ -73,6 +74,8 @@ class LoggedProgram(ABC):
         self.arguments = tuple(arguments)
         self.subject = subject
         """The words by which messages refer to it."""
+        self.redactor = Redactor(secrets_in({**os.environ, "command": " ".join(arguments)}))
+        """Masks the output that errors quote, since those end up in the logs of CI."""
         self._read_offset = 0
         self._keeps_log = False
         self._cleanup = contextlib.AsyncExitStack()
@@ -132,7 +135,9 @@ class LoggedProgram(ABC):
     def describe_output(self) -> str:
         """Return a clause for an error message that quotes the end of the output. A longer log is kept."""
         start = max(0, os.fstat(self._log.fileno()).st_size - _TAIL_BYTES)
-        tail = os.pread(self._log.fileno(), _TAIL_BYTES, start).decode(errors="replace").strip()
+        # A secret that is cut in two would not be recognized, so the output is masked before it is shortened.
+        output = os.pread(self._log.fileno(), 2 * _TAIL_BYTES, max(0, start - _TAIL_BYTES)).decode(errors="replace")
+        tail = self.redactor.known_secrets(output)[-_TAIL_BYTES:].strip()
         if not tail:
             return f"{self.subject} printed nothing"
         quoted_tail = "".join(f"\n  | {line}" for line in tail.splitlines())
