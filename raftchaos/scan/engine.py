@@ -215,12 +215,15 @@ class Engine:
         self._attempts[trial.key] += 1
         if history.took_effect:
             self._disturbed_dependencies.add(trial.site.dependency)
+        is_final = history.took_effect
         for check in self._agenda.judges_of(trial):
             judgment = None
             if history.took_effect or check.judges_aftermath:
                 judgment = await self._confirmed_judgment(check, history)
             self._record(check, history, judgment)
-        if history.took_effect or self._attempts[trial.key] >= self._workload.attempts_allowed(trial):
+            if isinstance(judgment, Weakness) and not check.needs_reproduction:
+                is_final = True  # Another attempt would replace the only history that shows the weakness.
+        if is_final or self._attempts[trial.key] >= self._workload.attempts_allowed(trial):
             self._agenda.finish(trial)
 
     async def _judge_late_damage(self, upcoming: Sequence[AnyTrial]) -> None:

@@ -71,8 +71,7 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
 
     def attempts_allowed(self, trial: DeploymentTrial) -> int:
         """Allow a second attempt, which knows the values that any start changes, or may have more luck in timing."""
-        verifier = self._service.verifier
-        return 2 if verifier is None or verifier.latest.is_good else 1  # A second history would replace the evidence.
+        return 2
 
     async def prepare_batch(self, batch: Sequence[DeploymentTrial]) -> None:
         if batch[0].site.event == DeploymentEvent.START:

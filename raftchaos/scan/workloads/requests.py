@@ -284,8 +284,6 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def attempts_allowed(self, trial: Trial) -> int:
         if trial.has_fault("http_modify"):  # It has no effect on a reply without a body, however often it is tried.
             return 1
-        if self._service.verifier is not None and not self._service.verifier.latest.is_good:
-            return 1  # A second history would replace the one that shows the invariant breaking.
         waits_for_background = trial.procedure in (Procedure.IDLE, Procedure.AWAIT_RELAY)
         return _MAX_ATTEMPTS if trial.preparation is Preparation.NONE and not waits_for_background else 1
 
