@@ -1,17 +1,14 @@
-"""Measure the duration of scans, beside that of the experiments that an earlier `raftchaos init` writes.
+"""Measure the duration of scans.
 
-    git clone . /tmp/earlier && git -C /tmp/earlier checkout f775a555
-    python benchmarks/scan.py [--beside /tmp/earlier] [--rounds 3] [--only WORDS]...
+    python benchmarks/scan.py [--rounds 3] [--only WORDS]...
     python benchmarks/scan.py --prefect 503952c2 [--rounds 3]
     python benchmarks/scan.py --locations [--rounds 3]
 
-The services are the sample shops of the tests, and all settings are the defaults. Both durations are those of a whole
-command with a peer that is already running. A scan's duration includes starting the service. The experiments' duration
-includes neither that, nor `init`, nor changing the service's addresses. The other checkout runs with the packages of
-this one. With it, a round takes about ten minutes.
+The services are the sample shops of the tests, and all settings are the defaults. A duration is that of a whole
+command, including the start of the service, with a peer that is already running.
 
-`--prefect` instead scans 30 operations of Prefect with an earlier commit and with the working tree, in turns, and
-replays the first finding. A round takes about five minutes.
+`--prefect` instead scans 30 operations of Prefect with an earlier commit, then with the working tree and the checks
+that both have, then with all checks. It also replays the first finding. A round takes about seven minutes.
 
 `--locations` instead scans the weak shops with and without source locations, in turns.
 """
@@ -19,9 +16,6 @@ replays the first finding. A round takes about five minutes.
 from __future__ import annotations
 
 import argparse
-import json
-import os
-import subprocess
 import sys
 import tempfile
 import time
@@ -29,26 +23,26 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-import yaml
-
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.memory import REPOSITORY, check_out
 from benchmarks.prefect_scan import choose_operations, scan_prefect
 from benchmarks.report import cell, machine, show, spread, table
-from raftchaos.subprocesses.local_peer import responds_ok
 from raftchaos.subprocesses.ports import free_port
-from tests.support.processes.cluster_driver import wait_until
-from tests.support.services.real_servers import running_server
-from tests.support.services.sample_shops.catalog import POSTGRESQL, REDIS, SHOPS
+from tests.support.services.sample_shops.catalog import SHOPS
 from tests.support.services.sample_shops.deployment import running_dependencies, shop_command
 from tests.support.services.sample_shops.scans import run_scan, running_peer
 
-RAFTCHAOS = (sys.executable, "-m", "raftchaos.cli.main")
-MAX_RESPONSE_MS = 500
-"""The answer to `init`'s question of what counts as healthy."""
-MAX_COMMAND_SECONDS = 1800
-MAX_START_SECONDS = 60
+EARLIEST_CHECKS = (
+    "timeout",
+    "recovery",
+    "duplicate_write",
+    "swallowed_error",
+    "wrong_status",
+    "retry_storm",
+    "isolation",
+    "latency_amplification",
+)
 
 
 @dataclass(frozen=True)
@@ -58,15 +52,13 @@ class Case:
     language: str
     repaired: bool
     requests: tuple[str, ...]
-    dependencies: tuple[str, ...] = ()
-    """The dependencies to name to `init`. Empty if there are several requests, because `init` takes only one."""
 
 
 FIVE_REQUESTS = ("GET /health", "GET /cart", "GET /account", "GET /catalog", "POST /checkout")
 CASES = {
-    # The scan has to wait for its whole timeout here, and `init` writes the fewest experiments.
-    "1 request, 1 dependency, no timeout": Case("python", False, ("GET /cart",), (REDIS,)),
-    "1 request, 2 dependencies, repaired": Case("node", True, ("GET /product",), (REDIS, POSTGRESQL)),
+    # The scan has to wait for its whole timeout here.
+    "1 request, 1 dependency, no timeout": Case("python", False, ("GET /cart",)),
+    "1 request, 2 dependencies, repaired": Case("node", True, ("GET /product",)),
     "5 requests, 3 dependencies, weak": Case("python", False, FIVE_REQUESTS),
     "5 requests, 3 dependencies, repaired": Case("python", True, FIVE_REQUESTS),
 }
@@ -83,61 +75,17 @@ def measure_scan(case: Case, folder: Path, ports: Mapping[str, int]) -> dict[str
     return {"scan_s": round(seconds, 1), "trials": result.trials, "findings": len(result.findings)}
 
 
-def measure_experiments(case: Case, folder: Path, ports: Mapping[str, int], checkout: Path) -> dict[str, float]:
-    """Run the experiments that `init` of another checkout writes for a case, and return the figures."""
-    environment = {**os.environ, "PYTHONPATH": str(checkout), "XDG_CONFIG_HOME": str(folder / "config")}
-
-    def run(*arguments: str) -> subprocess.CompletedProcess[str]:
-        command = [*RAFTCHAOS, *arguments]
-        return subprocess.run(
-            command, cwd=folder, env=environment, capture_output=True, text=True, timeout=MAX_COMMAND_SECONDS
-        )
-
-    proxy_ports = {name: free_port() for name in case.dependencies}
-    shop = shop_command(case.language, {**ports, **proxy_ports}, repaired=case.repaired)
-    (request,) = case.requests
-    service_url = f"http://127.0.0.1:{shop.port}{request.split()[1]}"
-    dependency_options = [f"--depends-on={name}=127.0.0.1:{ports[name]}" for name in case.dependencies]
-    run("init", f"--url={service_url}", f"--below-ms={MAX_RESPONSE_MS}", *dependency_options).check_returncode()
-
-    # The ports that `init` chooses may be in use on this machine.
-    peer_file = folder / "chaos" / "peer.yaml"
-    settings = yaml.safe_load(peer_file.read_text())
-    for proxy in settings["proxies"]:
-        proxy["listen"] = f"127.0.0.1:{proxy_ports[proxy['name']]}"
-    peer_port = free_port()
-    settings |= {"listen": f"127.0.0.1:{peer_port}", "raft-listen": f"127.0.0.1:{free_port()}"}
-    peer_file.write_text(yaml.safe_dump(settings))
-
-    peer_options = [f"--config={peer_file}", f"--data-dir={folder / 'earlier-peer'}"]
-    with running_server(folder, peer_port, "env", f"PYTHONPATH={checkout}", *RAFTCHAOS, "peer", *peer_options) as peer:
-        wait_until(lambda: responds_ok(peer, "/readyz"), MAX_START_SECONDS, "the peer is ready")
-        with running_server(folder, shop.port, *shop.arguments):
-            run_all = ("run", "chaos", f"--peer={peer}", "--output=json")
-            wait_until(lambda: run(*run_all, "--dry-run").returncode == 0, MAX_START_SECONDS, "a dry run succeeds")
-            started_at = time.monotonic()
-            process = run(*run_all)
-            seconds = time.monotonic() - started_at
-    tasks = json.loads(process.stdout or "{}").get("tasks", [])
-    if len(tasks) != len(list(folder.glob("chaos/experiments/*.yaml"))):
-        raise SystemExit(f"Not all experiments ran: {process.stdout}{process.stderr}")
-    return {"experiments_s": round(seconds, 1), "experiments": len(tasks)}
-
-
-def measure(case: Case, checkout: Path | None) -> dict[str, float]:
+def measure(case: Case) -> dict[str, float]:
     """Measure one round of a case, with new dependencies."""
     with tempfile.TemporaryDirectory() as folder, running_dependencies(Path(folder)) as ports:
-        figures = measure_scan(case, Path(folder), ports)
-        if checkout is not None and case.dependencies:
-            figures |= measure_experiments(case, Path(folder), ports, checkout.resolve())
-            figures["times_faster"] = round(figures["experiments_s"] / figures["scan_s"], 1)
-    return figures
+        return measure_scan(case, Path(folder), ports)
 
 
 def measure_prefect(earlier_source: Path, port: int, operations: list[str]) -> dict[str, float]:
-    """Measure one round. The durations do not include the start of the service."""
+    """Measure one round. The durations do not include the first start of the service."""
     earlier = scan_prefect(earlier_source, port, operations)
-    current = scan_prefect(REPOSITORY, port, operations)
+    current = scan_prefect(REPOSITORY, port, [*operations, *(f"--check={name}" for name in EARLIEST_CHECKS)])
+    full = scan_prefect(REPOSITORY, port, operations)
     replays = {finding["fingerprint"]: finding["replay"] for finding in current["findings"]}
     expected = [finding["fingerprint"] for finding in earlier["findings"]]
     if not expected or not replays.keys() >= set(expected) or earlier["stoppedBy"] or current["stoppedBy"]:
@@ -150,9 +98,10 @@ def measure_prefect(earlier_source: Path, port: int, operations: list[str]) -> d
         "earlier_trials": earlier["trials"],
         "scan_s": round(current["durationSeconds"], 1),
         "trials": current["trials"],
+        "all_checks_s": round(full["durationSeconds"], 1),
         "replay_s": round(replay["durationSeconds"], 1),
         "scan_to_earlier": round(current["durationSeconds"] / earlier["durationSeconds"], 2),
-        "replay_to_scan": round(replay["durationSeconds"] / current["durationSeconds"], 2),
+        "replay_to_all_checks": round(replay["durationSeconds"] / full["durationSeconds"], 2),
     }
 
 
@@ -202,7 +151,6 @@ def compare_locating(rounds: int) -> None:
 def main() -> None:
     """Measure the cases, and print a table."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--beside", type=Path, help="another checkout of raftchaos")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--only", action="append", default=[], help="measure only what has these words in its name")
     parser.add_argument("--prefect", metavar="COMMIT", help="compare with this commit on Prefect")
@@ -215,15 +163,12 @@ def main() -> None:
         compare_on_prefect(options.prefect, options.rounds)
         return
     results = {
-        name: spread([measure(case, options.beside) for _ in range(options.rounds)])
+        name: spread([measure(case) for _ in range(options.rounds)])
         for name, case in CASES.items()
         if not options.only or any(words in name for words in options.only)
     }
-    columns = ("scan_s", "trials", "findings", "experiments_s", "experiments", "times_faster")
-    rows = [
-        (name, *(cell(figures[column]) if column in figures else "" for column in columns))
-        for name, figures in results.items()
-    ]
+    columns = ("scan_s", "trials", "findings")
+    rows = [(name, *(cell(figures[column]) for column in columns)) for name, figures in results.items()]
     show({"machine": machine(), "cases": results}, table(("", *columns), rows))
 
 
