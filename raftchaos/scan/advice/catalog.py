@@ -12,11 +12,13 @@ from raftchaos.model.api.finding_details import FindingDetails
 from raftchaos.model.calls import CallProtocol
 from raftchaos.scan.advice import java, node, python
 from raftchaos.scan.advice.model import Advice, Library
-from raftchaos.scan.results import Dependency, Finding
+from raftchaos.scan.results import Dependency, Finding, Problem
 
 ADVICE_BY_LANGUAGE: Final = {"Python": python.ADVICE, "JavaScript": node.ADVICE, "Java": java.ADVICE}
 CATALOG: Final = {advice.name: advice for pieces in ADVICE_BY_LANGUAGE.values() for advice in pieces}
-_HOW_TO_APPLY: Final = "Keep your other settings, import the library, and replace names in capitals by your values."
+_HOW_TO_APPLY: Final = "Keep your other settings, and replace names in capitals by your values."
+_HOW_TO_CHOOSE_TIMEOUT: Final = "Choose a timeout above your slowest call, and below a third of the scan's `--timeout`."
+"""A request may wait for a ping and for a new connection before it waits for its call."""
 _SQL_PROTOCOLS: Final = (CallProtocol.POSTGRESQL, CallProtocol.MYSQL)
 """An ORM is recognized with both, even if it has advice for only one."""
 
@@ -46,7 +48,11 @@ def _add_advice(finding: Finding, advice: Advice, *, has_stack: bool) -> Finding
     fix = f"{finding.description.fix} {advice.text} Tested with {advice.tested_with}."
     # A handshake does not tell a blocking Python client from its asynchronous version, which needs other code.
     code = advice.code if has_stack or advice not in python.ADVICE else ""
-    description = replace(finding.description, fix=f"{fix} {_HOW_TO_APPLY}" if code else fix)
+    if code:
+        fix += f" {_HOW_TO_APPLY}"
+    if Problem.TIMEOUT in advice.problems:
+        fix += f" {_HOW_TO_CHOOSE_TIMEOUT}"
+    description = replace(finding.description, fix=fix)
     return replace(finding, description=description, details=replace(finding.details, fix_code=code))
 
 

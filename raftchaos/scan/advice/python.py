@@ -112,6 +112,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text=_PSYCOPG_TEXT,
         code=snippet(
+            "import psycopg_pool",
             _PSYCOPG_CONNECTION,
             """
             def check(connection):
@@ -137,6 +138,8 @@ ADVICE: Final = (
         text=_PSYCOPG_TEXT,
         code=snippet(
             """
+            import psycopg
+
             class Connection(psycopg.AsyncConnection):
                 async def wait(self, *args, **kwargs):
                     if "timeout" in kwargs:
@@ -161,6 +164,7 @@ ADVICE: Final = (
         "error instead of waiting for its ROLLBACK.",
         code=snippet(
             """
+            import asyncpg
             from contextlib import asynccontextmanager, suppress
 
             async def create_pool():
@@ -190,6 +194,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT,),
         text="In PyMySQL, set `connect_timeout`, `read_timeout` and `write_timeout`.",
         code=snippet(
+            "import pymysql",
             _PYMYSQL_TIMEOUTS,
             """
             def connect():
@@ -205,6 +210,7 @@ ADVICE: Final = (
         text="In SQLAlchemy, set `pool_timeout` and `pool_pre_ping`, and treat a read-only error as a disconnect. "
         f"{_PSYCOPG2_TEXT}",
         code=snippet(
+            "import sqlalchemy",
             _PSYCOPG2_WAIT,
             """
             engine = sqlalchemy.create_engine(URL, pool_timeout=TIMEOUT_SECONDS, pool_pre_ping=True)
@@ -223,6 +229,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text=f"In SQLAlchemy, set `pool_timeout` and `pool_pre_ping`. {_PSYCOPG_TEXT}",
         code=snippet(
+            "import sqlalchemy",
             _PSYCOPG_CONNECTION,
             """
             engine = sqlalchemy.create_engine(URL, pool_timeout=TIMEOUT_SECONDS, pool_pre_ping=True)
@@ -242,6 +249,9 @@ ADVICE: Final = (
         "connection after a timeout or a read-only error.",
         code=snippet(
             """
+            import sqlalchemy
+            from sqlalchemy.ext.asyncio import create_async_engine
+
             engine = create_async_engine(
                 URL, pool_timeout=TIMEOUT_SECONDS,
                 connect_args={"timeout": TIMEOUT_SECONDS, "command_timeout": TIMEOUT_SECONDS},
@@ -266,6 +276,7 @@ ADVICE: Final = (
         text="In SQLAlchemy, set `pool_timeout` and `pool_pre_ping`, pass the timeouts of PyMySQL in "
         "`connect_args`, and treat a read-only error as a disconnect.",
         code=snippet(
+            "import sqlalchemy",
             _PYMYSQL_TIMEOUTS,
             """
             engine = sqlalchemy.create_engine(
@@ -325,6 +336,8 @@ ADVICE: Final = (
         "replace the `should_reconnect` of its provider.",
         code=snippet(
             """
+            from pony import orm
+
             database = orm.Database("postgres", **DATABASE)
             database.provider.should_reconnect = lambda error: False
             """
@@ -352,6 +365,7 @@ ADVICE: Final = (
         text=_REDIS_PY_TEXT,
         code=snippet(
             """
+            import redis
             from redis.backoff import NoBackoff
             from redis.retry import Retry
 
@@ -371,6 +385,7 @@ ADVICE: Final = (
         text=_REDIS_PY_TEXT,
         code=snippet(
             """
+            import redis.asyncio
             from redis.backoff import NoBackoff
             from redis.asyncio.retry import Retry
 
@@ -408,6 +423,8 @@ ADVICE: Final = (
         text="In requests, pass `timeout` to every call: it has no default.",
         code=snippet(
             """
+            import requests
+
             def post(url, body):
                 return requests.post(url, json=body, timeout=TIMEOUT_SECONDS)
             """
@@ -421,6 +438,8 @@ ADVICE: Final = (
         text="In HTTPX, pass `timeout` to the client.",
         code=snippet(
             """
+            import httpx
+
             client = httpx.Client(timeout=TIMEOUT_SECONDS)
             """
         ),
@@ -433,6 +452,8 @@ ADVICE: Final = (
         text="In HTTPX, pass `timeout` to the client.",
         code=snippet(
             """
+            import httpx
+
             client = httpx.AsyncClient(timeout=TIMEOUT_SECONDS)
             """
         ),
@@ -445,6 +466,8 @@ ADVICE: Final = (
         text="In aiohttp, give the session a `ClientTimeout`.",
         code=snippet(
             """
+            import aiohttp
+
             async def create_session():
                 return aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=TIMEOUT_SECONDS))
             """

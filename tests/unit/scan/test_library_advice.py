@@ -6,6 +6,8 @@ import ast
 import html
 import json
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -54,6 +56,14 @@ def test_the_named_versions_are_the_pinned_ones() -> None:
         assert not [
             library for library in libraries if library.package and versions[library.package] != library.version
         ]
+
+
+def test_python_code_imports_what_it_uses(tmp_path: Path) -> None:
+    for advice in ADVICE_BY_LANGUAGE["Python"]:
+        own_names = ["pool", *re.findall(r"\b[A-Z_]+\b", advice.code)]
+        (tmp_path / f"{advice.name}.py").write_text(f"{' = '.join(own_names)} = None\n{advice.code}")
+    find_undefined_names = [sys.executable, "-m", "ruff", "check", "--isolated", "--no-cache", "--select=F821"]
+    subprocess.run([*find_undefined_names, tmp_path], check=True, timeout=60)
 
 
 def test_no_check_names_a_library() -> None:
