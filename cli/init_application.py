@@ -36,7 +36,7 @@ class ApplicationOptions(NamedTuple):
     headers: Sequence[str]
     curls: Sequence[str]
     har: Path | None
-    with_writes: bool
+    allow_writes: bool
     login_url: str | None
     user: str | None
     password_stdin: bool
@@ -65,7 +65,7 @@ def read_application_input(options: ApplicationOptions) -> ApplicationInput:
         recording += parse_har(_read_recording(options.har), str(options.har))
     full_urls = [text for text in options.urls if not _PATH_OPTION.match(text)]
     origin = next((request.origin for request in (*parse_urls(full_urls), *chosen)), None)
-    selection = select_requests(recording, origin, with_writes=options.with_writes)
+    selection = select_requests(recording, origin, allow_writes=options.allow_writes)
     _print_omissions(selection)
     login: RecordedRequest | FormCredentials | None = next(filter(is_login, chosen), selection.login)
     origin = origin or next((request.origin for request in (*selection.requests, selection.login) if request), "")
@@ -135,7 +135,7 @@ def _print_omissions(selection: Selection) -> None:
     if selection.omitted_write_count:
         print_note(
             f"note: left out {selection.omitted_write_count} of the recorded requests because they may change data; "
-            "--with-writes includes them"
+            "--allow-writes includes them"
         )
     if selection.omitted_excess_count:
         print_note(f"note: kept only the first {MAX_SELECTED_REQUESTS} recorded endpoints; add others with --url")

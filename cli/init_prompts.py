@@ -14,7 +14,7 @@ from raftchaos.cli.init_application import read_password
 from raftchaos.cli.options import Milliseconds
 from raftchaos.errors import UsageError
 from raftchaos.network.address import format_address
-from raftchaos.onboarding.experiments import MAX_BELOW_MS, HealthCriteria, parse_dependency, parse_status
+from raftchaos.onboarding.experiments import MAX_LATENCY_LIMIT_MS, HealthCriteria, parse_dependency, parse_status
 from raftchaos.onboarding.login import FormCredentials
 from raftchaos.onboarding.service import observe_service, parse_service_location
 
@@ -118,7 +118,7 @@ def _parse_optional_status(text: str) -> int | str | None:
 
 
 def _parse_optional_milliseconds(text: str) -> int | None:
-    return None if text == _AUTOMATIC else round(Milliseconds(1, MAX_BELOW_MS).convert(text, None, None))
+    return None if text == _AUTOMATIC else round(Milliseconds(1, MAX_LATENCY_LIMIT_MS).convert(text, None, None))
 
 
 def prompt_login(form_url: str) -> FormCredentials | None:

@@ -20,7 +20,7 @@ from raftchaos.cli.scan_config import COMMAND_KEY, DEFAULT_CONFIG, read_settings
 from raftchaos.cli.scan_run import print_scan_notes, run_scan
 from raftchaos.cli.views.output import as_yaml, print_note, sanitize, show
 from raftchaos.compose.options import ComposeOptions
-from raftchaos.model.api.scan_report import Need
+from raftchaos.model.api.scan_report import Criticality
 from raftchaos.onboarding.credentials import command_has_credential
 from raftchaos.scan.results import ReportWithResult, ScanResult
 
@@ -31,7 +31,7 @@ _CONFIG_HEADER: Final = """\
 # `raftchaos scan` repeats this scan. Add any of its options, as in `skip-check: [isolation]` or `allow-writes: true`.
 # Paths are relative to the folder in which you run it.
 """
-_NEEDS_WITH_TRAFFIC: Final = (Need.REQUIRED, Need.OPTIONAL, Need.DEGRADED)
+_CRITICALITIES_WITH_TRAFFIC: Final = (Criticality.REQUIRED, Criticality.OPTIONAL, Criticality.DEGRADED)
 
 
 class ScanOptions(NamedTuple):
@@ -129,8 +129,8 @@ def run_saved_scan(config_file: Path, options: ScanOptions, output: str) -> Repo
 
 def called_dependencies(result: ScanResult) -> list[str]:
     """Return the dependencies that the requests call. An experiment on any other would be inconclusive."""
-    needs = (entry for request in result.requests for entry in request.needs)
-    return sorted({entry.dependency for entry in needs if entry.need in _NEEDS_WITH_TRAFFIC})
+    entries = (entry for request in result.requests for entry in request.dependencies)
+    return sorted({entry.dependency for entry in entries if entry.criticality in _CRITICALITIES_WITH_TRAFFIC})
 
 
 def scan_arguments(config_file: Path, options: ScanOptions) -> list[str]:

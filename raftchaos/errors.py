@@ -68,7 +68,7 @@ class RaftchaosError(Exception):
             "code": self.spec.code,
             **encode_hint(self.hint),
             "details": self.details,
-            "definite": self.spec.definite,
+            "hadNoEffect": self.spec.definite,
         }
 
 

@@ -25,7 +25,7 @@ from raftchaos.identity.unix_socket import find_socket, local_peers
 from raftchaos.network.address import HTTP_PREFIX
 
 if TYPE_CHECKING:
-    from raftchaos.onboarding.preflight import Check
+    from raftchaos.onboarding.preflight import PreflightCheck
 
 _PEER_TIMEOUT_SECONDS: Final = 2.0
 _AFFECTED_WITHOUT_PEER: Final = ("commands that contact it",)
@@ -53,7 +53,7 @@ def command(config: Path | None, compose: str, compose_options: str, docker_host
       raftchaos doctor --config chaos/peer.yaml
       raftchaos doctor --compose shop
     """
-    from raftchaos.onboarding.preflight import Check, check_disk, check_machine
+    from raftchaos.onboarding.preflight import PreflightCheck, check_disk, check_machine
 
     service = parse_compose_options(compose, compose_options, docker_host)
     config_values = read_config(config) if config is not None else {}
@@ -63,7 +63,7 @@ def command(config: Path | None, compose: str, compose_options: str, docker_host
         data_dir_exists = os.path.isdir(settings.data_dir)
     except HostEnvironmentError as error:  # The user has no home directory, as in many containers.
         settings = peer_settings({"data-dir": "."}, config_values)
-        disk_check = Check("data directory", "failed", error.message, ("peers",), str(error.hint))
+        disk_check = PreflightCheck("data directory", "failed", error.message, ("peers",), str(error.hint))
         data_dir_exists = False
     peers_given = is_peer_named(peers)
     start_command = (
@@ -86,42 +86,49 @@ def command(config: Path | None, compose: str, compose_options: str, docker_host
     rows = table("check", "", "found", "does not work", "how to fix it", no_wrap=["check", ""])
     for check in checks:
         if check.state != "ok":
-            # `check.found` describes what the check observed, and `check.affects` lists the features that do not work.
             rows.add_row(
-                check.name, colorize(check.state), escape(check.found), ", ".join(check.affects), escape(check.fix)
+                check.name,
+                colorize(check.state),
+                escape(check.observed),
+                ", ".join(check.unavailable_features),
+                escape(check.fix),
             )
     passed_names = ", ".join(check.name for check in checks if check.state == "ok")
     any_failed = any(check.state == "failed" for check in checks)
-    data = {"usable": not any_failed, "checks": [check._asdict() for check in checks]}
+    data = {"usable": not any_failed, "checks": checks}
     show(output, data, f"ok: {escape(passed_names)}", rows)
     return HostEnvironmentError.spec.exit_code if any_failed else 0
 
 
-async def _check_compose(options: ComposeOptions) -> Check:
+async def _check_compose(options: ComposeOptions) -> PreflightCheck:
     """Make the checks that precede a scan with `--compose`. A problem is a failure only if a service is named."""
     from raftchaos.compose.project import Project
     from raftchaos.compose.session import running_originals
     from raftchaos.compose.sidecar_client import check_sidecar, sidecar_image
-    from raftchaos.onboarding.preflight import Check
+    from raftchaos.onboarding.preflight import PreflightCheck
 
     name = "Docker Compose"
     try:
         project = await Project.load(options)
         await running_originals(project)
         if await project.engine.docker.image_config(sidecar_image()) is None:
-            found = "the engine's kernel was not checked, because the sidecar's image is missing"
-            return Check(name, "limited", found, ("--compose without a registry",), f"docker pull {sidecar_image()}")
+            observed = "the engine's kernel was not checked, because the sidecar's image is missing"
+            return PreflightCheck(
+                name, "limited", observed, ("--compose without a registry",), f"docker pull {sidecar_image()}"
+            )
         await check_sidecar(project.engine.docker)
     except RaftchaosError as error:
-        return Check(name, "failed" if options.service else "limited", error.message, ("--compose",), str(error.hint))
-    return Check(name, "ok", f"the project {project.name}, on Docker {project.engine.version}")
+        return PreflightCheck(
+            name, "failed" if options.service else "limited", error.message, ("--compose",), str(error.hint)
+        )
+    return PreflightCheck(name, "ok", f"the project {project.name}, on Docker {project.engine.version}")
 
 
-async def _check_peers(peers: Sequence[str], required: bool, start_command: str) -> list[Check]:
+async def _check_peers(peers: Sequence[str], required: bool, start_command: str) -> list[PreflightCheck]:
     return await asyncio.gather(*(_check_peer(address, required, start_command) for address in peers))
 
 
-async def _check_peer(address: str, required: bool, start_command: str) -> Check:
+async def _check_peer(address: str, required: bool, start_command: str) -> PreflightCheck:
     """Check whether a peer responds at `address`.
 
     Args:
@@ -130,7 +137,7 @@ async def _check_peer(address: str, required: bool, start_command: str) -> Check
         start_command: The command to suggest for starting the peer.
     """
     from raftchaos.client import Client
-    from raftchaos.onboarding.preflight import Check
+    from raftchaos.onboarding.preflight import PreflightCheck
 
     check_name = f"peer {address}"
     _, credentials = credentials_for(address, allow_fallback=False)
@@ -139,10 +146,10 @@ async def _check_peer(address: str, required: bool, start_command: str) -> Check
             status = await client.status()
     except Unreachable as error:
         fix = f"start it: {start_command}; if it runs as another user, log in: raftchaos login {address}"
-        return Check(check_name, "failed" if required else "limited", str(error), _AFFECTED_WITHOUT_PEER, fix)
+        return PreflightCheck(check_name, "failed" if required else "limited", str(error), _AFFECTED_WITHOUT_PEER, fix)
     except RaftchaosError as error:
-        return Check(check_name, "limited", str(error), _AFFECTED_WITHOUT_PEER, str(error.hint))
+        return PreflightCheck(check_name, "limited", str(error), _AFFECTED_WITHOUT_PEER, str(error.hint))
     description = f"{status.name} ({status.role}, {status.version})"
     if start_blockers := status.unsafe_reasons:  # The reasons why no experiment may start now.
-        return Check(check_name, "limited", description, ("new experiments",), "; ".join(start_blockers))
-    return Check(check_name, "ok", description)
+        return PreflightCheck(check_name, "limited", description, ("new experiments",), "; ".join(start_blockers))
+    return PreflightCheck(check_name, "ok", description)

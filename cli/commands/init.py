@@ -122,7 +122,9 @@ class _CommandWithProgram(click.Command):
     type=click.Path(path_type=Path),
     help="A browser session, exported as HAR. Its login and its first pages are used.",
 )
-@click.option("--with-writes", is_flag=True, help="Also probe a session's requests that may change data, such as POST.")
+@click.option(
+    "--allow-writes", is_flag=True, help="Also probe a session's requests that may change data, such as POST."
+)
 @click.option(
     "--login", "login_url", metavar="URL", help="The page with the login form; default: where the service redirects."
 )
@@ -139,8 +141,7 @@ class _CommandWithProgram(click.Command):
     help="Without COMMAND: a dependency of the service; may also be https://HOST. Repeatable.",
 )
 @click.option(
-    "--below-ms",
-    "max_latency_ms",
+    "--max-latency-ms",
     metavar="N",
     type=Milliseconds(1, 59_000),
     help="Maximum response time, in milliseconds; default: one second plus three times the measured time.",

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from raftchaos.scan.workflow import Scan
     from raftchaos.scan.workloads.http.openapi import OperationOptions
 
-_TRIALS: Final = ("restart", "pause", "lost-reply", "failed-write", "half-open", "demotion", "resets", "stop", "kill")
+_TRIALS: Final = ("restart", "pause", "lost_reply", "failed_write", "half_open", "demotion", "resets", "stop", "kill")
 """The values of `WorkerFault`, whose import would slow down `--help`."""
 _WORKER_OPTIONS: Final = ("done", "done_command", "recover_within", "exactly_once", "fault_producer", "trials")
 _REQUEST_OPTIONS: Final = (
@@ -360,7 +360,7 @@ def _worker_plan(options: _Options) -> WorkerPlan | None:
         )
     for selector in options.trials:
         if selector.partition(" ")[0] not in _TRIALS:
-            hint = f"use one of {', '.join(_TRIALS)}, or a name such as 'lost-reply BLMOVE'"
+            hint = f"use one of {', '.join(_TRIALS)}, or a name such as 'lost_reply BLMOVE'"
             raise UsageError(f"there is no trial {selector!r}", hint=hint)
     settings = WorkerSettings(options.recover_within, options.exactly_once, options.trials)
     return WorkerPlan(_split_command("--enqueue", options.enqueue), done, options.fault_producer, settings)
@@ -462,7 +462,7 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
         accepted=accepted,
         accepts_all=options.update_accepted and not options.replay,
         fail_on=Severity(options.fail_on),
-        locates=not options.no_locations,
+        finds_source_lines=not options.no_locations,
         is_dry_run=options.dry_run,
     )
     if plan.compose is not None and not (plan.has_requests or worker):

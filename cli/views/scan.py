@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final, assert_never
 from raftchaos.cli.views.output import can_redraw, colorize, escape, output_width, print_note, raw_stream, sanitize
 from raftchaos.cli.views.progress import progress_bar
 from raftchaos.model.api.finding_details import FindingDetails, details_of
-from raftchaos.model.api.scan_report import Need, Severity
+from raftchaos.model.api.scan_report import Criticality, Severity
 from raftchaos.report.scan.details import detail_lines, fix_code_lines
 from raftchaos.report.scan.findings import acceptance_notes, check_label, new_findings, replay_advice
 from raftchaos.report.text import count_of
@@ -41,13 +41,13 @@ _MAX_LISTED_DESTINATIONS: Final = 8
 """More untouched destinations would push the findings off the screen. The report files list all of them."""
 _COLUMN_GAP: Final = "   "
 _SEVERITY_STYLES: Final = {Severity.HIGH: "red", Severity.MEDIUM: "yellow", Severity.LOW: "cyan"}
-_NEED_STYLES: Final = {
-    Need.REQUIRED: "bold",
-    Need.OPTIONAL: "green",
-    Need.UNUSED: "dim",
-    Need.DEGRADED: "yellow",
-    Need.FALLBACK: "cyan",
-    Need.UNKNOWN: "yellow",
+_CRITICALITY_STYLES: Final = {
+    Criticality.REQUIRED: "bold",
+    Criticality.OPTIONAL: "green",
+    Criticality.UNUSED: "dim",
+    Criticality.DEGRADED: "yellow",
+    Criticality.FALLBACK: "cyan",
+    Criticality.UNKNOWN: "yellow",
 }
 
 AddressSource = Callable[[], Mapping[str, str]]
@@ -201,15 +201,17 @@ def _matrix_lines(matrix: DependencyMatrix) -> list[str]:
         lines.append(f"  {escape(header_line)}")
         for row in matrix.rows:
             cells = (
-                f"[{_NEED_STYLES[cell.need]}]{cell.text}[/]{' ' * (width - len(cell.text))}"
+                f"[{_CRITICALITY_STYLES[cell.criticality]}]{cell.text}[/]{' ' * (width - len(cell.text))}"
                 for cell, width in zip(row.cells, widths, strict=True)
             )
             lines.append("  " + _COLUMN_GAP.join([escape(_one_line(row.request).ljust(request_width)), *cells]))
     else:
         for row in matrix.rows:
             cells_by_name = zip(headers, row.cells, strict=True)
-            needs = ", ".join(f"{name} {cell.text}" for name, cell in cells_by_name if cell.need is not Need.UNUSED)
-            lines += map(escape, _wrap(f"{row.request}: {needs or 'nothing'}", "  ", "    "))
+            criticalities = ", ".join(
+                f"{name} {cell.text}" for name, cell in cells_by_name if cell.criticality is not Criticality.UNUSED
+            )
+            lines += map(escape, _wrap(f"{row.request}: {criticalities or 'nothing'}", "  ", "    "))
     return [*lines, *(escape(line) for note in matrix.notes for line in _wrap(note, "  ", "    "))]
 
 

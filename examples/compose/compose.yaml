@@ -6,7 +6,7 @@ services:
     init: true
     environment:
       REDIS: redis:6379
-      PATIENCE: "${PATIENCE:-60}"       # seconds that the shop waits for Redis
+      REDIS_TIMEOUT_SECONDS: "${REDIS_TIMEOUT_SECONDS:-60}"
     volumes: ["./shop.py:/shop.py:ro"]
     ports: ["127.0.0.1:8080:8080"]
     depends_on: [redis]

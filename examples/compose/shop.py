@@ -7,12 +7,12 @@ import socket
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 HOST, _, PORT = os.environ["REDIS"].rpartition(":")
-PATIENCE = float(os.environ["PATIENCE"])
+REDIS_TIMEOUT_SECONDS = float(os.environ["REDIS_TIMEOUT_SECONDS"])
 
 
 def count() -> int:
     """Count a customer and return the total. Raises OSError or ValueError if Redis does not respond."""
-    with socket.create_connection((HOST, int(PORT)), PATIENCE) as redis:
+    with socket.create_connection((HOST, int(PORT)), REDIS_TIMEOUT_SECONDS) as redis:
         redis.sendall(b"INCR customers\r\n")
         return int(redis.recv(100)[1:])
 

@@ -5,7 +5,7 @@ services:
     command: [python3, /shop.py]
     environment:
       REDIS: chaos:16379                # the proxy, instead of redis:6379
-      PATIENCE: "${PATIENCE:-0.5}"      # seconds that the shop waits for Redis
+      REDIS_TIMEOUT_SECONDS: "${REDIS_TIMEOUT_SECONDS:-0.5}"
     volumes: ["./shop.py:/shop.py:ro"]
     ports: ["127.0.0.1:8080:8080"]
     depends_on: {chaos: {condition: service_healthy}}

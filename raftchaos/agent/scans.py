@@ -134,7 +134,7 @@ class ScanRelay:
         await self._authorize(task_id)
         await self._send(task_id)  # A result is accepted only if the scan is still intact in the proxy process.
         self._keep_result(task_id, scan)
-        outcome = await self._peer.propose(FinishScan(task_id, scan.tally))
+        outcome = await self._peer.propose(FinishScan(task_id, scan.counts))
         if not outcome.result["ok"]:
             await self._raise_ended(task_id)
         await self._wait_until(lambda: task_id not in self._peer.state.tasks, _END_TIMEOUT_SECONDS)
@@ -199,7 +199,7 @@ class ScanRelay:
             now = self._peer.clock.boot()
             lost_scans = [task for task in scans if now >= self._clients[task.id].expires_at]
             for task in lost_scans:
-                if task.final_status is None and task.scan_tally is None:
+                if task.final_status is None and task.scan_counts is None:
                     await self._abandon(task.id, ScanClientLost())
             await wait_for_event(self._tasks_changed, _WATCH_INTERVAL_SECONDS if scans else None)
 
@@ -228,7 +228,7 @@ class ScanRelay:
             return None
         if task.final_status is not None:
             return task.final_status, task.explanation
-        return None if task.scan_tally is None else (TaskStatus.COMPLETED, Explanation())
+        return None if task.scan_counts is None else (TaskStatus.COMPLETED, Explanation())
 
     # ---- Helpers
 

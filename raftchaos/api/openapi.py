@@ -94,7 +94,7 @@ def _problem_schema() -> Json:
     string_fields = ("type", "title", "detail", "hint")
     return {
         "type": "object",
-        "required": ["type", "title", "status", "detail", "code", "hint", "details", "definite"],
+        "required": ["type", "title", "status", "detail", "code", "hint", "details", "hadNoEffect"],
         "properties": {
             **{name: {"type": "string"} for name in string_fields},
             "status": {"type": "integer"},
@@ -106,6 +106,6 @@ def _problem_schema() -> Json:
                 "properties": {"code": {"type": "string", "enum": sorted(HINT_CLASSES)}},
             },
             "details": {"type": "object"},
-            "definite": {"type": "boolean", "description": "true if the request certainly had no effect"},
+            "hadNoEffect": {"type": "boolean", "description": "true if the request certainly had no effect"},
         },
     }

@@ -212,7 +212,7 @@ def _summary_row(task: FinishedTask) -> TaskRow:
         disabled_safeguards=task.disabled_safeguards,
         submitted_ms=task.submitted_ms,
         started_ms=task.started_ms,
-        recovering_ms=task.recovering_ms,
+        recovery_started_ms=task.recovery_started_ms,
         ended_ms=task.ended_ms,
         deadline_ms=0,
         step_count=0 if steps_omitted else len(task.steps),
@@ -242,7 +242,7 @@ def _service_outcome(evaluation: Evaluation) -> ServiceOutcome:
     """Return what the task observed about the service under test."""
     return ServiceOutcome(
         client_summary=describe(evaluation.client_summary),
-        recovered_ms=evaluation.recovered_ms,
+        time_to_recovery_ms=evaluation.time_to_recovery_ms,
         recovery_failure=describe(evaluation.recovery_failure),
         inconclusive_reason=describe(evaluation.inconclusive_reason),
         probes=tuple(map(_probe_outcome, evaluation.probes)),
@@ -303,7 +303,7 @@ def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
         disabled_safeguards=tuple(task.orchestration.disabled_safeguards),
         submitted_ms=task.submitted_ms,
         started_ms=task.started_ms,
-        recovering_ms=task.recovering_since_ms,
+        recovery_started_ms=task.recovering_since_ms,
         ended_ms=0,
         deadline_ms=task.deadline_ms,
         step_count=len(task.orchestration.steps),

@@ -82,7 +82,7 @@ def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> Clus
         observers=replica.observers,
         ready=health.ready,
         reasons=health.reasons,
-        confirmed_ms=int(services.last_confirmed_at * 1000),
+        last_quorum_contact_ms=int(services.last_confirmed_at * 1000),
         halted=bool(halts),
         halts=tuple(HaltView(halt.id, halt.reason, halt.origin, halt.wall_ms) for halt in halts),
         unsafe_reasons=tuple(unsafe_reasons),

@@ -85,7 +85,7 @@ def explain_verdict(task: TaskRow) -> str:
         clauses.insert(0, "all assertions hold" if assertion_count > 1 else "its assertion holds")
     if task.verdict is Verdict.PASSED and not task.reason and (probes or not assertion_count):
         clauses.insert(0, "the service kept its steady state")
-    if service and service.recovered_ms:
-        seconds = f"{service.recovered_ms / 1000:.1f}".removesuffix(".0")
+    if service and service.time_to_recovery_ms:
+        seconds = f"{service.time_to_recovery_ms / 1000:.1f}".removesuffix(".0")
         clauses.append(f"it recovered {seconds} s after the last fault")
     return "; ".join(filter(None, clauses))

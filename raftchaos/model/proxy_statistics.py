@@ -24,9 +24,9 @@ class ProxyStatistics(Struct, frozen=True, kw_only=True, rename="camel"):
     """Bytes received from clients."""
     bytes_down: int = 0
     """Bytes received from the service."""
-    sent_up: int = 0
+    forwarded_bytes_up: int = 0
     """Bytes passed on to the service: `bytes_up` minus the bytes that a fault is holding back or has dropped."""
-    sent_down: int = 0
+    forwarded_bytes_down: int = 0
     """Bytes passed on to clients."""
     upstream_errors: int = 0
     """Failed attempts to connect to the service."""

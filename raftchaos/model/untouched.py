@@ -12,17 +12,17 @@ class UntouchedReason(StrEnum):
     """A reason why the connections to a destination get no faults."""
 
     REMOTE = "remote"
-    OUTSIDE_PROJECT = "outsideProject"
+    OUTSIDE_PROJECT = "outside_project"
     TUNNEL = "tunnel"
-    UNKNOWN_OWNER = "unknownOwner"
-    SYSTEM_SOCKET = "systemSocket"
-    OWN_PROCESS = "ownProcess"
+    UNKNOWN_OWNER = "unknown_owner"
+    SYSTEM_SOCKET = "system_socket"
+    OWN_PROCESS = "own_process"
     RAFTCHAOS = "raftchaos"
-    OTHER_USER = "otherUser"
-    OTHER_NAMESPACE = "otherNamespace"
-    NOT_REDIRECTABLE = "notRedirectable"
-    NO_ANSWER = "noAnswer"
-    NO_PROXY = "noProxy"
+    OTHER_USER = "other_user"
+    OTHER_NAMESPACE = "other_namespace"
+    NOT_REDIRECTABLE = "not_redirectable"
+    NO_ANSWER = "no_answer"
+    NO_PROXY = "no_proxy"
 
 
 OVERRIDABLE_REASONS: Final = frozenset(

@@ -19,7 +19,7 @@ from raftchaos.model.probes.base import validate_secret_transport
 from raftchaos.model.spec.documents import API_VERSION
 from raftchaos.onboarding.browser import Browser, Visit
 from raftchaos.onboarding.credentials import Secrets, basic_authorization, move_credentials_to_headers
-from raftchaos.onboarding.experiments import DEFAULT_BELOW_MS, MAX_BELOW_MS, HealthCriteria
+from raftchaos.onboarding.experiments import DEFAULT_LATENCY_LIMIT_MS, MAX_LATENCY_LIMIT_MS, HealthCriteria
 from raftchaos.onboarding.login import TOKEN_PLACEHOLDER, FormCredentials, Session, is_session_header, log_in
 from raftchaos.onboarding.recorded import Json, RecordedRequest, origin_of
 from raftchaos.onboarding.replay import CSRF_NAME, Replay, correlate, describe_request
@@ -33,7 +33,7 @@ _IRRELEVANT_HEADER: Final = re.compile(
 _SAMPLE_COUNT: Final = 3
 """The number of response times that are measured. Their median ignores a first response that had to fill caches."""
 _LATENCY_FACTOR: Final = 3
-"""The multiple of its usual response time that a request may take, in addition to `DEFAULT_BELOW_MS`."""
+"""The multiple of its usual response time that a request may take, in addition to `DEFAULT_LATENCY_LIMIT_MS`."""
 _LATENCY_STEP_MS: Final = 100
 _MAX_NAME_LENGTH: Final = 40  # A probe's name may also need a number, and the name that its experiment gives it.
 
@@ -253,8 +253,8 @@ def _check_logged_in(trials: Iterable[RequestAttempt]) -> None:
 
 def latency_limit_ms(usual_ms: float) -> int:
     """Return the latency limit of a request with this usual response time."""
-    steps = math.ceil((DEFAULT_BELOW_MS + _LATENCY_FACTOR * usual_ms) / _LATENCY_STEP_MS)
-    return min(steps * _LATENCY_STEP_MS, MAX_BELOW_MS)
+    steps = math.ceil((DEFAULT_LATENCY_LIMIT_MS + _LATENCY_FACTOR * usual_ms) / _LATENCY_STEP_MS)
+    return min(steps * _LATENCY_STEP_MS, MAX_LATENCY_LIMIT_MS)
 
 
 def _request_entry(name: str, trial: RequestAttempt, criteria: HealthCriteria) -> Json:

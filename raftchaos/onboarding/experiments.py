@@ -27,9 +27,9 @@ from raftchaos.onboarding.service import Service, reject_unix_socket
 
 APPLICATION_FILE_NAME: Final = "application.yaml"
 """The name of the Application document's file, which is beside the folder of the experiments."""
-DEFAULT_BELOW_MS: Final = 1000
+DEFAULT_LATENCY_LIMIT_MS: Final = 1000
 """The latency limit of a request that takes no time at all. People notice a delay of more than a second."""
-MAX_BELOW_MS: Final = 59_000
+MAX_LATENCY_LIMIT_MS: Final = 59_000
 """The highest latency limit that leaves a margin within the longest timeout of a probe."""
 
 _OUTAGE_SECONDS: Final = 15
@@ -188,7 +188,9 @@ def starter_experiment(service: Service, criteria: HealthCriteria, node: str, de
     """
     application = {"application": f"../{APPLICATION_FILE_NAME}"} if service.url else {}
     probe = (
-        {"request": EVERY_REQUEST} if service.url else _tcp_probe(service, criteria.max_latency_ms or DEFAULT_BELOW_MS)
+        {"request": EVERY_REQUEST}
+        if service.url
+        else _tcp_probe(service, criteria.max_latency_ms or DEFAULT_LATENCY_LIMIT_MS)
     )
     outage = {
         "name": "outage",

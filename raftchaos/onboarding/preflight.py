@@ -13,7 +13,9 @@ import subprocess
 from collections.abc import Iterator
 from importlib import metadata
 from pathlib import Path
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal
+
+from msgspec.structs import replace
 
 from raftchaos.agent.data_directory import disk_space_problems
 from raftchaos.config import PeerSettings
@@ -24,6 +26,7 @@ from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.faults.proxy import ALL_PROXY_FAULTS
 from raftchaos.network.address import parse_address
 from raftchaos.onboarding.ports import listening_programs
+from raftchaos.records.record import Record
 from raftchaos.subprocesses import sandbox
 from raftchaos.system import portability
 
@@ -35,21 +38,21 @@ _TIMEX_BUFFER_BYTES: Final = 512
 """A buffer size that is larger than `struct timex` on every architecture."""
 
 
-class Check(NamedTuple):
+class PreflightCheck(Record, frozen=True):
     """The result of one preflight check."""
 
     name: str
     state: CheckState
     """The result. `limited` means that a peer can run but lacks a feature, and `failed` means that it cannot run."""
-    found: str
+    observed: str
     """A description of what the check observed."""
-    affects: tuple[str, ...] = ()
+    unavailable_features: tuple[str, ...] = ()
     """The features that do not work."""
     fix: str = ""
     """Advice on how to fix the problem."""
 
 
-def check_machine(settings: PeerSettings, running: bool) -> Iterator[Check]:
+def check_machine(settings: PeerSettings, running: bool) -> Iterator[PreflightCheck]:
     """Run the checks for a peer with these settings. The data directory is checked separately, by `check_disk`.
 
     Args:
@@ -66,7 +69,7 @@ def check_machine(settings: PeerSettings, running: bool) -> Iterator[Check]:
     yield from _check_capabilities()
 
 
-def _checks_without_linux() -> Iterator[Check]:
+def _checks_without_linux() -> Iterator[PreflightCheck]:
     """Report the features that only Linux has."""
     host_faults = tuple(name for name in FAULTS if name not in ALL_PROXY_FAULTS)
     features_by_check = {
@@ -75,10 +78,10 @@ def _checks_without_linux() -> Iterator[Check]:
         "sandbox": ("serving other users or machines",),
     }
     for name, features in features_by_check.items():
-        yield Check(name, "limited", "needs Linux", features, "use a Linux container or virtual machine")
+        yield PreflightCheck(name, "limited", "needs Linux", features, "use a Linux container or virtual machine")
 
 
-def _check_python() -> Check:
+def _check_python() -> PreflightCheck:
     versions = f"{platform.python_version()} on {platform.system()} {platform.release()}"
     missing_packages = []
     for requirement in metadata.requires("raftchaos") or []:
@@ -89,17 +92,17 @@ def _check_python() -> Check:
         except metadata.PackageNotFoundError:
             missing_packages.append(name)
     if missing_packages:
-        return Check(
+        return PreflightCheck(
             "Python",
             "failed",
             f"{versions}, without {', '.join(missing_packages)}",
             ("peers",),
             "pip install raftchaos",
         )
-    return Check("Python", "ok", versions)
+    return PreflightCheck("Python", "ok", versions)
 
 
-def check_disk(data_dir: Path) -> Check:
+def check_disk(data_dir: Path) -> PreflightCheck:
     """Check that a peer can store its data in `data_dir`, or can create that directory."""
     existing_path = next(path for path in (data_dir, *data_dir.parents) if os.path.exists(path))
     fix = "choose another folder with --data-dir, or free up disk space"
@@ -115,11 +118,11 @@ def check_disk(data_dir: Path) -> Check:
     except OSError as error:
         problems = [f"cannot check {existing_path}: {error.strerror}"]
     if problems:
-        return Check("data directory", "failed", "; ".join(problems), ("peers",), fix)
-    return Check("data directory", "ok", str(data_dir))
+        return PreflightCheck("data directory", "failed", "; ".join(problems), ("peers",), fix)
+    return PreflightCheck("data directory", "ok", str(data_dir))
 
 
-def _check_ports(settings: PeerSettings) -> Check:
+def _check_ports(settings: PeerSettings) -> PreflightCheck:
     proxy_addresses = [listen for _name, listen, *_ in settings.proxies]
     addresses = [settings.listen, settings.raft_listen, *proxy_addresses]
     addresses += [settings.toxiproxy_listen] if settings.toxiproxy_listen else []
@@ -132,19 +135,19 @@ def _check_ports(settings: PeerSettings) -> Check:
     ]
     if conflicts:
         fix = "stop that program, or choose other ports with --listen, --raft-listen and in the config file"
-        return Check("ports", "failed", "; ".join(conflicts), ("peers",), fix)
-    return Check("ports", "ok", f"{', '.join(addresses)}: free")
+        return PreflightCheck("ports", "failed", "; ".join(conflicts), ("peers",), fix)
+    return PreflightCheck("ports", "ok", f"{', '.join(addresses)}: free")
 
 
-def _check_clock() -> Check:
+def _check_clock() -> PreflightCheck:
     """Check whether the kernel considers its clock synchronized."""
     if ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX_BUFFER_BYTES)) != _TIME_ERROR:
-        return Check("clock", "ok", "synchronised")
+        return PreflightCheck("clock", "ok", "synchronised")
     affected = ("schedules", "certificates")
-    return Check("clock", "limited", "not synchronised", affected, "start a time service, such as chrony")
+    return PreflightCheck("clock", "limited", "not synchronised", affected, "start a time service, such as chrony")
 
 
-def _check_sandbox() -> Check:
+def _check_sandbox() -> PreflightCheck:
     """Check which isolation mechanisms work, by sandboxing a child process in the same way as a peer does."""
     try:
         errors_by_mechanism = sandbox.detect_protections()
@@ -152,9 +155,9 @@ def _check_sandbox() -> Check:
         errors_by_mechanism = {"all": str(error)}
     missing_mechanisms = [f"{mechanism} ({reason})" for mechanism, reason in errors_by_mechanism.items() if reason]
     if not missing_mechanisms:
-        return Check("sandbox", "ok", ", ".join(errors_by_mechanism))
+        return PreflightCheck("sandbox", "ok", ", ".join(errors_by_mechanism))
     affected = ("full isolation of probes, hooks, loads and notifiers",)
-    return Check(
+    return PreflightCheck(
         "sandbox",
         "limited",
         f"without {', '.join(missing_mechanisms)}",
@@ -163,21 +166,26 @@ def _check_sandbox() -> Check:
     )
 
 
-def _check_capabilities() -> Iterator[Check]:
+def _check_capabilities() -> Iterator[PreflightCheck]:
     """Check whether this machine provides the capabilities that faults require.
 
-    Requirements that are unmet for the same reason share one `Check`, which lists all affected faults.
+    Requirements that are unmet for the same reason share one `PreflightCheck`, which lists all affected faults.
     """
     faults = list(FAULTS.values())
-    checks_by_reason: dict[str, Check] = {}
+    checks_by_reason: dict[str, PreflightCheck] = {}
     for requirement in capabilities.REQUIREMENTS.values():
         reason = capabilities.check_requirement(requirement.name)
         if not reason:
-            yield Check(requirement.name, "ok", requirement.meaning)
+            yield PreflightCheck(requirement.name, "ok", requirement.meaning)
             continue
-        check = checks_by_reason.setdefault(reason, Check(requirement.name, "limited", reason, (), requirement.remedy))
-        affected_features = [*check.affects, *(fault.type for fault in faults if requirement.name in fault.needs)]
+        check = checks_by_reason.setdefault(
+            reason, PreflightCheck(requirement.name, "limited", reason, (), requirement.remedy)
+        )
+        affected_features = [
+            *check.unavailable_features,
+            *(fault.type for fault in faults if requirement.name in fault.needs),
+        ]
         if requirement.also_needed_for:
             affected_features.append(requirement.also_needed_for)
-        checks_by_reason[reason] = check._replace(affects=tuple(dict.fromkeys(affected_features)))
+        checks_by_reason[reason] = replace(check, unavailable_features=tuple(dict.fromkeys(affected_features)))
     yield from checks_by_reason.values()

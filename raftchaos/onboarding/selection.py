@@ -38,12 +38,12 @@ class Selection(NamedTuple):
     """One request for each endpoint that was omitted because it appears destructive."""
 
 
-def select_requests(recording: Sequence[RecordedRequest], origin: str | None, *, with_writes: bool) -> Selection:
+def select_requests(recording: Sequence[RecordedRequest], origin: str | None, *, allow_writes: bool) -> Selection:
     """Return the login of a recording, and one request for each of the application's endpoints.
 
     Args:
         origin: The application's scheme, host and port, or None to infer them.
-        with_writes: Whether to select requests that may change something, such as POST.
+        allow_writes: Whether to select requests that may change something, such as POST.
     """
     dynamic_requests = [request for request in recording if not _STATIC_PATH.search(urlsplit(request.url).path)]
     if not dynamic_requests:
@@ -61,7 +61,7 @@ def select_requests(recording: Sequence[RecordedRequest], origin: str | None, *,
         is_destructive = appears_destructive(request.method, request.path, request.headers, request.body)
         group = destructive if is_destructive else by_endpoint
         group.setdefault((request.method, _ID_SEGMENT.sub("*", urlsplit(request.url).path)), request)
-    allowed = [request for request in by_endpoint.values() if request.is_safe or with_writes]
+    allowed = [request for request in by_endpoint.values() if request.is_safe or allow_writes]
     selected = allowed[:MAX_SELECTED_REQUESTS]
     return Selection(
         selected, login, len(by_endpoint) - len(allowed), len(allowed) - len(selected), list(destructive.values())

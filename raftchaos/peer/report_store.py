@@ -243,7 +243,7 @@ class ReportStore:
             operations=self._operations.of(task),
             proxy_calls=self._proxy_calls.of(task),
             listen_addresses=self._listen_addresses(),
-            scan=scan if scan and scan.tally == state.tasks[task].scan_tally else None,
+            scan=scan if scan and scan.counts == state.tasks[task].scan_counts else None,
         )
 
     async def run(self) -> None:

@@ -7,8 +7,8 @@ fault.
 All plots share one time axis and stretch to the width of the page. Horizontal positions are therefore percentages. Only
 the curves use SVG scaling, because scaling would distort text.
 
-In a report, `step_ms` is the interval between the values of a time series, and is unrelated to the experiment's steps.
-`traffic.stalled_intervals` lists the indexes of the *stalled* intervals, in which clients waited and none got a
+In a report, `interval_ms` is the interval between the values of a time series, and is unrelated to the experiment's
+steps. `traffic.stalled_intervals` lists the indexes of the *stalled* intervals, in which clients waited and none got a
 response.
 """
 
@@ -70,13 +70,13 @@ def crop_to_timeline(report: TaskReport) -> TaskReport:
     """
     traffic = report.traffic
     task = report.task
-    step_ms = report.step_ms
+    interval_ms = report.interval_ms
     origin_ms = task.started_ms or task.submitted_ms
     baseline_ms = max(_MIN_BASELINE_MS, (task.ended_ms - origin_ms) // 2)
     points = zip(traffic.requests, *(probe.states for probe in report.probes), strict=True)
     indexes_with_data = (index for index, point in enumerate(points) if any(value is not None for value in point))
-    first_index = max(next(indexes_with_data, 0), (origin_ms - baseline_ms - report.start_ms) // step_ms)
-    end_index = max(len(traffic.requests) - math.ceil(_INCOMPLETE_TAIL_MS / step_ms), first_index + 1)
+    first_index = max(next(indexes_with_data, 0), (origin_ms - baseline_ms - report.start_ms) // interval_ms)
+    end_index = max(len(traffic.requests) - math.ceil(_INCOMPLETE_TAIL_MS / interval_ms), first_index + 1)
     # A task ends as soon as the backlog of its jobs is gone, so that chart needs the last seconds.
     tail_length = max(0, len(traffic.requests) - end_index) if report.backlogs else 0
 
@@ -85,7 +85,7 @@ def crop_to_timeline(report: TaskReport) -> TaskReport:
 
     return replace(
         report,
-        start_ms=report.start_ms + first_index * step_ms,
+        start_ms=report.start_ms + first_index * interval_ms,
         traffic=replace(
             traffic,
             requests=crop(traffic.requests),
@@ -115,7 +115,7 @@ class TimeAxis(NamedTuple):
     @classmethod
     def from_report(cls, report: TaskReport) -> TimeAxis:
         """Return the axis for a report."""
-        end_ms = report.start_ms + report.step_ms * len(report.traffic.requests)
+        end_ms = report.start_ms + report.interval_ms * len(report.traffic.requests)
         started_ms = report.task.started_ms
         return cls(
             report.start_ms,
@@ -176,7 +176,7 @@ def _backlog_charts(report: TaskReport, axis: TimeAxis, shading: Markup) -> Iter
 def _traffic_charts(report: TaskReport, axis: TimeAxis, shading: Markup) -> Iterator[Markup]:
     """Yield the charts of the request rate, the failures and the response times."""
     traffic = report.traffic
-    step_seconds = report.step_ms / 1000
+    step_seconds = report.interval_ms / 1000
     max_gap = _longest_expected_gap(report)
     counts = _fill_short_gaps(traffic.requests, max_gap, 0.0)
     rates = [None if count is None else count / step_seconds for count in counts]
@@ -199,7 +199,7 @@ def _longest_expected_gap(report: TaskReport) -> int:
     """Return the number of intervals that can pass between two checks of a probe that is running normally."""
     probes = report.experiment.steady_state if report.experiment else ()
     gaps_seconds = (max(probe.interval_seconds, probe.timeout_seconds) for probe in probes if probe.type != "traffic")
-    return math.ceil(1000 * max(gaps_seconds, default=0.0) / report.step_ms)
+    return math.ceil(1000 * max(gaps_seconds, default=0.0) / report.interval_ms)
 
 
 def _fill_short_gaps(values: Values, max_gap: int, filler: float | None = None) -> Values:
@@ -268,7 +268,7 @@ def _probe_lanes(report: TaskReport, axis: TimeAxis, shading: Markup) -> Iterato
         shapes = [shading]
         begin_ms = report.start_ms
         for state, group in groupby(probe.states):
-            end_ms = begin_ms + len(list(group)) * report.step_ms
+            end_ms = begin_ms + len(list(group)) * report.interval_ms
             if state is not None:
                 tooltip = f"{PROBE_STATE_LABELS[state]} for {format_duration((end_ms - begin_ms) / 1000)}"
                 shapes.append(_bar(axis, begin_ms, end_ms, state, tooltip))

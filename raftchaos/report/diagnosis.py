@@ -121,7 +121,7 @@ def _gather_evidence(report: TaskReport, client: ReportedClient) -> _Evidence:
     faulted_names = _faulted_names(report)
     is_load = client.kind is ClientKind.LOAD
     all_calls = service.dependency_calls if service else ()
-    has_not_recovered = service is not None and bool(service.recovery_failure) and service.recovered_ms is None
+    has_not_recovered = service is not None and bool(service.recovery_failure) and service.time_to_recovery_ms is None
     return _Evidence(
         client=client,
         faulted_names=faulted_names,
@@ -144,7 +144,7 @@ def _faulted_names(report: TaskReport) -> tuple[str, ...]:
         stated_names = [
             name
             for fault in step.faults
-            for name in ((fault.common.calls,) if fault.common.calls else fault.common.proxies)
+            for name in ((fault.common.external_host,) if fault.common.external_host else fault.common.proxies)
         ]
         targets = (target for run in step.runs for target in run.targets if target.startswith(PROXY_TARGET_PREFIX))
         names += stated_names or [target.removeprefix(PROXY_TARGET_PREFIX) for target in targets]

@@ -66,7 +66,7 @@ def _header(report: TaskReport) -> Iterable[Markup | None]:
     if report.faults_ended_ms and task.started_ms:
         fault_duration = report_text.format_duration((report.faults_ended_ms - task.started_ms) / 1000)
     fault_names = ", ".join(faults)
-    recovered_ms = task.service.recovered_ms if task.service else None
+    time_to_recovery_ms = task.service.time_to_recovery_ms if task.service else None
     facts = {
         "When": report_text.format_timestamp(task.started_ms or task.submitted_ms),
         "Faults were active": fault_duration,
@@ -75,7 +75,7 @@ def _header(report: TaskReport) -> Iterable[Markup | None]:
         "First failure": report_text.format_time_to_breach(report),
         "Detected after": report_text.format_time_to_detection(report),
         "Faults stopped": report_text.format_time_to_stop(report),
-        "Recovered after": report_text.format_duration(recovered_ms / 1000) if recovered_ms else "",
+        "Recovered after": report_text.format_duration(time_to_recovery_ms / 1000) if time_to_recovery_ms else "",
     }
     yield definition_list(facts)
 
@@ -137,7 +137,7 @@ def _timeline_section(report: TaskReport) -> Markup | None:
     traffic = report.traffic
     data = {
         "start": report.start_ms,
-        "step": report.step_ms,
+        "step": report.interval_ms,
         "zero": report.task.started_ms or report.task.submitted_ms,
         "series": {
             "requests": traffic.requests,

@@ -95,7 +95,7 @@ class ScanPlan:
     """Whether all other findings are accepted too."""
     fail_on: Severity = Severity.LOW
     """The lowest severity of a new finding that fails the scan."""
-    locates: bool = True
+    finds_source_lines: bool = True
     """Whether findings get source locations, for which Python and Node.js load a small file of raftchaos."""
     is_dry_run: bool = False
     """Whether the scan ends once it knows its targets. It then starts no task, and sends no request that writes."""

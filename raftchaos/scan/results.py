@@ -6,7 +6,7 @@ from enum import StrEnum
 from typing import Any
 
 from raftchaos.model.api.finding_details import FindingDetails
-from raftchaos.model.api.scan_report import CaseStatus, Need, ScanReport, Severity
+from raftchaos.model.api.scan_report import CaseStatus, Criticality, ScanReport, Severity
 from raftchaos.model.calls import CallKind
 from raftchaos.model.untouched import CAPTURE_FAILURES, UntouchedDestination
 from raftchaos.records.record import Count, Finite, Record, Text, Texts
@@ -110,11 +110,11 @@ class LearnedCall(Record, frozen=True):
     """How often one request makes the call."""
 
 
-class DependencyNeed(Record, frozen=True):
+class DependencyCriticality(Record, frozen=True):
     """Whether a request needs a dependency."""
 
     dependency: Text
-    need: Need
+    criticality: Criticality
     outcome: Outcome | None = None
     """The outcome of the request while the dependency was down, if that was tried."""
     seconds: Finite = 0.0
@@ -140,7 +140,7 @@ class ScannedRequest(Record, frozen=True):
     """The outcome without faults. If it is not good, the request was not scanned."""
     normal_seconds: Finite
     calls: tuple[LearnedCall, ...] = ()
-    needs: tuple[DependencyNeed, ...] = ()
+    dependencies: tuple[DependencyCriticality, ...] = ()
     """One entry for each dependency of the scan, in the same order."""
     failing_combinations: tuple[Texts, ...] = ()
     """The sets of optional dependencies that make the request fail when they are down together."""

@@ -237,7 +237,7 @@ class Scan:
     async def _open_program(self, client: Client, stack: contextlib.AsyncExitStack) -> ScannedProgram | None:
         """Return the command or the Compose service, ready to be started, or None if the plan has neither."""
         plan = self._plan
-        uses_hooks = plan.locates and plan.worker is None
+        uses_hooks = plan.finds_source_lines and plan.worker is None
         if plan.compose is not None:
             self._compose = ComposeService(client, await Project.load(plan.compose), plan, self._on_notice)
             self._inspector = ContainerInspector(self._compose)

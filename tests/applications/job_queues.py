@@ -85,12 +85,12 @@ class Case:
 
 
 CASES = (
-    Case("rq", ("lost-reply BLMOVE", "kill"), tuned_recovery_seconds=120),
+    Case("rq", ("lost_reply BLMOVE", "kill"), tuned_recovery_seconds=120),
     Case("dramatiq", ("pause while idle", "kill")),
-    Case("dramatiq", ("lost-reply EVALSHA",), has_fix=False),
+    Case("dramatiq", ("lost_reply EVALSHA",), has_fix=False),
     Case("celery", ("restart", "kill")),
-    Case("celery", ("lost-reply BRPOP",), has_fix=False),
-    Case("bullmq", ("lost-reply EVALSHA",)),
+    Case("celery", ("lost_reply BRPOP",), has_fix=False),
+    Case("bullmq", ("lost_reply EVALSHA",)),
     Case("rabbitmq", ("resets",)),
     Case("procrastinate", ("kill",)),
 )

@@ -669,13 +669,13 @@ MUTANTS = (
     ),
     Mutant(
         "an incomplete scan does not pass",
-        "model.scan.verdict:ScanTally.verdict",
+        "model.scan.verdict:ScanCounts.verdict",
         "is_complete",
         SCAN_TASKS,
     ),
     Mutant(
         "a scan that tested nothing does not pass",
-        "model.scan.verdict:ScanTally.verdict",
+        "model.scan.verdict:ScanCounts.verdict",
         "passed_cases",
         SCAN_TASKS,
         "True",
@@ -689,7 +689,7 @@ MUTANTS = (
     Mutant(
         "a scan ends without its client",
         "agent.scans:ScanRelay.run",
-        "scan_tally",
+        "scan_counts",
         SCAN_PEER,
     ),
     Mutant(
@@ -857,7 +857,7 @@ MUTANTS = (
     Mutant(
         "a service is watched for a while after its faults",
         "core.evaluation.recovery:evaluate_recovery",
-        "recovered_ms",
+        "time_to_recovery_ms",
         JUDGED,
     ),
     Mutant(

@@ -204,8 +204,9 @@ def merge_interim_report(
         if task_with_runs is None
         else SpanGrid.for_task(task_with_runs.task, until_ms, MAX_LIVE_SECONDS)
     )
-    # `recovering_ms` is the time at which the last fault ended, or 0 until the service's recovery is being observed.
-    return _assemble_report(task, task_with_runs, spans, task.recovering_ms, records, missing_reasons)
+    # `recovery_started_ms` is the time at which the last fault ended, or 0 until the service's recovery is being
+    # observed.
+    return _assemble_report(task, task_with_runs, spans, task.recovery_started_ms, records, missing_reasons)
 
 
 def _decode_records(
@@ -246,7 +247,7 @@ def _assemble_report(
         summary=explain_verdict(task),
         experiment=experiment,
         start_ms=spans.start_ms,
-        step_ms=spans.step_ms,
+        interval_ms=spans.interval_ms,
         faults_ended_ms=faults_end_ms,
         traffic=replace(traffic, subject=timeline_subject(experiment) if experiment else ""),
         clients=clients,

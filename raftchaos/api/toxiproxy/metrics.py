@@ -28,7 +28,7 @@ _COUNTERS = (
     _ByteCounter(
         "toxiproxy_proxy_sent_bytes_total",
         "Bytes that were passed on to the receiver of a stream.",
-        lambda stats: {"upstream": stats.sent_up, "downstream": stats.sent_down},
+        lambda stats: {"upstream": stats.forwarded_bytes_up, "downstream": stats.forwarded_bytes_down},
     ),
 )
 

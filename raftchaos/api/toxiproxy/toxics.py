@@ -57,10 +57,11 @@ milliseconds.
 
 EXTENSION_TYPES: Final = frozenset(PROXY_FAULTS) - STANDARD_ATTRIBUTES.keys()
 """The faults that toxiproxy lacks, such as `http_error`."""
-_EXCLUDED_PARAMETERS: Final = ("proxy", "calls", "pulse", "probability")
+_EXCLUDED_PARAMETERS: Final = ("proxy", "externalHost", "pulse", "probability")
 """The fault parameters that clients cannot set as attributes of a toxic.
 
-The request's path selects the proxy, and the toxicity sets `probability`. Toxics do not support `calls` or `pulse`.
+The request's path selects the proxy, and the toxicity sets `probability`. Toxics do not support `externalHost` or
+`pulse`.
 """
 
 

@@ -3,9 +3,9 @@ import { authHeaders } from "./session.js";
 
 /** A failed API request, with the API's own message and hint. `status` is 0 if no peer responded. */
 export class ApiError extends Error {
-  constructor(status, { detail, title, hint = "", code = "", definite = false } = {}) {
+  constructor(status, { detail, title, hint = "", code = "", hadNoEffect = false } = {}) {
     super(detail || title || `the peer answered ${status}`);
-    Object.assign(this, { status, hint, code, definite });
+    Object.assign(this, { status, hint, code, hadNoEffect });
   }
 }
 

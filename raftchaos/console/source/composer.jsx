@@ -384,7 +384,7 @@ function SubmitButton({ validation, isUpToDate, taskIdRef }) {
       location.hash = encodePath`#/tasks/${id}`;
     } catch (problem) {
       // The cluster would refuse this ID again, so the next attempt needs a new one.
-      if (problem.definite) taskIdRef.current = "";
+      if (problem.hadNoEffect) taskIdRef.current = "";
       throw problem;
     }
   };

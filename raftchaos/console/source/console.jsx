@@ -119,7 +119,7 @@ function Shell({ onSignOut }) {
   const reach = problem ? 0 : status?.stale ? PEER : MAJORITY;
   // Without a quorum, every fault is reverted when its lease expires.
   const lacksQuorum = status?.stale && !status.quorum.hasQuorum;
-  const staleSinceMs = status?.stale ? status.confirmedMs : problem ? atMs : 0;
+  const staleSinceMs = status?.stale ? status.lastQuorumContactMs : problem ? atMs : 0;
   const isLive = isStreamOpen && reach === MAJORITY;
   return (
     <Connectivity.Provider value={{ reach, staleSinceMs, lacksQuorum }}>

@@ -25,7 +25,7 @@ export function Timeline({ task, report }) {
   // This is the index of the sample that the user points at.
   const [cursorIndex, setCursorIndex] = useState(null);
   const [showAllNodes, setShowAllNodes] = useState(false);
-  const { startMs, knownMs, stepMs, sampleCount, charts, probes, times } = useMemo(
+  const { startMs, knownMs, intervalMs, sampleCount, charts, probes, times } = useMemo(
     () => timelineData(report, task),
     [report],
   );
@@ -48,7 +48,7 @@ export function Timeline({ task, report }) {
   );
   // The legends show the sample under the cursor, or else the breach of an ended task, or else the latest sample.
   const sampleIndex = Math.min(
-    cursorIndex ?? (brokeMs && task.endedMs ? Math.floor((brokeMs - startMs) / stepMs) : sampleCount),
+    cursorIndex ?? (brokeMs && task.endedMs ? Math.floor((brokeMs - startMs) / intervalMs) : sampleCount),
     requests.lines[0][2].findLastIndex((value) => value != null),
   );
   const formatSample = (values, unit) =>
@@ -100,8 +100,8 @@ export function Timeline({ task, report }) {
               <Bar
                 key={from}
                 {...track}
-                from={startMs + from * stepMs}
-                to={startMs + to * stepMs}
+                from={startMs + from * intervalMs}
+                to={startMs + to * intervalMs}
                 tone={`probe ${state}`}
                 title={`${probe.name}: ${state}`}
               />
@@ -141,7 +141,7 @@ export function Timeline({ task, report }) {
         <div class="line">
           <div class="moment">
             <label for="moment">Moment</label>
-            <output>{formatTime(startMs + sampleIndex * stepMs)}</output>
+            <output>{formatTime(startMs + sampleIndex * intervalMs)}</output>
           </div>
           <input
             id="moment"
@@ -150,7 +150,7 @@ export function Timeline({ task, report }) {
             max={sampleCount - 1}
             value={sampleIndex}
             onInput={(event) => setCursorIndex(Number(event.target.value))}
-            aria-valuetext={`${formatTime(startMs + sampleIndex * stepMs)}: ${formatSample(requests.lines[0][2], " requests per second")}, ${formatSample(requests.lines[1][2], " failed")}, ${formatSample(latency.lines[1][2], " ms for 95 %")}`}
+            aria-valuetext={`${formatTime(startMs + sampleIndex * intervalMs)}: ${formatSample(requests.lines[0][2], " requests per second")}, ${formatSample(requests.lines[1][2], " failed")}, ${formatSample(latency.lines[1][2], " ms for 95 %")}`}
           />
         </div>
       )}
@@ -188,28 +188,28 @@ function Bar({ startMs, endMs, from, to, tone = "", title, children }) {
  * Extract the series to draw from a report. They are trimmed so that the baseline before the task is half as long as
  * the planned experiment, but at least MIN_BASELINE_MS.
  */
-function timelineData({ startMs, stepMs, traffic, probes, task: { endedMs } }, task) {
+function timelineData({ startMs, intervalMs, traffic, probes, task: { endedMs } }, task) {
   const allSeries = [traffic.requests, ...probes.map((probe) => probe.states)];
   const firstSampleIndexes = allSeries
     .map((values) => values.findIndex((value) => value != null))
     .filter((index) => index >= 0);
   const plannedMs = task.steps.reduce((sum, step) => sum + 1000 * (step.durationSeconds + step.delayBeforeSeconds), 0);
   const baselineStartIndex = Math.floor(
-    ((task.startedMs || task.submittedMs) - Math.max(MIN_BASELINE_MS, plannedMs / 2) - startMs) / stepMs,
+    ((task.startedMs || task.submittedMs) - Math.max(MIN_BASELINE_MS, plannedMs / 2) - startMs) / intervalMs,
   );
   const firstIndex = Math.max(firstSampleIndexes.length ? Math.min(...firstSampleIndexes) : 0, baselineStartIndex);
   // An interim report contains only samples that all nodes have reported.
-  const incompleteSamples = endedMs ? Math.ceil(INCOMPLETE_TAIL_MS / stepMs) : 0;
+  const incompleteSamples = endedMs ? Math.ceil(INCOMPLETE_TAIL_MS / intervalMs) : 0;
   const trim = (values) => values.slice(firstIndex, values.length - incompleteSamples);
-  const perSecond = (values) => trim(values).map((value) => (value == null ? null : (value * 1000) / stepMs));
+  const perSecond = (values) => trim(values).map((value) => (value == null ? null : (value * 1000) / intervalMs));
   const sampleCount = Math.max(traffic.requests.length - firstIndex - incompleteSamples, 0);
-  const trimmedStartMs = startMs + firstIndex * stepMs;
+  const trimmedStartMs = startMs + firstIndex * intervalMs;
   return {
     startMs: trimmedStartMs,
-    knownMs: trimmedStartMs + Math.max(sampleCount, 1) * stepMs,
-    stepMs,
+    knownMs: trimmedStartMs + Math.max(sampleCount, 1) * intervalMs,
+    intervalMs,
     sampleCount,
-    times: Array.from({ length: sampleCount }, (_, index) => (trimmedStartMs + (index + 0.5) * stepMs) / 1000),
+    times: Array.from({ length: sampleCount }, (_, index) => (trimmedStartMs + (index + 0.5) * intervalMs) / 1000),
     probes: probes.map((probe) => ({ ...probe, states: trim(probe.states) })),
     charts: [
       {

@@ -28,7 +28,7 @@ def finish_scan(transaction: Transaction, command: commands.FinishScan) -> Comma
         return results.refuse(results.REFUSED, f"the task {task.id} is not a scan that this caller has started")
     if not any(run.status is RunStatus.ACTIVE for run in transaction.runs_of(task.id)):
         return results.refuse(results.REFUSED, f"the scan {task.id} is not running")
-    transaction.tasks.put(task.id, replace(task, scan_tally=command.tally))
+    transaction.tasks.put(task.id, replace(task, scan_counts=command.counts))
     stop_runs(transaction, task.id, command.kind, run_reasons.SCAN_FINISHED)
     return results.ok(task=task.id)
 
@@ -40,7 +40,7 @@ def abandon_scan(transaction: Transaction, command: commands.AbandonScan) -> Com
         return results.task_not_found(command.id)
     if not task.orchestration.is_scan:
         return results.refuse(results.REFUSED, f"the task {task.id} is not a scan")
-    if task.scan_tally is not None or task.status not in (TaskStatus.PENDING, TaskStatus.RUNNING):
+    if task.scan_counts is not None or task.status not in (TaskStatus.PENDING, TaskStatus.RUNNING):
         return results.ok(task=task.id, existing=True)
     explanation = Explanation.of(None, command.obstacle)
     wind_down(transaction, task, command.kind, TaskStatus.FAILED, explanation, run_reasons.STEP_FAILED)

@@ -372,7 +372,7 @@ class SteadyStateEvaluator(Evaluator):
             recovery_failure=recovery.breach,
             inconclusive_reason=task.evaluation.inconclusive_reason or recovery.inconclusive,
             alternative_cause=recovery.periodic_outage,
-            recovered_ms=recovery.recovered_ms,
+            time_to_recovery_ms=recovery.time_to_recovery_ms,
             probes=summaries,
             assertions=_keep_decided(task.evaluation.assertions, assertions),
         )

@@ -51,7 +51,7 @@ class Recovery(NamedTuple):
     """The evidence that the service did not recover in time."""
     inconclusive: RecoveryFinding | Confounded | None = None
     """The reason why the result is inconclusive."""
-    recovered_ms: int | None = None
+    time_to_recovery_ms: int | None = None
     """The time from the end of the faults to the recovery, if the service recovered in time."""
     breach_interval: tuple[int, int] = (0, 0)
     """The start and end of the period in which the breach was observed, in milliseconds."""
@@ -91,21 +91,21 @@ def evaluate_recovery(now_ms: int, task: Task, faults_ended_ms: int, statuses: l
             )
         return Recovery(is_decided=True, inconclusive=RecoveryUnknown(limit_seconds, worst_status.observation))
 
-    recovered_ms = max([faults_ended_ms, *(status.healthy_since_ms for status in statuses)]) - faults_ended_ms
-    if now_ms - faults_ended_ms - recovered_ms < CONFIRMATION_SECONDS * 1000:
+    time_to_recovery_ms = max([faults_ended_ms, *(status.healthy_since_ms for status in statuses)]) - faults_ended_ms
+    if now_ms - faults_ended_ms - time_to_recovery_ms < CONFIRMATION_SECONDS * 1000:
         return Recovery(is_decided=False)
     if late_statuses:
-        finding = RecoveredLate(recovered_ms, limit_seconds)
+        finding = RecoveredLate(time_to_recovery_ms, limit_seconds)
         return Recovery(
-            is_decided=True, breach=finding, breach_interval=(faults_ended_ms, faults_ended_ms + recovered_ms)
+            is_decided=True, breach=finding, breach_interval=(faults_ended_ms, faults_ended_ms + time_to_recovery_ms)
         )
-    if recovered_ms >= limit_seconds * 1000:
-        return Recovery(is_decided=True, inconclusive=FirstSeenHealthyLate(recovered_ms, limit_seconds))
+    if time_to_recovery_ms >= limit_seconds * 1000:
+        return Recovery(is_decided=True, inconclusive=FirstSeenHealthyLate(time_to_recovery_ms, limit_seconds))
     # Only probes that were ever unhealthy contribute to the reported recovery time.
     healthy_since_ms = max(
         [faults_ended_ms, *(status.healthy_since_ms for status in statuses if status.last_unhealthy_ms)]
     )
-    return Recovery(is_decided=True, recovered_ms=healthy_since_ms - faults_ended_ms)
+    return Recovery(is_decided=True, time_to_recovery_ms=healthy_since_ms - faults_ended_ms)
 
 
 def evaluate_one_shot_recovery(

@@ -87,24 +87,24 @@ def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
 
 def _conclude_scan(progress: Progress) -> Conclusion:
     """Return the conclusion of a scan from the result that its client has delivered, if any."""
-    tally = progress.task.scan_tally
-    if tally is None:
+    counts = progress.task.scan_counts
+    if counts is None:
         run_reason = next((run.reason for run in progress.runs), "")
         return Conclusion(
             TaskStatus.FAILED, Verdict.INCONCLUSIVE, Explanation.of(None, scan.ScanInterrupted(run_reason))
         )
-    incomplete = None if tally.is_complete else scan.ScanIncomplete()
-    if tally.verdict is Verdict.FAILED:
+    incomplete = None if counts.is_complete else scan.ScanIncomplete()
+    if counts.verdict is Verdict.FAILED:
         explanation = Explanation.of(
-            None, scan.ScanFoundWeaknesses(tally.new_findings, tally.accepted_findings), incomplete
+            None, scan.ScanFoundWeaknesses(counts.new_findings, counts.accepted_findings), incomplete
         )
-    elif tally.verdict is Verdict.PASSED:
+    elif counts.verdict is Verdict.PASSED:
         explanation = Explanation.of(
-            None, scan.ScanPassed(tally.passed_cases, tally.accepted_findings, tally.untested_cases)
+            None, scan.ScanPassed(counts.passed_cases, counts.accepted_findings, counts.untested_cases)
         )
     else:
         explanation = Explanation.of(ReasonCategory.NO_EVIDENCE, incomplete or scan.ScanTestedNothing())
-    return Conclusion(TaskStatus.COMPLETED, tally.verdict, explanation)
+    return Conclusion(TaskStatus.COMPLETED, counts.verdict, explanation)
 
 
 def aborted_for_steady_state(task: Task) -> bool:

@@ -30,7 +30,7 @@ from raftchaos.errors import RaftchaosError, UsageError
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.scan import ScanObstacle
 from raftchaos.model.reasons.steady_state import SteadyStateReason
-from raftchaos.model.scan.verdict import ScanTally
+from raftchaos.model.scan.verdict import ScanCounts
 from raftchaos.model.state.evaluation import BreachLocation, Evaluation
 from raftchaos.model.state.probe_counts import CountsDuringFaults
 from raftchaos.model.state.probe_failures import ProbeFailure
@@ -43,7 +43,7 @@ from raftchaos.records import migrations, record
 from raftchaos.records.formats import EARLIER_BUILD_HINT, UPGRADE_HINT
 from raftchaos.records.record import Count, Finite, Integer, Record
 
-VERSION = 10
+VERSION = 11
 """The format version of commands; see `raftchaos.records.formats` for when to raise it."""
 FIRST_RELEASE = "0.1.0"
 """The first release of raftchaos. Every release supports the commands of this one."""
@@ -263,7 +263,7 @@ class FinishScan(Command, frozen=True):
     """Record the summary of a scan's result, and revert its faults. The caller must be the scan's submitter."""
 
     id: str
-    tally: ScanTally
+    counts: ScanCounts
 
 
 class AbandonScan(Command, frozen=True):

@@ -207,7 +207,7 @@ class SpanGrid(Record, frozen=True, array_like=True):
     """A sequence of consecutive spans of equal length."""
 
     start_ms: Count
-    step_ms: Count
+    interval_ms: Count
     """The length of each span."""
     count: Count
 
@@ -230,7 +230,7 @@ class SpanGrid(Record, frozen=True, array_like=True):
 
     def index_of(self, at_ms: int) -> int | None:
         """Return the index of the span that contains this time, or None if there is none."""
-        index = (at_ms - self.start_ms) // self.step_ms
+        index = (at_ms - self.start_ms) // self.interval_ms
         return index if 0 <= index < self.count else None
 
 
@@ -464,11 +464,11 @@ def merge_traffic(
         had_waiting and not answered_count
         for had_waiting, answered_count in zip(had_waiting_requests, requests, strict=True)
     ]
-    is_hung_by_span = _ignore_short_hangs(is_unanswered_by_span, spans.step_ms)
+    is_hung_by_span = _ignore_short_hangs(is_unanswered_by_span, spans.interval_ms)
 
-    end_ms = spans.start_ms + spans.count * spans.step_ms
-    first_fault_span = max(0, (faults_start_ms or end_ms) - spans.start_ms) // spans.step_ms
-    first_recovery_span = max(0, (faults_end_ms or end_ms) + spans.step_ms - spans.start_ms) // spans.step_ms
+    end_ms = spans.start_ms + spans.count * spans.interval_ms
+    first_fault_span = max(0, (faults_start_ms or end_ms) - spans.start_ms) // spans.interval_ms
+    first_recovery_span = max(0, (faults_end_ms or end_ms) + spans.interval_ms - spans.start_ms) // spans.interval_ms
     periods: dict[TrafficPeriod, tuple[int, int]] = {}
     if faults_end_ms or live:
         periods["before"] = (0, first_fault_span)
@@ -492,7 +492,7 @@ def merge_traffic(
     )
 
 
-def _ignore_short_hangs(is_hung_by_span: Iterable[bool], step_ms: int) -> list[bool]:
+def _ignore_short_hangs(is_hung_by_span: Iterable[bool], interval_ms: int) -> list[bool]:
     """Clear the flag of each span that belongs to a hang too short to matter.
 
     With little traffic, a single slow request is enough to make a span look hung.
@@ -500,7 +500,7 @@ def _ignore_short_hangs(is_hung_by_span: Iterable[bool], step_ms: int) -> list[b
     flags: list[bool] = []
     for is_hung, consecutive in groupby(is_hung_by_span):
         count = len(list(consecutive))
-        flags += [is_hung and count * step_ms >= 1000 * limits.LATE_REQUEST_SECONDS] * count
+        flags += [is_hung and count * interval_ms >= 1000 * limits.LATE_REQUEST_SECONDS] * count
     return flags
 
 
@@ -515,13 +515,13 @@ def _summarize_period(
     for histogram in latencies:
         merged.merge(histogram)
     return TrafficPhase(
-        seconds=sum(count is not None for count in requests) * spans.step_ms / 1000,
+        seconds=sum(count is not None for count in requests) * spans.interval_ms / 1000,
         requests=sum(count or 0 for count in requests),
         failed=sum(count or 0 for count in failed),
         p50=rounded_quantile(merged, 0.5),
         p95=rounded_quantile(merged, 0.95),
         p99=rounded_quantile(merged, 0.99),
-        stalled_seconds=hung_spans * spans.step_ms / 1000,
+        stalled_seconds=hung_spans * spans.interval_ms / 1000,
     )
 
 
@@ -554,9 +554,9 @@ def _merge_probe(spans: SpanGrid, probe: ResolvedProbe, by_node: dict[str, Recor
         request_count += max((requests for requests, _ in counts), default=0)
         bad_count += max((bad_requests for _, bad_requests in counts), default=0)
         unknown_count += span_unknown_count
-        state = _span_state(probe, counts, span_unknown_count, spans.step_ms / 1000)
+        state = _span_state(probe, counts, span_unknown_count, spans.interval_ms / 1000)
         if state is not None:
-            repeats_left = int(probe.interval_seconds * 1000) // spans.step_ms
+            repeats_left = int(probe.interval_seconds * 1000) // spans.interval_ms
         elif repeats_left:
             repeats_left = repeats_left - 1
             state = states[-1]

@@ -129,7 +129,7 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     services: tuple[str, ...] = ()
     """The services that the task's faults affected."""
     runs: tuple[FinishedRun, ...] = ()
-    recovering_ms: Count = 0
+    recovery_started_ms: Count = 0
     """The time at which the last fault was reverted, or 0 if the task did not wait for the service to recover."""
     evaluation: Evaluation = Evaluation()
     """The leader's evaluation of the service."""
@@ -209,7 +209,7 @@ def full_summary(progress: Progress, conclusion: Conclusion, evaluation: Evaluat
         disabled_safeguards=tuple(orchestration.disabled_safeguards),
         services=task.services,
         runs=tuple(map(_summarize_run, progress.runs)),
-        recovering_ms=task.recovering_since_ms,
+        recovery_started_ms=task.recovering_since_ms,
         evaluation=evaluation,
         approved_by=task.approved_by,
         url=clip(first_url(orchestration), _MAX_URL_BYTES),

@@ -194,4 +194,6 @@ def encode_for_proxy(parameters: Parameters) -> dict[str, Any]:
     The parameters that choose the proxy are left out, because `FaultSpec` has a separate field for the proxy.
     """
     encoded: dict[str, Any] = to_builtins(parameters)
-    return {name: value for name, value in encoded.items() if value is not None and name not in ("proxy", "calls")}
+    return {
+        name: value for name, value in encoded.items() if value is not None and name not in ("proxy", "externalHost")
+    }

@@ -1,13 +1,13 @@
 """Reverts every fault in the undo journal of a data directory, without a cluster or a running peer.
 
-    python -m raftchaos.faults.journal.offline_revert --data-dir D --patience S
+    python -m raftchaos.faults.journal.offline_revert --data-dir D --retry-timeout S
 
 The journal has an *open record* for each run that is not yet reverted.
 
 The reverts happen in a separate worker process, because a process that is stuck in disk I/O cannot exit and would block
 the user's shell. Before each step, the worker prints a line of JSON with its progress and the time within which it will
-report again. If the worker misses that deadline, `revert_all` returns and the worker keeps running. `--patience` is the
-number of seconds for which failed reverts are retried.
+report again. If the worker misses that deadline, `revert_all` returns and the worker keeps running. `--retry-timeout`
+is the number of seconds for which failed reverts are retried.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ def revert_all(data_dir: Path) -> OfflineRevertResult:
         DataCorrupt: If the journal is damaged.
         HostEnvironmentError: If the journal cannot be read.
     """
-    arguments = ("--data-dir", str(data_dir.absolute()), "--patience", str(RETRY_TIMEOUT_SECONDS))
+    arguments = ("--data-dir", str(data_dir.absolute()), "--retry-timeout", str(RETRY_TIMEOUT_SECONDS))
     command = spawn.python_command("-m", "raftchaos.faults.journal.offline_revert", *arguments)
     worker = spawn.start(
         command,
@@ -199,10 +199,10 @@ def main() -> None:
     """Run the worker. Errors are sent as reports, not through the exit code."""
     parser = argparse.ArgumentParser(prog="raftchaos.faults.journal.offline_revert")
     parser.add_argument("--data-dir", type=Path, required=True)
-    parser.add_argument("--patience", type=float, default=RETRY_TIMEOUT_SECONDS)
+    parser.add_argument("--retry-timeout", type=float, default=RETRY_TIMEOUT_SECONDS)
     options = parser.parse_args()
     try:
-        _run_worker(options.data_dir, options.patience)
+        _run_worker(options.data_dir, options.retry_timeout)
     except RaftchaosError as error:
         _send_report(
             _DISK_TIMEOUT_SECONDS, error=type(error).__name__, message=error.message, **encode_hint(error.hint)

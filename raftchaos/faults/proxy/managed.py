@@ -53,12 +53,14 @@ class ProxyFault(CatalogFault[ProxyParameters]):
 
         If a proxy's upstream is a cluster of servers, the proxies of the individual servers are included.
 
-        If the fault is aimed at pods, each target is instead a port of a pod. If `parameters.calls` names a remote
-        host, each target stands for one pod's outgoing connections to that host.
+        If the fault is aimed at pods, each target is instead a port of a pod. If `parameters.external_host` names a
+        remote host, each target stands for one pod's outgoing connections to that host.
         """
-        if node.pods and parameters.calls:
+        if node.pods and parameters.external_host:
             terminates_tls = parameters.needs_issued_certificate or self._requires_http(parameters)
-            return self._pod_redirector.resolve_calls(node.pods, parameters.calls.lower(), terminate_tls=terminates_tls)
+            return self._pod_redirector.resolve_calls(
+                node.pods, parameters.external_host.lower(), terminate_tls=terminates_tls
+            )
         if node.pods:
             return self._pod_redirector.resolve(
                 node.pods, exempt_kubelet=KUBELET_PROBES_SAFEGUARD not in node.disabled_safeguards

@@ -100,7 +100,7 @@ class ClusterStatus(ApiResponse, frozen=True):
     ready: bool
     reasons: tuple[str, ...]
     """The reasons why the peer is not ready or not healthy."""
-    confirmed_ms: int
+    last_quorum_contact_ms: int
     """The last time at which a majority confirmed that this peer is up to date.
 
     It is 0 if that has not happened since the peer started. If the cluster has no quorum, this time shows how old the

@@ -1,7 +1,8 @@
 """The report of a task as the API returns it: the faults that were injected and what all nodes observed.
 
-Time series in a report have one value for each *interval* of `stepMs` milliseconds, starting at `startMs`. Totals are
-given for each *phase* of the task: before, during and after the faults. In type names, *period* is a synonym for phase.
+Time series in a report have one value for each *interval* of `intervalMs` milliseconds, starting at `startMs`. Totals
+are given for each *phase* of the task: before, during and after the faults. In type names, *period* is a synonym for
+phase.
 
 A *probe* is a repeated check of the service's health. A *traffic probe* sends no requests of its own; it compares the
 observed requests with its *objectives*, such as a limit on errors or latency. A *load* is a stream of requests that
@@ -78,7 +79,7 @@ class ReportedProbe(ApiObject, frozen=True):
     It is null if no check failed. It is also null for traffic probes, because a few requests fail even without a fault.
     """
     states: tuple[ProbeState | None, ...]
-    """The state in each interval of `stepMs` from `startMs`, with null where the probe did not run."""
+    """The state in each interval of `intervalMs` from `startMs`, with null where the probe did not run."""
     failures: tuple[ReportedFailure, ...]
     """The first failures on each node, oldest first."""
 
@@ -169,7 +170,7 @@ class ReportedTraffic(ApiObject, frozen=True):
     This is the requests of the task's probes and loads. If the task has no load, and a traffic probe observes a proxy,
     it is that proxy's traffic. If the task has no requests of its own at all, it is the traffic through all proxies.
 
-    Each series has one value for each interval of `stepMs` from `startMs`, with null where no node was observing.
+    Each series has one value for each interval of `intervalMs` from `startMs`, with null where no node was observing.
     """
 
     requests: tuple[int | None, ...]
@@ -223,7 +224,7 @@ class TaskReport(ApiResponse, frozen=True, kw_only=True):
     """The experiment with its seed and all defaults filled in, or null if it is no longer stored."""
     start_ms: int
     """The start of the time series in `traffic` and `probes`. It is one minute before the first fault."""
-    step_ms: int
+    interval_ms: int
     """The length of each interval of the time series, in milliseconds."""
     faults_ended_ms: int
     """The time at which the last fault ended, or 0 if there was no fault."""

@@ -10,7 +10,7 @@ from enum import StrEnum
 from typing import Final
 
 from raftchaos.model.api.base import ApiObject
-from raftchaos.model.scan.verdict import ScanTally
+from raftchaos.model.scan.verdict import ScanCounts
 from raftchaos.model.state.statuses import Verdict
 
 FORMAT_VERSION: Final = 2
@@ -28,8 +28,8 @@ class Severity(StrEnum):
     """The service is slower than necessary, or fails briefly."""
 
 
-class Need(StrEnum):
-    """A cell of the matrix of requests and dependencies."""
+class Criticality(StrEnum):
+    """How much a request depends on a dependency."""
 
     REQUIRED = "required"
     """The request fails while the dependency is down."""
@@ -85,7 +85,7 @@ class ReportedFinding(ApiObject, frozen=True):
 class MatrixCell(ApiObject, frozen=True):
     """Whether a request needs a dependency."""
 
-    need: Need
+    criticality: Criticality
     text: str
 
 
@@ -148,7 +148,7 @@ class ScanReport(ApiObject, frozen=True, kw_only=True):
     """The destinations that got no faults, each with the reason. Code is enclosed in backticks."""
     absent_findings: tuple[AcceptedFinding, ...]
     """The accepted findings that did not occur in this scan."""
-    tally: ScanTally
+    counts: ScanCounts
     duration_seconds: float
     facts: tuple[tuple[str, str], ...]
     """Labels and values that give the size of the scan."""

@@ -299,7 +299,7 @@ class ServiceOutcome(ApiObject, frozen=True):
 
     client_summary: str
     """A sentence about what clients experienced during the faults, or empty if there were no clients."""
-    recovered_ms: int | None
+    time_to_recovery_ms: int | None
     """The time from the last fault until the steady state held again.
 
     It is null if the service did not recover, or if recovery was not checked.
@@ -346,7 +346,7 @@ class TaskRow(ApiResponse, frozen=True):
     """The safety checks that the experiment has disabled."""
     submitted_ms: int
     started_ms: int
-    recovering_ms: int
+    recovery_started_ms: int
     """The time at which the last fault ended, if the service's recovery is being observed; otherwise 0."""
     ended_ms: int
     deadline_ms: int

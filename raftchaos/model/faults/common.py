@@ -23,8 +23,8 @@ class CommonParameters(Struct, frozen=True, kw_only=True):
 
     proxies: tuple[str, ...]
     """The names of the proxies listed in the parameter `proxy`; empty if that parameter is absent."""
-    calls: str | None
-    """The parameter `calls`: an external host. The fault affects the calls that pods make to this host."""
+    external_host: str | None
+    """The fault affects the calls that pods make to this host."""
     match: dict[str, Any] | None
     """The matcher for connections or requests.
 
@@ -45,7 +45,7 @@ class CommonParameters(Struct, frozen=True, kw_only=True):
         proxy_names = [proxy] if isinstance(proxy, str) else proxy
         return cls(
             proxies=_decode_optional(proxy_names, tuple[str, ...]) or (),
-            calls=_decode_optional(parameters.get("calls"), str),
+            external_host=_decode_optional(parameters.get("externalHost"), str),
             match=_decode_optional(parameters.get("match"), dict[str, Any]),
             call=_decode_optional(parameters.get("call"), dict[str, Any]),
             pulse=_decode_optional(parameters.get("pulse"), Pulse),

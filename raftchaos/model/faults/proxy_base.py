@@ -166,7 +166,7 @@ class ProxyParameters(FaultParameters):
         Annotated[list[ProxyName], Meta(min_length=1, max_length=limits.MAX_PROXIES), UNIQUE_ITEMS, ONE_OR_MORE] | None,
         "Name of one of the node's proxies, or a list; if omitted, all proxies of the node.",
     ] = None
-    calls: Annotated[
+    external_host: Annotated[
         CalledHost | None,
         "When targeting pods: an external HOST or HOST:PORT, such as api.stripe.com (the port defaults to 443). The "
         "fault affects the pods' TLS calls to that host. If omitted, the pods' incoming calls are affected.",

@@ -6,7 +6,7 @@ from raftchaos.model.state.statuses import Verdict
 from raftchaos.records.record import Count, Record
 
 
-class ScanTally(Record, frozen=True):
+class ScanCounts(Record, frozen=True):
     """The numbers from which the verdict of a scan follows. They are all that the replicated state has of a result."""
 
     new_findings: Count

@@ -10,6 +10,7 @@ _NEW_NAMES: Final = {
     "answer": "rejectWith",
     "belowMs": "maxLatencyMs",
     "breakerOpensWithinSeconds": "maxBreakerTripSeconds",
+    "calls": "externalHost",
     "detectsWithinSeconds": "maxDetectionSeconds",
     "disarm": "disableSafeguards",
     "drainsWithinSeconds": "maxDrainSeconds",

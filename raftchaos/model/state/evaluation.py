@@ -89,7 +89,7 @@ class Evaluation(Record, frozen=True, omit_defaults=True):
     """The reason why the service did not recover. None if it recovered, or if recovery was not checked."""
     inconclusive_reason: SteadyStateReason | None = None
     """The reason why the result is inconclusive."""
-    recovered_ms: Count | None = None
+    time_to_recovery_ms: Count | None = None
     """The time from the last fault until the steady state held again. None if no recovery was observed."""
     client_summary: SteadyStateReason | None = None
     """A summary of what the clients of the proxies experienced while the faults were active."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.scan.verdict import ScanTally
+from raftchaos.model.scan.verdict import ScanCounts
 from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import HookAt, ResolvedOrchestration, ResolvedProbe
@@ -88,7 +88,7 @@ class Task(Record, frozen=True):
     """In a rollout, the first stage in which each of the `targets` takes part. Each stage is one iteration."""
     response_baselines: TaskBaselines | None = None
     """The shapes of the good HTTP responses before the first fault, or None if none have been recorded."""
-    scan_tally: ScanTally | None = None
+    scan_counts: ScanCounts | None = None
     """The summary of a scan's result, once its client has delivered it."""
 
     def is_submitted_by(self, name: str, token_id: str) -> bool:

@@ -142,12 +142,11 @@ def resolve_step_faults(
                 f"{fault.type} without target pods",
                 FieldConflict("targetPods or targetServices"),
             )
-        # `calls` names an external host. It selects the calls that pods make to that host.
-        elif fault_parameters.get("calls"):
+        elif fault_parameters.get("externalHost"):
             context.problems.add(
                 context.origin,
-                (*path, "calls"),
-                "`calls` without target pods",
+                (*path, "externalHost"),
+                "`externalHost` without target pods",
                 FieldConflict("targetPods; to target a node, use `proxy` instead"),
             )
         complete_parameters = _validate_parameters(context, path, fault.type, fault_parameters)
@@ -171,18 +170,19 @@ def _adapt_to_pods(context: ValidationContext, path: Path, type_: str, parameter
             f"{type_}, which cannot target pods",
             FieldConflict(format_choices(supported_types)),
         )
-    # Pods present their own certificates on incoming connections, so this fault needs the pods' outgoing `calls`.
-    if type_ == "tls_handshake" and not parameters.get("calls"):
+    # Pods present their own certificates on incoming connections, so this fault needs the pods' outgoing calls.
+    if type_ == "tls_handshake" and not parameters.get("externalHost"):
         context.problems.add(
             context.origin,
             path,
             f"{type_} on the ports of pods",
-            FieldConflict("`calls`, naming a host that the pods call"),
+            FieldConflict("`externalHost`, naming a host that the pods call"),
         )
     for name in LOCATION_PARAMETERS:
         if name in parameters:
             expected = _POD_FIELD_HINTS.get(
-                name, "`calls`, naming a host that the pods call" if name == "proxy" else "no such parameter here"
+                name,
+                "`externalHost`, naming a host that the pods call" if name == "proxy" else "no such parameter here",
             )
             context.problems.add(
                 context.origin, (*path, name), "a target other than the step's pods", FieldConflict(expected)

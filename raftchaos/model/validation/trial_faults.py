@@ -12,7 +12,7 @@ from raftchaos.model.schema.errors import Origin, Problems
 from raftchaos.model.schema.validator import parse_model_or_raise
 from raftchaos.model.validation.faults import ValidationContext, resolve_fault_list
 
-_RESERVED_PARAMETERS: Final = ("proxy", "calls", "pulse")
+_RESERVED_PARAMETERS: Final = ("proxy", "externalHost", "pulse")
 """The parameters that say where and when a fault is active, which the scan decides."""
 
 

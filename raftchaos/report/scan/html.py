@@ -62,7 +62,7 @@ def _details(details: FindingDetails) -> Iterable[Markup]:
 
 def _matrix_section(matrix: DependencyMatrix) -> Markup | None:
     rows = [
-        [row.request, *(tag("span", cell.text, class_=f"need {cell.need}") for cell in row.cells)]
+        [row.request, *(tag("span", cell.text, class_=f"criticality {cell.criticality}") for cell in row.cells)]
         for row in matrix.rows
     ]
     if not rows:

@@ -8,7 +8,7 @@ not test, is skipped and never passed.
 from __future__ import annotations
 
 from raftchaos.model.api.finding_details import details_of
-from raftchaos.model.api.scan_report import CaseStatus, CheckOutcome, Need, ReportedFinding, ScanReport
+from raftchaos.model.api.scan_report import CaseStatus, CheckOutcome, Criticality, ReportedFinding, ScanReport
 from raftchaos.report.junit import ELEMENT_BY_VERDICT, build_case, build_suite, render_suites
 from raftchaos.report.scan.details import detail_lines, fix_code_lines
 from raftchaos.report.scan.findings import check_label, replay_advice
@@ -27,7 +27,7 @@ def render(report: ScanReport) -> str:
         f"{row.request} at {dependency}: {cell.text}"
         for row in matrix.rows
         for dependency, cell in zip(matrix.dependencies, row.cells, strict=True)
-        if cell.need is not Need.UNUSED
+        if cell.criticality is not Criticality.UNUSED
     ]
     if report.trials is not None:
         matrix_lines += [" | ".join(row) for row in (report.trials.headers, *report.trials.rows)]
@@ -52,7 +52,7 @@ def _finding_outcome(finding: ReportedFinding, report: ScanReport) -> tuple[str,
     evidence = "\n".join([finding.text, *detail_lines(details_of(finding))])
     # The findings that fail the scan come first. The others are below the severity of `--fail-on`.
     return (
-        "failure" if report.findings.index(finding) < report.tally.new_findings else "skipped",
+        "failure" if report.findings.index(finding) < report.counts.new_findings else "skipped",
         f"{evidence}\nFix: {fix}\nReplay: {replay_advice(finding)}\n"
         f"Severity: {finding.severity}\nFingerprint: {finding.fingerprint}",
     )

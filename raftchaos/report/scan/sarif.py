@@ -25,7 +25,7 @@ def render(report: ScanReport) -> str:
     rules = [{"id": check, "shortDescription": {"text": check_label(check).capitalize()}} for check in checks]
     notes = [report.summary, *(f"Not tested: {gap}" for gap in report.not_tested)]
     invocation = {
-        "executionSuccessful": report.tally.is_complete,
+        "executionSuccessful": report.counts.is_complete,
         "toolExecutionNotifications": [{"level": "note", "message": _message(note)} for note in notes],
     }
     run = {

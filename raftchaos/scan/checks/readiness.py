@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.model.api.scan_report import Need, Severity
+from raftchaos.model.api.scan_report import Criticality, Severity
 from raftchaos.report.text import format_duration
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import DeploymentCheck, Judgment, Weakness
@@ -20,7 +20,7 @@ def judge(history: ReadinessHistory, settings: ScanSettings) -> Judgment:
     is_ready = reports_ready(history.readiness)
     if is_ready == history.outcome.is_good:
         return None
-    if history.outcome.is_good != (history.trial.need is Need.OPTIONAL):
+    if history.outcome.is_good != (history.trial.criticality is Criticality.OPTIONAL):
         return Gap.NOT_REPRODUCED  # The request did not behave as it had in the matrix.
     if is_ready:
         return Weakness(Severity.MEDIUM, history, "stays_ready")

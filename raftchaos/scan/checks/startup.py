@@ -5,7 +5,7 @@ The service may wait for the dependency, or exit so that its supervisor tries ag
 
 from __future__ import annotations
 
-from raftchaos.model.api.scan_report import Need, Severity
+from raftchaos.model.api.scan_report import Criticality, Severity
 from raftchaos.report.text import format_duration, format_names
 from raftchaos.scan.check import DeploymentCheck, Judgment, Weakness
 from raftchaos.scan.history.deployments import (
@@ -24,7 +24,7 @@ def judge(history: StartHistory, settings: ScanSettings) -> Judgment:
         return Weakness(Severity.HIGH, history, "wrong_state", grace_seconds)
     if history.is_disconnected:
         return Weakness(Severity.MEDIUM, history, "never_connects", grace_seconds)
-    if not history.came_up and history.trial.need is Need.OPTIONAL:
+    if not history.came_up and history.trial.criticality is Criticality.OPTIONAL:
         # Requests that were not scanned may need the dependency.
         return Weakness(Severity.LOW, history, "needs_optional", settings.recovery_seconds)
     return None

@@ -36,7 +36,7 @@ _CAUSES: Final = {
     # The worker saw an error, and gave up jobs that it held.
     **dict.fromkeys((WorkerFault.RESTART, WorkerFault.FAILED_WRITE, WorkerFault.DEMOTION, WorkerFault.RESETS), "error"),
     # The server has handed out jobs, and its reply did not arrive in time.
-    **dict.fromkeys((WorkerFault.PAUSE, WorkerFault.LOST_REPLY, WorkerFault.HALF_OPEN), "lost-reply"),
+    **dict.fromkeys((WorkerFault.PAUSE, WorkerFault.LOST_REPLY, WorkerFault.HALF_OPEN), "lost_reply"),
     WorkerFault.STOP: "stop",
     WorkerFault.KILL: "kill",
 }

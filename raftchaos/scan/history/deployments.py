@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import StrEnum
 from http import HTTPStatus
 
-from raftchaos.model.api.scan_report import Need
+from raftchaos.model.api.scan_report import Criticality
 from raftchaos.records.record import Finite, Integer, Record, Text, Texts, pack
 from raftchaos.scan.cases import Gap, Site
 from raftchaos.scan.history.outcomes import Outcome
@@ -31,7 +31,7 @@ class DeploymentTrial(Record, frozen=True):
     site: Site
     request: Text
     """The request that the trial observes. For readiness, it is one that uses the dependency."""
-    need: Need = Need.UNKNOWN
+    criticality: Criticality = Criticality.UNKNOWN
     """Whether the service as a whole needs the site's dependency."""
 
     @property

@@ -26,11 +26,11 @@ class WorkerFault(StrEnum):
     """The dependency closes its connections, and refuses new ones for a while."""
     PAUSE = "pause"
     """The dependency stands still, and then carries out what was sent meanwhile."""
-    LOST_REPLY = "lost-reply"
+    LOST_REPLY = "lost_reply"
     """The dependency carries out a call, and the connection breaks before the reply arrives."""
-    FAILED_WRITE = "failed-write"
+    FAILED_WRITE = "failed_write"
     """The dependency rejects a write that a job makes."""
-    HALF_OPEN = "half-open"
+    HALF_OPEN = "half_open"
     """The open connections go silent for good, while new ones work."""
     DEMOTION = "demotion"
     """The dependency is a read-only replica for a while."""
@@ -71,7 +71,7 @@ class WorkerTrial(Record, frozen=True):
 
     @property
     def name(self) -> str:
-        """The name under which results list the trial, such as "lost-reply BLMOVE". It is unique for a dependency."""
+        """The name under which results list the trial, such as "lost_reply BLMOVE". It is unique for a dependency."""
         if self.fault in _CALL_FAULTS:
             return f"{self.fault} {self.call_label}"
         return f"{self.fault} while idle" if self.is_idle else self.fault.value

@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 from http import HTTPStatus
 from typing import Final
 
-from raftchaos.model.api.scan_report import Need
+from raftchaos.model.api.scan_report import Criticality
 from raftchaos.scan.cases import Exemption, NotApplicable, NotTested, Site
 from raftchaos.scan.history.deployments import DeploymentEvent, DeploymentTrial
 from raftchaos.scan.history.writes import words_of
@@ -56,7 +56,7 @@ def plan_trials(
         simplest = min(
             profiles, key=lambda profile: (profile.may_use(dependency), is_health_check(profile), profile.writes)
         )
-        plans[site] = DeploymentTrial(site, simplest.name, overall_need(dependency, knowledge))
+        plans[site] = DeploymentTrial(site, simplest.name, overall_criticality(dependency, knowledge))
     for profile in profiles:
         if profile.outcome.status == HTTPStatus.ACCEPTED:
             site = Site(profile.name, event=DeploymentEvent.RESTART)
@@ -83,40 +83,40 @@ def is_health_check(profile: RequestProfile) -> bool:
 
 
 def _plan_readiness(site: Site, knowledge: Knowledge) -> DeploymentTrial | Exemption:
-    need = overall_need(site.dependency, knowledge)
+    criticality = overall_criticality(site.dependency, knowledge)
     if not knowledge.profiles[site.request].may_use(site.dependency):
-        return _REQUIRED_BUT_NOT_PROBED if need is Need.REQUIRED else _NOT_PROBED
-    if need is Need.UNKNOWN:
+        return _REQUIRED_BUT_NOT_PROBED if criticality is Criticality.REQUIRED else _NOT_PROBED
+    if criticality is Criticality.UNKNOWN:
         return _PARTLY_NEEDED
     user = next(profile for profile in _working_requests(knowledge) if profile.may_use(site.dependency))
-    return DeploymentTrial(site, user.name, need)
+    return DeploymentTrial(site, user.name, criticality)
 
 
 def _working_requests(knowledge: Knowledge) -> list[RequestProfile]:
     return [profile for profile in knowledge.working_profiles if profile.all_calls and not is_health_check(profile)]
 
 
-def _need(profile: RequestProfile, dependency: str, knowledge: Knowledge) -> Need:
-    return matrix.needs(profile, [dependency], knowledge)[0].need
+def _criticality(profile: RequestProfile, dependency: str, knowledge: Knowledge) -> Criticality:
+    return matrix.criticalities(profile, [dependency], knowledge)[0].criticality
 
 
-def overall_need(dependency: str, knowledge: Knowledge) -> Need:
-    """Return whether a dependency is required or optional for the whole service, or else `Need.UNKNOWN`.
+def overall_criticality(dependency: str, knowledge: Knowledge) -> Criticality:
+    """Return whether a dependency is required or optional for the whole service, or else `Criticality.UNKNOWN`.
 
     A service that loses one of its providers is still of use. So all requests that call anything must require the
     dependency or, if it is a database, all that call it.
     """
     profiles = _working_requests(knowledge)
-    needs = {_need(profile, dependency, knowledge) for profile in profiles}
-    if needs - {Need.UNUSED} == {Need.OPTIONAL}:
-        return Need.OPTIONAL
+    criticalities = {_criticality(profile, dependency, knowledge) for profile in profiles}
+    if criticalities - {Criticality.UNUSED} == {Criticality.OPTIONAL}:
+        return Criticality.OPTIONAL
     if any(traits_of(call.protocol).is_database for profile in profiles for call in profile.calls_to(dependency)):
-        needs -= {Need.UNUSED, Need.FALLBACK}
-    return Need.REQUIRED if needs == {Need.REQUIRED} else Need.UNKNOWN
+        criticalities -= {Criticality.UNUSED, Criticality.FALLBACK}
+    return Criticality.REQUIRED if criticalities == {Criticality.REQUIRED} else Criticality.UNKNOWN
 
 
 def _required_calls(profile: RequestProfile, knowledge: Knowledge) -> list[DistinctCall]:
-    return [call for call in profile.calls if _need(profile, call.dependency, knowledge) is Need.REQUIRED]
+    return [call for call in profile.calls if _criticality(profile, call.dependency, knowledge) is Criticality.REQUIRED]
 
 
 def call_to_hold(profile: RequestProfile, knowledge: Knowledge) -> tuple[DistinctCall, float]:

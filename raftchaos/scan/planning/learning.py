@@ -37,8 +37,8 @@ _RATE_MARGIN: Final = 2.0
 """The factor by which calls must exceed the background rate. A periodic poller never exceeds it in every send."""
 _MAX_COINCIDENCE: Final = 0.001
 """The probability below which it is no coincidence that a background call occurred during every send."""
-_PATIENCE_SECONDS: Final = 1.5
-_PATIENCE_FACTOR: Final = 3.0
+_RESPONSE_TIMEOUT_BASE_SECONDS: Final = 1.5
+_RESPONSE_TIMEOUT_FACTOR: Final = 3.0
 """A request may take this long, plus this multiple of its normal time, to reconnect and to retry a few times."""
 SETUP_KINDS: Final = frozenset({CallKind.CONNECT, CallKind.HANDSHAKE})
 
@@ -185,9 +185,9 @@ class RequestProfile(RequestTraits):
         return tuple(dict.fromkeys(call.dependency for call in self.calls))
 
     @property
-    def patience_seconds(self) -> float:
+    def response_timeout_seconds(self) -> float:
         """The time within which the request ends unless something holds it up, even on a busy machine."""
-        return _PATIENCE_SECONDS + _PATIENCE_FACTOR * self.seconds
+        return _RESPONSE_TIMEOUT_BASE_SECONDS + _RESPONSE_TIMEOUT_FACTOR * self.seconds
 
     def may_use(self, dependency: str) -> bool:
         """Return whether a send to the warm service may call a dependency."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from raftchaos.model.api.scan_report import Need
+from raftchaos.model.api.scan_report import Criticality
 from raftchaos.model.calls import CallKind, CallProtocol
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.planning.faults import outage
@@ -13,7 +13,7 @@ from raftchaos.scan.planning.knowledge import Knowledge, PastTrial
 from raftchaos.scan.planning.learning import DistinctCall, Occurrence, RequestProfile
 from raftchaos.scan.planning.minimal_sets import FaultSet, SearchState, SetResult, search_minimal_sets
 from raftchaos.scan.planning.trials import Stage, Trial
-from raftchaos.scan.results import DependencyNeed
+from raftchaos.scan.results import DependencyCriticality
 
 _MAX_SIMULTANEOUS_OUTAGES: Final = 2
 """A fallback that has a fallback of its own is rare, and the number of sets grows quickly."""
@@ -24,28 +24,36 @@ def plan(profile: RequestProfile, knowledge: Knowledge) -> list[Trial]:
     return [outage(profile, dependencies) for dependencies in _search(profile, knowledge).untried]
 
 
-def needs(profile: RequestProfile, dependencies: Sequence[str], knowledge: Knowledge) -> tuple[DependencyNeed, ...]:
+def criticalities(
+    profile: RequestProfile, dependencies: Sequence[str], knowledge: Knowledge
+) -> tuple[DependencyCriticality, ...]:
     """Return a request's row of the matrix."""
     outages = _past_outages(profile, knowledge)
-    return tuple(_need(profile, dependency, outages.get((dependency,)), knowledge) for dependency in dependencies)
+    return tuple(
+        _criticality(profile, dependency, outages.get((dependency,)), knowledge) for dependency in dependencies
+    )
 
 
-def _need(profile: RequestProfile, dependency: str, outage: PastTrial | None, knowledge: Knowledge) -> DependencyNeed:
+def _criticality(
+    profile: RequestProfile, dependency: str, outage: PastTrial | None, knowledge: Knowledge
+) -> DependencyCriticality:
     occurrences = {call.occurrence for call in profile.all_calls.values() if call.dependency == dependency}
     if outage is None:
         if not occurrences and profile.outcome.is_good:
             is_fallback = _follows_cache_miss(profile, dependency, knowledge)
-            return DependencyNeed(dependency, Need.FALLBACK if is_fallback else Need.UNUSED)
-        return DependencyNeed(dependency, Need.FALLBACK if Occurrence.AS_FALLBACK in occurrences else Need.UNKNOWN)
+            return DependencyCriticality(dependency, Criticality.FALLBACK if is_fallback else Criticality.UNUSED)
+        return DependencyCriticality(
+            dependency, Criticality.FALLBACK if Occurrence.AS_FALLBACK in occurrences else Criticality.UNKNOWN
+        )
     if outage.outcome.kind is OutcomeKind.NO_RESPONSE and outage.seconds < knowledge.settings.timeout_seconds:
-        need = Need.UNKNOWN
+        criticality = Criticality.UNKNOWN
     elif not outage.outcome.is_good:
-        need = Need.REQUIRED
+        criticality = Criticality.REQUIRED
     elif outage.outcome.lacks_content or (profile.writes and any(map(_stores_data, profile.calls_to(dependency)))):
-        need = Need.DEGRADED
+        criticality = Criticality.DEGRADED
     else:
-        need = Need.OPTIONAL
-    return DependencyNeed(dependency, need, outage.outcome, outage.seconds)
+        criticality = Criticality.OPTIONAL
+    return DependencyCriticality(dependency, criticality, outage.outcome, outage.seconds)
 
 
 def _stores_data(call: DistinctCall) -> bool:

@@ -164,7 +164,7 @@ class Health:
         content = Content()
         lacks_content = False
         while (exit_code := self.exit_code()) is None:
-            outcome = await self._send(profile, max(started_at + limit - now(), profile.patience_seconds))
+            outcome = await self._send(profile, max(started_at + limit - now(), profile.response_timeout_seconds))
             content = outcome.content
             lacks_content = outcome.lacks_content
             if outcome.is_good:

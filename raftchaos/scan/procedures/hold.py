@@ -71,7 +71,7 @@ class HeldCalls:
             self.histories[launch.trial.key] = self._observe(launch)
         await self._await_late_responses()
         await self._release_in_stages()
-        await self._sends.wait(self._sends.started, max(profile.patience_seconds for profile in profiles))
+        await self._sends.wait(self._sends.started, max(profile.response_timeout_seconds for profile in profiles))
 
     async def _launch_all(self, trials: Sequence[Trial]) -> None:
         blocked_dependencies: set[str] = set()

@@ -149,7 +149,7 @@ class IdleService:
     async def _send(self, profiles: Iterable[RequestProfile]) -> dict[str, Outcome]:
         outcomes = {}
         for profile in profiles:
-            response = await send_once(self._tracer, self._requests[profile.name], profile.patience_seconds)
+            response = await send_once(self._tracer, self._requests[profile.name], profile.response_timeout_seconds)
             outcomes[profile.name] = response.outcome
         return outcomes
 

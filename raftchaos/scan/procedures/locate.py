@@ -95,14 +95,14 @@ class Locator:
         async with Sends(self._tracer) as sends:
             send = sends.start(self._request, _HOLD_MS / 1000)
             during = None
-            if await self._tracer.wait_until(lambda: held_call() is not None, self._profile.patience_seconds):
+            if await self._tracer.wait_until(lambda: held_call() is not None, self._profile.response_timeout_seconds):
                 await self._tracer.watch(_SETTLE_SECONDS)
                 during = await self._inspector.stacks()
                 await self._tracer.refresh()
             # A client that has given up meanwhile is somewhere else by now.
             call = held_call()
             await self._tracer.revert_all()
-            await sends.wait([send], self._profile.patience_seconds)
+            await sends.wait([send], self._profile.response_timeout_seconds)
             is_good = send.response().outcome.is_good
         await self._tracer.watch(self._profile.linger_seconds)
         if call is None or during is None or not is_good or (after := await self._inspector.stacks()) is None:

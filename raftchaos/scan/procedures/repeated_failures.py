@@ -30,7 +30,7 @@ _CLOSING_SECONDS: Final = 0.3
 async def fail_repeatedly(trial: Trial, request: ScanRequest, tracer: Tracer, knowledge: Knowledge) -> History:
     """Send a request in waves under a trial's faults, until enough have failed or they no longer reach the faults."""
     profile = knowledge.profiles[trial.request]
-    timeout = profile.patience_seconds + _SENDS_AT_ONCE * profile.seconds
+    timeout = profile.response_timeout_seconds + _SENDS_AT_ONCE * profile.seconds
     faults = await tracer.inject(trial.faults)
     connections_before = len(tracer.open_connections(trial.dependency))
     started_at = now()

@@ -43,7 +43,7 @@ class Saturation:
             # Hanging requests use no processor, so a control has to work off the additional ones first.
             await self._tracer.wait_until(
                 lambda: sum(not send.has_ended for send in waiting) <= CONCURRENT_REQUESTS,
-                len(waiting) / CONCURRENT_REQUESTS * profile.patience_seconds,
+                len(waiting) / CONCURRENT_REQUESTS * profile.response_timeout_seconds,
             )
             return
         if trial.request not in loads and len(loads) >= _GROWING_REQUESTS:

@@ -159,7 +159,7 @@ class TrialRunner:
     async def _send_once(self, trial: Trial, grace_seconds: float) -> History:
         profile = self._knowledge.profiles[trial.request]
         full_wait = self._knowledge.settings.timeout_seconds + 2 * profile.seconds
-        wait = full_wait if trial.needs_outcome else min(full_wait, profile.patience_seconds)
+        wait = full_wait if trial.needs_outcome else min(full_wait, profile.response_timeout_seconds)
         faults = (await self._tracer.inject((*trial.faults, *trial.context)))[: len(trial.faults)]
         async with Sends(self._tracer) as sends:
 
@@ -184,7 +184,7 @@ class TrialRunner:
             await self._tracer.revert_all()
             if send.has_ended and profile.is_concurrent:
                 await late_effects.watch_for_late_writes(self._tracer, trial, profile, response)
-            await sends.wait([send], profile.patience_seconds)
+            await sends.wait([send], profile.response_timeout_seconds)
         await self._tracer.watch(grace_seconds)
         took_effect = self._took_effect(trial, faults, send.sent_at)
         trace = tuple(self._tracer.calls_since(send.sent_at))
@@ -201,7 +201,7 @@ class TrialRunner:
         """
         profile = self._knowledge.profiles[trial.request]
         await self._tracer.revert(await self._tracer.inject(outage(profile, [trial.dependency]).faults))
-        deadline = now() + profile.patience_seconds
+        deadline = now() + profile.response_timeout_seconds
         # The first send may still have the deadline of its old connection, so a silent server must meet two.
         remaining_sends = 2 if trial.has_fault("blackhole") else 1
         for _ in range(_MAX_RECONNECT_SENDS):
@@ -297,7 +297,7 @@ class TrialRunner:
             waiting = [start_send() for _ in range(self._saturation.initial_load(trial))]
             await self._tracer.watch(_QUEUEING_SECONDS + 2 * profile.seconds)
             took_effect = await self._tracer.wait_until(
-                lambda: all(map(self._tracer.has_affected_traffic, faults)), profile.patience_seconds
+                lambda: all(map(self._tracer.has_affected_traffic, faults)), profile.response_timeout_seconds
             )
             await self._saturation.grow(trial, profile, waiting, start_send)
             responses = await self._send_bystanders(trial, sends)

@@ -26,12 +26,12 @@ class Verifier:
 
     Args:
         source: A URL that must respond with 2xx, or a command that must exit with 0.
-        patience_seconds: How long a new failure must last, since background work may still restore the invariant.
+        settle_seconds: How long a new failure must last, since background work may still restore the invariant.
     """
 
-    def __init__(self, source: str | tuple[str, ...], patience_seconds: float) -> None:
+    def __init__(self, source: str | tuple[str, ...], settle_seconds: float) -> None:
         self._source = source
-        self._patience_seconds = patience_seconds
+        self._settle_seconds = settle_seconds
         self._timeout_count = 0
         self.latest = Outcome(OutcomeKind.GOOD)
         self.error_line = ""
@@ -40,7 +40,7 @@ class Verifier:
     async def verify(self) -> Verification:
         """Check the invariant, and return the previous result together with the new one."""
         before = self.latest
-        deadline = now() + self._patience_seconds
+        deadline = now() + self._settle_seconds
         while True:
             self.latest = await self._attempt()
             if self.latest.is_good or not before.is_good or now() >= deadline:

@@ -6,22 +6,29 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
-from raftchaos.model.api.scan_report import CaseStatus, CheckOutcome, DependencyMatrix, MatrixCell, MatrixRow, Need
+from raftchaos.model.api.scan_report import (
+    CaseStatus,
+    CheckOutcome,
+    Criticality,
+    DependencyMatrix,
+    MatrixCell,
+    MatrixRow,
+)
 from raftchaos.model.untouched import OVERRIDABLE_REASONS, UntouchedDestination, UntouchedReason, describe_untouched
 from raftchaos.report.scan.findings import check_label
 from raftchaos.report.text import count_of, format_duration, format_latency, format_names
 from raftchaos.scan.cases import Case, Gap
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.report.wording import describe_outcome, request_label, site_label, without_backticks
-from raftchaos.scan.results import DependencyNeed, Leftover, ScannedRequest, ScanResult
+from raftchaos.scan.results import DependencyCriticality, Leftover, ScannedRequest, ScanResult
 
-_NEED_LABELS: Final = {
-    Need.REQUIRED: "required",
-    Need.OPTIONAL: "optional",
-    Need.UNUSED: "-",
-    Need.DEGRADED: "degraded",
-    Need.FALLBACK: "fallback",
-    Need.UNKNOWN: "unknown",
+_CRITICALITY_LABELS: Final = {
+    Criticality.REQUIRED: "required",
+    Criticality.OPTIONAL: "optional",
+    Criticality.UNUSED: "-",
+    Criticality.DEGRADED: "degraded",
+    Criticality.FALLBACK: "fallback",
+    Criticality.UNKNOWN: "unknown",
 }
 _MAX_LISTED_OWN_PORTS: Final = 2
 """A service may have a helper or two on fixed ports, which the user will recognize."""
@@ -91,8 +98,11 @@ def dependency_matrix(result: ScanResult) -> DependencyMatrix:
     dependencies = tuple(dependency.name for dependency in result.dependencies)
     rows = []
     for request in result.requests:
-        needs = {need.dependency: need for need in request.needs}
-        cells = (_matrix_cell(needs.get(name, DependencyNeed(name, Need.UNKNOWN)), request) for name in dependencies)
+        entries = {entry.dependency: entry for entry in request.dependencies}
+        cells = (
+            _matrix_cell(entries.get(name, DependencyCriticality(name, Criticality.UNKNOWN)), request)
+            for name in dependencies
+        )
         rows.append(MatrixRow(request.name, tuple(cells)))
     notes = (
         f"{request_label(request.name)} fails when {' and '.join(combination)} are down together."
@@ -113,17 +123,17 @@ def _describe_leftover(leftover: Leftover) -> str:
     )
 
 
-def _matrix_cell(need: DependencyNeed, request: ScannedRequest) -> MatrixCell:
-    text = _NEED_LABELS[need.need]
-    if need.outcome is not None:
-        if need.outcome.kind is OutcomeKind.BAD_STATUS:
-            text += f" ({need.outcome.status})"
-        elif need.outcome.kind is OutcomeKind.NO_RESPONSE:
-            text += f" (waits over {format_duration(need.seconds)})"
-    call_count = sum(call.count for call in request.calls if call.dependency == need.dependency)
+def _matrix_cell(entry: DependencyCriticality, request: ScannedRequest) -> MatrixCell:
+    text = _CRITICALITY_LABELS[entry.criticality]
+    if entry.outcome is not None:
+        if entry.outcome.kind is OutcomeKind.BAD_STATUS:
+            text += f" ({entry.outcome.status})"
+        elif entry.outcome.kind is OutcomeKind.NO_RESPONSE:
+            text += f" (waits over {format_duration(entry.seconds)})"
+    call_count = sum(call.count for call in request.calls if call.dependency == entry.dependency)
     if call_count >= _NOTABLE_CALL_COUNT:
         text += f", {call_count} calls"
-    return MatrixCell(need.need, text)
+    return MatrixCell(entry.criticality, text)
 
 
 def explain_gap(gap: Gap, request: str, requests: Iterable[ScannedRequest]) -> str:

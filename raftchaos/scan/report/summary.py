@@ -16,7 +16,7 @@ from raftchaos.model.api.scan_report import (
     ScanReport,
     Severity,
 )
-from raftchaos.model.scan.verdict import ScanTally
+from raftchaos.model.scan.verdict import ScanCounts
 from raftchaos.model.untouched import OVERRIDABLE_REASONS
 from raftchaos.report.text import as_sentence, count_of, format_count, format_duration, format_names
 from raftchaos.scan.cases import Gap
@@ -61,14 +61,14 @@ def build_scan_report(
     findings.sort(key=lambda finding: (finding.accepted is not None, list(Severity).index(finding.severity)))
     found_fingerprints = {finding.fingerprint for finding in findings}
     tolerated_severities = () if result.is_replay else list(Severity)[list(Severity).index(fail_on) + 1 :]
-    tally = _tally(result, findings, tolerated_severities)
+    counts = _count_results(result, findings, tolerated_severities)
     summary = _summary(result, findings)
     if tolerated_severities:
         summary += f" Findings below the severity {fail_on} do not fail this scan."
     return ScanReport(
         format_version=FORMAT_VERSION,
         task_id=task_id,
-        verdict=tally.verdict,
+        verdict=counts.verdict,
         summary=summary,
         findings=tuple(findings),
         matrix=dependency_matrix(ScanResult() if result.is_replay else result),
@@ -76,7 +76,7 @@ def build_scan_report(
         not_tested=describe_gaps(result),
         untouched=describe_destinations(result.untouched),
         absent_findings=tuple(entry for entry in accepted if entry.fingerprint not in found_fingerprints),
-        tally=tally,
+        counts=counts,
         duration_seconds=result.duration_seconds,
         facts=_facts(result),
         checks=check_outcomes(result, accepted_by_fingerprint),
@@ -110,12 +110,14 @@ def _describe(finding: Finding, accepted: AcceptedFinding | None) -> ReportedFin
     )
 
 
-def _tally(result: ScanResult, findings: Sequence[ReportedFinding], tolerated: Sequence[Severity]) -> ScanTally:
+def _count_results(
+    result: ScanResult, findings: Sequence[ReportedFinding], tolerated: Sequence[Severity]
+) -> ScanCounts:
     accepted_count = sum(finding.accepted is not None or finding.severity in tolerated for finding in findings)
     passed_count = len(result.passed)
     if result.is_replay:  # A fix can make a check inapplicable, as when the write has become idempotent.
         passed_count += sum(case.status is CaseStatus.NOT_APPLICABLE for case in result.cases)
-    return ScanTally(
+    return ScanCounts(
         new_findings=len(findings) - accepted_count,
         accepted_findings=accepted_count,
         passed_cases=passed_count,

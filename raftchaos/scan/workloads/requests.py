@@ -431,7 +431,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
                 profile.outcome,
                 profile.seconds,
                 tuple(LearnedCall(call.dependency, call.name, call.kind, call.count) for call in profile.calls),
-                matrix.needs(profile, sorted(self.tracer.clients), self._knowledge),
+                matrix.criticalities(profile, sorted(self.tracer.clients), self._knowledge),
                 matrix.failing_combinations(profile, self._knowledge),
                 self._leftover(profile.name),
             )

@@ -22,7 +22,16 @@ async def assert_problem(response: aiohttp.ClientResponse, status: int, code: st
     assert response.status == status
     assert response.content_type == "application/problem+json"
     body: dict[str, Any] = json.loads(await response.read())
-    assert body.keys() - {"hintDetails"} == {"type", "title", "status", "detail", "code", "hint", "details", "definite"}
+    assert body.keys() - {"hintDetails"} == {
+        "type",
+        "title",
+        "status",
+        "detail",
+        "code",
+        "hint",
+        "details",
+        "hadNoEffect",
+    }
     assert (body["status"], body["code"]) == (status, code)
     assert body["detail"]
     return body

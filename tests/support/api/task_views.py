@@ -61,7 +61,7 @@ def task(*runs: RunView, **more: Any) -> TaskView:
         "disabledSafeguards": [],
         "submittedMs": 0,
         "startedMs": 0,
-        "recoveringMs": 0,
+        "recoveryStartedMs": 0,
         "endedMs": 0,
         "deadlineMs": 0,
         "stepCount": 1,

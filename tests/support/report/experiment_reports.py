@@ -160,7 +160,7 @@ def _report(
     breached: bool = False,
     probes: tuple[ResolvedProbe, ...] = STEADY_STATE,
     # The default is immutable, so it can be shared.
-    evaluation: Evaluation = Evaluation(recovered_ms=1400, client_summary=ClientRequestCount(6000, 0)),  # noqa: B008
+    evaluation: Evaluation = Evaluation(time_to_recovery_ms=1400, client_summary=ClientRequestCount(6000, 0)),  # noqa: B008
 ) -> TaskReport:
     finished_task = task(name, probes)
     last_step_seconds = 12 if breached else 30

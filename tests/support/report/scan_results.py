@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.model.api.scan_report import CaseStatus, Need, Severity
+from raftchaos.model.api.scan_report import CaseStatus, Criticality, Severity
 from raftchaos.model.calls import CallKind
 from raftchaos.model.untouched import UntouchedDestination
 from raftchaos.scan import results
@@ -85,10 +85,12 @@ FINDINGS = (
 )
 
 
-def _request(name: str, *needs: Need) -> results.ScannedRequest:
+def _request(name: str, *criticalities: Criticality) -> results.ScannedRequest:
     cells = tuple(
-        results.DependencyNeed(dependency, need, UNAVAILABLE if need is Need.REQUIRED else None)
-        for dependency, need in zip(("redis", "postgresql", "payments"), needs, strict=True)
+        results.DependencyCriticality(
+            dependency, criticality, UNAVAILABLE if criticality is Criticality.REQUIRED else None
+        )
+        for dependency, criticality in zip(("redis", "postgresql", "payments"), criticalities, strict=True)
     )
     calls = (results.LearnedCall("postgresql", "SELECT carts", CallKind.READ, 45),) if name == CART else ()
     return results.ScannedRequest(name, name == ORDER, OK, 0.03, calls, cells)
@@ -101,9 +103,9 @@ RESULT = results.ScanResult(
         results.Dependency("payments", "http", "python-requests/2.32.3"),
     ),
     requests=(
-        _request(CART, Need.OPTIONAL, Need.REQUIRED, Need.UNUSED),
-        _request(ORDER, Need.UNKNOWN, Need.REQUIRED, Need.REQUIRED),
-        _request(HEALTH, Need.UNUSED, Need.UNUSED, Need.UNUSED),
+        _request(CART, Criticality.OPTIONAL, Criticality.REQUIRED, Criticality.UNUSED),
+        _request(ORDER, Criticality.UNKNOWN, Criticality.REQUIRED, Criticality.REQUIRED),
+        _request(HEALTH, Criticality.UNUSED, Criticality.UNUSED, Criticality.UNUSED),
     ),
     findings=FINDINGS,
     cases=(

@@ -182,7 +182,7 @@ def test_a_service_in_a_container_reaches_its_proxies(terminal: UserTerminal, tw
     two_hosts.start("bash", "-c", 'exec -a /usr/bin/docker-proxy sh -c "read end" "$@"', "bash", "sh", *options)
     here = f"ip netns exec {two_hosts.here} raftchaos"
     dependency = f"{container}:{PORT}"
-    output = terminal.type(f"{here} init --url 127.0.0.1:{published} --depends-on {dependency} --below-ms 500")
+    output = terminal.type(f"{here} init --url 127.0.0.1:{published} --depends-on {dependency} --max-latency-ms 500")
     proxy = PORT + 10_000
     assert f"{machine}:{proxy} instead of {dependency}" in output
     terminal.start(f"{here} peer --config chaos/peer.yaml")

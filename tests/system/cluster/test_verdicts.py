@@ -44,5 +44,5 @@ def test_an_outage_is_observed_or_fails_and_a_slow_service_passes(cluster: Clust
     view = run_step(cluster, outage("somebody asks", 300), steadyState=STEADY_STATE)
     assert (view["status"], view["verdict"]) == ("aborted", "failed"), view
     assert "'requests work'" in view["reason"], view["reason"]
-    assert view["service"]["recoveredMs"] is not None, view["service"]
+    assert view["service"]["timeToRecoveryMs"] is not None, view["service"]
     shop.wait_clean()

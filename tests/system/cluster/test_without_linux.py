@@ -119,7 +119,9 @@ def test_a_scan_uses_the_configured_proxy_instead_of_capture(laptop: Laptop) -> 
     assert result.returncode in (0, 1), result.stdout + result.stderr
     assert "needs 64-bit Linux" in result.stderr
     (request_result,) = json.loads(result.stdout)["result"]["requests"]
-    assert [(need["dependency"], need["need"]) for need in request_result["needs"]] == [("web", "required")]
+    assert [(cell["dependency"], cell["criticality"]) for cell in request_result["dependencies"]] == [
+        ("web", "required")
+    ]
     assert laptop.status() == 200
 
 
@@ -142,7 +144,7 @@ def test_the_demo_leaves_out_its_scan(laptop: Laptop) -> None:
 def test_doctor_and_the_peer_say_what_needs_linux(laptop: Laptop) -> None:
     report = json.loads(laptop.peer.cli("doctor", "--output", "json").stdout)
     assert report["usable"]
-    limited = {check["name"] for check in report["checks"] if check["found"] == "needs Linux"}
+    limited = {check["name"] for check in report["checks"] if check["observed"] == "needs Linux"}
     assert limited == {"host faults", "capture", "sandbox"}
     assert "host faults need Linux" in laptop.peer.cli("fault", "inject", "process_pause", "--set", "name=none").stderr
 

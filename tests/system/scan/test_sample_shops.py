@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.model.api.scan_report import Need
+from raftchaos.model.api.scan_report import Criticality
 from raftchaos.scan.results import ScanResult
 from raftchaos.subprocesses.ports import free_port
 from tests.support.requirements import require, require_programs
@@ -117,12 +117,20 @@ def test_a_running_service_is_scanned_through_configured_proxies(tmp_path: Path)
 
     mistakes = find_mistakes(result, [weakness for weakness in PYTHON_SHOP.weaknesses if weakness.request in requests])
     assert not mistakes, "\n".join(mistakes)
-    assert needs_of(result, "GET /product")[REDIS] == Need.OPTIONAL
-    assert needs_of(result, "GET /account") == {REDIS: Need.UNUSED, POSTGRESQL: Need.REQUIRED, PAYMENTS: Need.UNUSED}
-    assert needs_of(result, "POST /checkout") == {REDIS: Need.UNUSED, POSTGRESQL: Need.UNUSED, PAYMENTS: Need.REQUIRED}
+    assert criticalities_of(result, "GET /product")[REDIS] == Criticality.OPTIONAL
+    assert criticalities_of(result, "GET /account") == {
+        REDIS: Criticality.UNUSED,
+        POSTGRESQL: Criticality.REQUIRED,
+        PAYMENTS: Criticality.UNUSED,
+    }
+    assert criticalities_of(result, "POST /checkout") == {
+        REDIS: Criticality.UNUSED,
+        POSTGRESQL: Criticality.UNUSED,
+        PAYMENTS: Criticality.REQUIRED,
+    }
 
 
-def needs_of(result: ScanResult, request_name: str) -> dict[str, Need]:
+def criticalities_of(result: ScanResult, request_name: str) -> dict[str, Criticality]:
     """Return a request's row of the matrix."""
     (request,) = (request for request in result.requests if request.name == request_name)
-    return {cell.dependency: cell.need for cell in request.needs}
+    return {cell.dependency: cell.criticality for cell in request.dependencies}

@@ -107,7 +107,7 @@ def test_stranded_jobs_are_blamed_on_their_own_trial(queue: Queue) -> None:
 
 
 @pytest.mark.parametrize(
-    ("mode", "trial"), [("pops", "kill"), ("pops", "stop"), ("naps", "kill"), ("pops-two-queues", "lost-reply LPOP")]
+    ("mode", "trial"), [("pops", "kill"), ("pops", "stop"), ("naps", "kill"), ("pops-two-queues", "lost_reply LPOP")]
 )
 def test_a_fault_meets_a_job_although_most_moments_and_calls_have_none(queue: Queue, mode: str, trial: str) -> None:
     _, (result,) = queue.counted_scan(mode, f"--trial={trial}", "--recover-within=3s", code=1)
@@ -116,7 +116,7 @@ def test_a_fault_meets_a_job_although_most_moments_and_calls_have_none(queue: Qu
 
 
 def test_a_lost_reply_that_affects_no_call_has_not_met_a_job(queue: Queue) -> None:
-    _, (result,) = queue.counted_scan("naps", "--trial=lost-reply EXISTS", code=4)
+    _, (result,) = queue.counted_scan("naps", "--trial=lost_reply EXISTS", code=4)
     assert result.may_have_missed_jobs
 
 
@@ -134,7 +134,7 @@ def test_a_restart_of_a_stalled_worker_does_not_hide_its_backlog(queue: Queue) -
         ("stalls-when-idle", "sound", "restart while idle", "worker_stall"),
         ("catches-up", "sound", "restart while idle", "worker_stall"),
         ("subscribes-once", "subscribes", "restart while idle", "worker_subscription"),
-        ("drops-webhook", "sound", "failed-write", "dropped_write"),
+        ("drops-webhook", "sound", "failed_write", "dropped_write"),
         ("strands", "sound", "stop", "unfinished_jobs"),
     ],
 )
@@ -142,7 +142,7 @@ def test_a_weakness_replays_until_it_is_repaired(
     queue: Queue, monkeypatch: pytest.MonkeyPatch, mode: str, repaired_mode: str, trial: str, check: str
 ) -> None:
     with payments_api() as payments:
-        if trial == "failed-write":
+        if trial == "failed_write":
             monkeypatch.setenv("WEBHOOK_URL", f"http://127.0.0.1:{payments.server_port}/refunds")
         report, _ = queue.counted_scan(mode, f"--trial={trial}", "--recover-within=3s", code=1)
         (finding,) = report.findings
@@ -163,7 +163,7 @@ def test_jobs_that_are_repeated_without_a_fault_are_not_blamed_on_one(queue: Que
 
 
 def test_ctrl_c_shows_the_findings_so_far_and_leaves_nothing_running(queue: Queue) -> None:
-    with queue.start_scan("exits", "--trial=lost-reply", "--trial=half-open") as scan:
+    with queue.start_scan("exits", "--trial=lost_reply", "--trial=half_open") as scan:
         try:
             wait_until(lambda: "Found:" in queue.errors, _MAX_SCAN_SECONDS, "the first finding is shown")
         finally:
@@ -172,7 +172,7 @@ def test_ctrl_c_shows_the_findings_so_far_and_leaves_nothing_running(queue: Queu
     result = msgspec.json.decode(output, type=ReportWithResult).result
     assert [(finding.check, finding.calls) for finding in result.findings] == [("worker_exit", ("BLMOVE",))]
     assert result.stopped_by is Gap.CANCELLED
-    assert "half-open" in {case.site.event for case in result.not_tested}
+    assert "half_open" in {case.site.event for case in result.not_tested}
     wait_until(lambda: not queue.processes(), 30, "the worker and the producer have ended")
 
 
@@ -181,7 +181,7 @@ def test_ctrl_c_shows_the_findings_so_far_and_leaves_nothing_running(queue: Queu
     [
         ("sh -c 'read id; echo no such queue >&2; exit 7'", [], "no such queue"),
         ("sh -c 'read id; echo Hello; cat'", [], "Hello"),
-        ("", ["--trial=lost-reply BRPOP"], "lost-reply BLMOVE"),
+        ("", ["--trial=lost_reply BRPOP"], "lost_reply BLMOVE"),
         ("true", ["--dry-run"], "--dry-run does not apply"),
     ],
 )

@@ -58,5 +58,5 @@ def ask(login: Login, address: str, method: str, path: str, body: Any = None, *,
         connection.close()
     if response.status < 400:
         return Answer(OK, response.status, payload)
-    outcome = FAIL if payload.get("definite") else UNKNOWN
+    outcome = FAIL if payload.get("hadNoEffect") else UNKNOWN
     return Answer(outcome, response.status, payload, f"{payload.get('code')}: {payload.get('detail')}")

@@ -58,7 +58,7 @@ async def test_starting_is_unsafe_while_faults_are_active_or_a_service_is_unheal
     await served.client.halt(reason="enough")
     status = await served.client.status(peer=served.addresses[0])
     assert status.nodes_with_faults == ("node-2",)
-    assert status.confirmed_ms == 1_700_000_000_500, "the status dates from the last contact with a quorum"
+    assert status.last_quorum_contact_ms == 1_700_000_000_500, "the status dates from the last contact with a quorum"
     assert status.unsafe_reasons == (
         "there is no quorum",
         "a halt is in force",

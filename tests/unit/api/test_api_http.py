@@ -176,7 +176,7 @@ async def test_a_write_without_a_quorum_is_503_and_definite(http: aiohttp.Client
     async with http.post(f"{API}/nodes/node-1/drain") as response:
         body = await assert_problem(response, 503, NoQuorum.spec.code)
         assert response.headers["Retry-After"] == "1"
-    assert body["definite"] is True
+    assert body["hadNoEffect"] is True
     assert "not reachable: node-2, node-3" in body["detail"]
     assert body["details"]["quorum"]["missing"] == 1
 

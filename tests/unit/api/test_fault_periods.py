@@ -25,7 +25,7 @@ def test_the_period_lasts_from_the_first_injection_to_the_last_revert() -> None:
     assert fault_period(task(run(1000, 3100), run(1500, 4000)), 0) == (1.0, 4.0)
     assert fault_period(task(run(1000, 0)), 7000) == (1.0, 7.0)
     assert fault_period(task(omittedFields=["runs"]), 0) == (0.5, 9.0)
-    assert fault_period(task(omittedFields=["runs"], recoveringMs=4000), 0) == (0.5, 4.0), (
+    assert fault_period(task(omittedFields=["runs"], recoveryStartedMs=4000), 0) == (0.5, 4.0), (
         "the recovery is not part of the period"
     )
     for task_without_faults in (task(), task(run(0, 0)), task(omittedFields=["steps"])):

@@ -191,7 +191,7 @@ def test_a_recorded_session_yields_its_login_and_its_pages(init: Init, applicati
 
 
 def test_a_recorded_write_is_replayed_on_request_with_a_current_token(init: Init, application: OrderService) -> None:
-    spec = written_application(init("--har", write_session(application), "--with-writes"))
+    spec = written_application(init("--har", write_session(application), "--allow-writes"))
     _, submission = spec["requests"][1]["sequence"]
     assert submission["form"] == {"_csrf": "${csrf}", "item": "book"}
     assert application.order_count > 0

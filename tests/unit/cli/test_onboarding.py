@@ -24,7 +24,7 @@ from raftchaos.subprocesses.ports import free_port
 from raftchaos.system.files import open_lock
 from tests.support.cli import CliResult
 
-INIT_OPTIONS = ("--url", "127.0.0.1:1", "--depends-on", "127.0.0.1:2", "--below-ms", "500")
+INIT_OPTIONS = ("--url", "127.0.0.1:1", "--depends-on", "127.0.0.1:2", "--max-latency-ms", "500")
 
 
 @pytest.fixture(autouse=True)
@@ -49,7 +49,7 @@ def test_without_a_terminal_every_missing_option_is_named(
     raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO())
-    result = raftchaos("init", "--below-ms", "5")
+    result = raftchaos("init", "--max-latency-ms", "5")
     assert (result.code, "to ask for --url, --depends-on;" in result.err) == (2, True), result.err
 
 

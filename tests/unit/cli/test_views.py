@@ -96,7 +96,7 @@ def test_voters_that_are_not_reached_are_named(capsys: pytest.CaptureFixture[str
         observers=(),
         ready=True,
         reasons=(),
-        confirmed_ms=0,
+        last_quorum_contact_ms=0,
         halted=False,
         halts=(),
         unsafe_reasons=(),
@@ -132,7 +132,7 @@ PROBES = [
 ]
 SERVICE = {
     "clientSummary": "none of 300 requests failed",
-    "recoveredMs": 1_234,
+    "timeToRecoveryMs": 1_234,
     "recoveryFailure": "",
     "inconclusiveReason": "",
     "probes": PROBES,
@@ -317,7 +317,7 @@ def test_the_output_format_is_read_from_the_arguments(arguments: list[str], outp
 def test_an_error_as_data() -> None:
     problem = NoQuorum("2 peers are missing").problem()
     assert problem["code"] == "no-quorum"
-    assert problem["definite"] is True
+    assert problem["hadNoEffect"] is True
     assert problem["detail"] == "2 peers are missing"
 
 

@@ -85,7 +85,7 @@ def test_cancelling_a_task_twice_keeps_its_observations() -> None:
     driver.must(c.CancelTask("t"))
     driver.must(c.CancelTask("t"))
     result = driver.finish("t")
-    assert (result.recovering_ms, bool(result.evaluation.client_summary)) == (0, True)
+    assert (result.recovery_started_ms, bool(result.evaluation.client_summary)) == (0, True)
 
 
 def test_a_task_that_needs_approval_waits_for_another_person() -> None:

@@ -26,7 +26,7 @@ from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.scan import ScanObstacle
 from raftchaos.model.reasons.steady_state import SteadyStateReason
-from raftchaos.model.scan.verdict import ScanTally
+from raftchaos.model.scan.verdict import ScanCounts
 from raftchaos.model.state.evaluation import BreachLocation, Evaluation
 from raftchaos.model.state.nodes import NodeStatus
 from raftchaos.model.state.probe_counts import CountsDuringFaults
@@ -391,7 +391,7 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     SteadyStateReason | None: st.none() | _REASONS,
     Explanation: st.tuples(st.sampled_from([None, "steadyState", "deadline", "never"]), st.lists(_REASONS, max_size=2)),
     TaskBaselines: st.fixed_dictionaries({"probes": st.lists(st.just([[[200]]]), max_size=2)}),
-    ScanTally: st.builds(ScanTally, *[st.integers(0, 1)] * 4, st.booleans()).map(to_plain),
+    ScanCounts: st.builds(ScanCounts, *[st.integers(0, 1)] * 4, st.booleans()).map(to_plain),
     ScanObstacle: st.sampled_from([["scanClientLost"], ["scanDisturbed", "web"]]),
     Schedule: st.fixed_dictionaries(
         {

@@ -15,7 +15,7 @@ from raftchaos.model.api.scans import ScanBody
 from raftchaos.model.loader import parse_submission
 from raftchaos.model.reasons.scan import ScanClientLost
 from raftchaos.model.reasons.steady_state import OtherTasksActive
-from raftchaos.model.scan.verdict import ScanTally
+from raftchaos.model.scan.verdict import ScanCounts
 from raftchaos.model.spec.documents import API_VERSION
 from raftchaos.model.state.runs import AFFECTED_COUNTER, TRIAL_FAULTS_COUNTER, Effect, RunStatus
 from raftchaos.model.state.schedules import Freeze
@@ -25,7 +25,7 @@ from tests.support.core.assertions import assert_refused
 from tests.support.core.state_machine_driver import CAPABILITIES, StateMachineDriver, orchestration
 
 SCAN = scan_experiment(ScanBody("shop", ("web",), deadline_seconds=60), "n1")
-CLEAN = ScanTally(new_findings=0, accepted_findings=0, passed_cases=3, untested_cases=0, is_complete=True)
+CLEAN = ScanCounts(new_findings=0, accepted_findings=0, passed_cases=3, untested_cases=0, is_complete=True)
 
 
 class ScanCluster(StateMachineDriver):
@@ -54,7 +54,7 @@ class ScanCluster(StateMachineDriver):
 
 
 @pytest.mark.parametrize(
-    ("tally", "verdict", "codes"),
+    ("counts", "verdict", "codes"),
     [
         (CLEAN, Verdict.PASSED, ["scanPassed"]),
         (replace(CLEAN, passed_cases=0, accepted_findings=1), Verdict.PASSED, ["scanPassed"]),
@@ -64,9 +64,9 @@ class ScanCluster(StateMachineDriver):
         (replace(CLEAN, passed_cases=0, untested_cases=4), Verdict.INCONCLUSIVE, ["scanTestedNothing"]),
     ],
 )
-def test_the_result_decides_the_verdict(tally: ScanTally, verdict: Verdict, codes: list[str]) -> None:
+def test_the_result_decides_the_verdict(counts: ScanCounts, verdict: Verdict, codes: list[str]) -> None:
     cluster = ScanCluster().begin_scan()
-    assert cluster.do(commands.FinishScan("s", tally), by="ann")["ok"]
+    assert cluster.do(commands.FinishScan("s", counts), by="ann")["ok"]
     assert cluster.outcome() == (TaskStatus.COMPLETED, verdict, codes)
     assert cluster.result("s").steps[0].status == RunStatus.SUCCEEDED
 

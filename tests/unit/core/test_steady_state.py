@@ -100,7 +100,7 @@ def test_a_service_that_survives_its_fault_passes_after_a_baseline_and_a_recover
         FaultsSurvived(slowed("web", 10), "answers", False, 19, 0, 0, 5),
         DependencyUseUnknown(NameSample(("web",), 1), NameSample(("'answers'",), 1)),  # The driver sends no timings.
     )
-    assert result.evaluation.recovered_ms == 0
+    assert result.evaluation.time_to_recovery_ms == 0
     assert result.ended_ms - START_MS == pytest.approx((7.5 + 10 + CONFIRMATION_SECONDS) * 1000, abs=1000)
     (probe_summary,) = result.evaluation.probes
     assert (probe_summary.name, probe_summary.failed, probe_summary.not_run) == ("answers", 0, 0)
@@ -194,7 +194,7 @@ def test_a_breach_reverts_all_faults_and_the_service_is_monitored_until_it_recov
     assert result.explanation == Explanation.of(
         ReasonCategory.STEADY_STATE, DuringFaults((slowed("web", 6),), outage), later
     )
-    assert result.evaluation.recovered_ms == pytest.approx(4500, abs=500)
+    assert result.evaluation.time_to_recovery_ms == pytest.approx(4500, abs=500)
 
 
 @pytest.mark.parametrize(
@@ -254,7 +254,7 @@ def test_a_service_that_stays_unhealthy_fails() -> None:
     assert result.explanation.category is ReasonCategory.STEADY_STATE
     assert_reason(result.explanation, NotRecovered, limit_seconds=20)
     assert_reason(result.explanation, OutageTooLong)
-    assert result.evaluation.recovered_ms is None
+    assert result.evaluation.time_to_recovery_ms is None
 
 
 def test_a_service_that_fails_again_afterwards_is_found() -> None:
@@ -348,7 +348,7 @@ def test_the_recovery_time_is_unaffected_by_the_loss_of_the_probing_node() -> No
     driver.fail("n1")
     result = driver.finish("t")
     assert result.verdict == "passed"
-    assert result.evaluation.recovered_ms == 0
+    assert result.evaluation.time_to_recovery_ms == 0
 
 
 def test_a_verdict_says_which_other_tasks_had_faults_at_that_time() -> None:

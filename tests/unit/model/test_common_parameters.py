@@ -17,7 +17,7 @@ from raftchaos.records.record import pack, unpack
 def test_common_parameters_of_an_unknown_fault_type_are_typed() -> None:
     parameters = {
         "proxy": ["web", "db"],
-        "calls": "api.example.com",
+        "externalHost": "api.example.com",
         "match": {"path": ["/cart"]},
         "pulse": {"activeSeconds": 1, "dormantSeconds": 2},
         "every": {"seconds": 3},
@@ -25,7 +25,7 @@ def test_common_parameters_of_an_unknown_fault_type_are_typed() -> None:
     }
     assert ResolvedFault("from_a_plugin", parameters).common == CommonParameters(
         proxies=("web", "db"),
-        calls="api.example.com",
+        external_host="api.example.com",
         match={"path": ["/cart"]},
         call=None,
         pulse=Pulse(active_seconds=1, dormant_seconds=2),
@@ -38,7 +38,7 @@ def test_a_single_proxy_name_is_not_split_into_characters() -> None:
 
 
 def test_a_plugin_may_use_the_common_names_for_other_values() -> None:
-    parameters = {"proxy": 8080, "calls": 3, "match": True, "pulse": "fast", "every": [1]}
+    parameters = {"proxy": 8080, "externalHost": 3, "match": True, "pulse": "fast", "every": [1]}
     assert CommonParameters.decode(parameters) == CommonParameters.decode({})
 
 

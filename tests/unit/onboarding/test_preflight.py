@@ -16,7 +16,7 @@ from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.network.address import format_address
 from raftchaos.onboarding import preflight
 from raftchaos.onboarding.ports import listening_programs
-from raftchaos.onboarding.preflight import Check, check_disk, check_machine
+from raftchaos.onboarding.preflight import PreflightCheck, check_disk, check_machine
 
 
 @pytest.fixture(autouse=True)
@@ -26,7 +26,7 @@ def nothing_lacks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(preflight, "listening_programs", dict)
 
 
-def run_checks(folder: Path, running: bool = False, **overrides: str) -> dict[str, Check]:
+def run_checks(folder: Path, running: bool = False, **overrides: str) -> dict[str, PreflightCheck]:
     free_addresses = {"listen": "127.0.0.1:1", "raft_listen": "127.0.0.1:2"}
     settings = PeerSettings("node-1", folder, **{**free_addresses, **overrides})  # type: ignore[arg-type]
     return {check.name: check for check in check_machine(settings, running)}
@@ -45,8 +45,8 @@ def test_a_port_in_use_is_reported_with_its_program(tmp_path: Path, monkeypatch:
     with socket.create_server(("127.0.0.1", 0)) as server:
         address = format_address(*server.getsockname())
         ports = run_checks(tmp_path, listen=address)["ports"]
-        assert (ports.state, address in ports.found) == ("failed", True)
-        assert not ports.found.startswith("another program")
+        assert (ports.state, address in ports.observed) == ("failed", True)
+        assert not ports.observed.startswith("another program")
         assert "ports" not in run_checks(tmp_path, running=True, listen=address)
 
 
@@ -57,14 +57,14 @@ def test_a_data_directory_that_cannot_be_used(tmp_path: Path, monkeypatch: pytes
     assert check_disk(tmp_path / "not" / "there").state == "ok"
     monkeypatch.setattr(limits, "MIN_FREE_DISK_BYTES", 2**80)
     full = check_disk(tmp_path / "new")
-    assert (full.state, "free on the disk" in full.found) == ("failed", True)
+    assert (full.state, "free on the disk" in full.observed) == ("failed", True)
 
 
 def test_a_package_that_is_missing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     requirements = ["aiohttp>=3.12", "no-such_thing>=1", "not-wanted; extra == 'plots'"]
     monkeypatch.setattr(metadata, "requires", lambda name: requirements)
     python = run_checks(tmp_path)["Python"]
-    assert (python.state, python.found.endswith("without no-such_thing")) == ("failed", True)
+    assert (python.state, python.observed.endswith("without no-such_thing")) == ("failed", True)
 
 
 def test_a_missing_requirement_is_reported_once_with_all_faults_that_need_it(
@@ -74,11 +74,11 @@ def test_a_missing_requirement_is_reported_once_with_all_faults_that_need_it(
     monkeypatch.setattr(capabilities, "check_requirement", missing.get)
     checks = run_checks(tmp_path)
     affected_faults = tuple(fault.type for fault in FAULTS.values() if "nftables" in fault.needs)
-    assert checks["nftables"] == Check(
+    assert checks["nftables"] == PreflightCheck(
         "nftables", "limited", "nft is not installed", affected_faults, REQUIREMENTS["nftables"].remedy
     )
-    assert checks["systemd"].affects == ("process_restart of a unit",)
-    assert "disk_throttle" in checks["cgroup2"].affects
+    assert checks["systemd"].unavailable_features == ("process_restart of a unit",)
+    assert "disk_throttle" in checks["cgroup2"].unavailable_features
     assert "ioController" not in checks
 
 

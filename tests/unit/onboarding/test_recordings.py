@@ -66,14 +66,14 @@ def test_a_file_that_is_no_archive_is_refused(data: bytes) -> None:
 
 def test_the_selection_is_bounded_and_has_each_endpoint_once() -> None:
     paths = ["/orders/1", "/orders/2", *(f"/page-{number}" for number in range(20))]
-    selection = select_requests([RecordedRequest(f"http://shop{path}") for path in paths], None, with_writes=False)
+    selection = select_requests([RecordedRequest(f"http://shop{path}") for path in paths], None, allow_writes=False)
     assert [request.path for request in selection.requests[:2]] == ["/orders/1", "/page-0"]
     assert (len(selection.requests), selection.omitted_excess_count) == (MAX_SELECTED_REQUESTS, 13)
 
 
 def test_the_api_of_a_single_page_application_is_preferred_to_its_page_and_to_third_parties() -> None:
     urls = ["http://shop:3000/", "http://shop:8080/a", "http://shop:8080/b", *["https://analytics.example/"] * 3]
-    selection = select_requests([RecordedRequest(url) for url in urls], None, with_writes=False)
+    selection = select_requests([RecordedRequest(url) for url in urls], None, allow_writes=False)
     assert {request.origin for request in selection.requests} == {"http://shop:8080"}
 
 
@@ -131,7 +131,7 @@ def test_recorded_requests_that_appear_destructive_are_not_selected() -> None:
         RecordedRequest(f"{URL}/graphql", "POST", body='{"query": "mutation { removeItem(id: 1) { id } }"}'),
     ]
     harmless = [RecordedRequest(URL), RecordedRequest(URL, "POST", body="note=drop+at+the+door")]
-    selection = select_requests([*destructive, *harmless], None, with_writes=True)
+    selection = select_requests([*destructive, *harmless], None, allow_writes=True)
     assert selection.requests == harmless
     assert selection.omitted_destructive == destructive
 
@@ -158,7 +158,7 @@ def test_recorded_requests_that_appear_destructive_are_not_selected() -> None:
 )
 def test_a_destructive_action_is_recognized_however_it_is_written(path: str, body: str | None) -> None:
     request = RecordedRequest(URL + path, "POST", body=body)
-    assert select_requests([request], None, with_writes=True).omitted_destructive == [request]
+    assert select_requests([request], None, allow_writes=True).omitted_destructive == [request]
 
 
 @pytest.mark.parametrize(
@@ -170,4 +170,4 @@ def test_a_destructive_action_is_recognized_however_it_is_written(path: str, bod
 )
 def test_the_data_of_a_request_is_not_taken_for_its_action(body: str) -> None:
     request = RecordedRequest(URL, "POST", body=body)
-    assert select_requests([request], None, with_writes=True).requests == [request]
+    assert select_requests([request], None, allow_writes=True).requests == [request]

@@ -25,7 +25,7 @@ async def test_without_faults_everything_passes(world: ProxyProcessDriver) -> No
     stats = await world.process.stats()
     assert stats["web"].requests == 1
     assert replace(stats["echo"], active=0) == ProxyStatistics(
-        protocol="tls", connections=1, bytes_up=8, bytes_down=8, sent_up=8, sent_down=8, tls=1
+        protocol="tls", connections=1, bytes_up=8, bytes_down=8, forwarded_bytes_up=8, forwarded_bytes_down=8, tls=1
     )
 
 

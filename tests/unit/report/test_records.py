@@ -35,7 +35,7 @@ def test_the_requests_of_all_nodes_are_added_up() -> None:
 def test_faults_show_in_the_seconds_in_which_they_were_active() -> None:
     report = experiment_reports.failed_report()
     slow_indexes = [index for index, value in enumerate(report.traffic.p50) if value is not None and value > 200]
-    seconds = [(report.start_ms + index * report.step_ms - START_MS) // 1000 for index in slow_indexes]
+    seconds = [(report.start_ms + index * report.interval_ms - START_MS) // 1000 for index in slow_indexes]
     assert seconds == list(range(30))
     assert report.traffic.phases["before"].failed == 0
     assert report.traffic.phases["faults"].failed > 0
@@ -155,10 +155,10 @@ def test_a_service_that_hangs_shows_though_no_request_ends() -> None:
 def test_a_long_task_has_longer_spans_and_its_last_hours() -> None:
     task = experiment_reports.task("long")
     short = SpanGrid.for_task(task, START_MS + 60_000)
-    assert (short.step_ms, short.start_ms) == (1000, START_MS - BASELINE_SECONDS * 1000)
+    assert (short.interval_ms, short.start_ms) == (1000, START_MS - BASELINE_SECONDS * 1000)
     day = SpanGrid.for_task(task, START_MS + 24 * 3600 * 1000)
     assert day.count <= 600
-    assert day.count * day.step_ms >= MAX_RECORDED_SECONDS * 1000
+    assert day.count * day.interval_ms >= MAX_RECORDED_SECONDS * 1000
 
 
 def test_a_load_begins_with_the_approval_of_its_task() -> None:
@@ -167,4 +167,4 @@ def test_a_load_begins_with_the_approval_of_its_task() -> None:
     approved_ms = START_MS + 3_600_000
     orchestration = replace(task.orchestration, load=(load,))
     spans = SpanGrid.for_task(replace(task, orchestration=orchestration, approved_ms=approved_ms), approved_ms + 60_000)
-    assert (spans.step_ms, spans.start_ms) == (1000, approved_ms)
+    assert (spans.interval_ms, spans.start_ms) == (1000, approved_ms)

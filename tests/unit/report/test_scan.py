@@ -108,7 +108,11 @@ def test_the_json_form_keeps_its_documented_fields() -> None:
         "replay",
         "accepted",
     }
-    assert [cell["need"] for cell in document["matrix"]["rows"][0]["cells"]] == ["optional", "required", "unused"]
+    assert [cell["criticality"] for cell in document["matrix"]["rows"][0]["cells"]] == [
+        "optional",
+        "required",
+        "unused",
+    ]
     assert document["result"]["findings"][0]["evidence"] == {
         "code": "still_waiting",
         "waitedSeconds": 10,
@@ -158,7 +162,7 @@ def test_the_targets_are_shown_before_the_first_fault(capsys: pytest.CaptureFixt
 
 
 def test_the_random_ports_of_a_test_command_do_not_hide_a_remote_destination() -> None:
-    own_ports = [UntouchedDestination(f"127.0.0.1:{port}", "ownProcess") for port in range(40_000, 40_020)]
+    own_ports = [UntouchedDestination(f"127.0.0.1:{port}", "own_process") for port in range(40_000, 40_020)]
     remote = UntouchedDestination("api.example.com:443", "remote")
     first, second = build_scan_report(replace(RESULT, untouched=(*own_ports, remote))).untouched
     assert first.startswith(remote.address)
@@ -169,8 +173,8 @@ def test_the_random_ports_of_a_test_command_do_not_hide_a_remote_destination() -
     ("untouched", "gap", "verdict"),
     [
         ("remote", Gap.NOT_CONCURRENT, Verdict.PASSED),
-        ("noProxy", Gap.NOT_CONCURRENT, Verdict.INCONCLUSIVE),
-        ("notRedirectable", Gap.NOT_CONCURRENT, Verdict.INCONCLUSIVE),
+        ("no_proxy", Gap.NOT_CONCURRENT, Verdict.INCONCLUSIVE),
+        ("not_redirectable", Gap.NOT_CONCURRENT, Verdict.INCONCLUSIVE),
         ("remote", Gap.FAULT_REFUSED, Verdict.INCONCLUSIVE),
     ],
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.model.api.scan_report import Need
+from raftchaos.model.api.scan_report import Criticality
 from raftchaos.scan.check import Check
 from raftchaos.scan.history.content import Content
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
@@ -14,7 +14,7 @@ from raftchaos.scan.planning.minimal_sets import SetResult, search_minimal_sets
 from raftchaos.scan.planning.schedule import Schedule
 from raftchaos.scan.planning.trials import Stage, Trial
 from raftchaos.scan.registry import select_checks
-from raftchaos.scan.results import DependencyNeed
+from raftchaos.scan.results import DependencyCriticality
 from raftchaos.scan.workloads.http.content import UsualContent
 from tests.support.scan_traces import bad, call, good, in_sequence, knowledge_of, profile
 
@@ -65,8 +65,8 @@ def test_a_cache_and_its_fallback_are_tried_as_a_pair():
     knowledge.remember(History(both_down, bad(), 0.1, took_effect=True))
     assert matrix.plan(CART, knowledge) == []
     assert matrix.failing_combinations(CART, knowledge) == (("redis", "postgresql"),)
-    row = matrix.needs(knowledge.profiles[CART.name], ["redis", "postgresql", "payments"], knowledge)
-    assert [cell.need for cell in row] == [Need.OPTIONAL, Need.FALLBACK, Need.UNUSED]
+    row = matrix.criticalities(knowledge.profiles[CART.name], ["redis", "postgresql", "payments"], knowledge)
+    assert [cell.criticality for cell in row] == [Criticality.OPTIONAL, Criticality.FALLBACK, Criticality.UNUSED]
 
 
 def batches_of(request, *, is_separated=False):
@@ -108,18 +108,20 @@ def test_a_command_gets_its_slowest_trial_last():
 
 
 @pytest.mark.parametrize(
-    ("outcome", "seconds", "need"),
+    ("outcome", "seconds", "criticality"),
     [
-        (Outcome(OutcomeKind.NO_RESPONSE), 20, Need.REQUIRED),
-        (Outcome(OutcomeKind.NO_RESPONSE), 2, Need.UNKNOWN),
-        (Outcome(OutcomeKind.GOOD, 200, lacks_content=True), 0.1, Need.DEGRADED),
+        (Outcome(OutcomeKind.NO_RESPONSE), 20, Criticality.REQUIRED),
+        (Outcome(OutcomeKind.NO_RESPONSE), 2, Criticality.UNKNOWN),
+        (Outcome(OutcomeKind.GOOD, 200, lacks_content=True), 0.1, Criticality.DEGRADED),
     ],
 )
-def test_a_cell_claims_only_what_the_outage_has_shown(outcome, seconds, need):
+def test_a_cell_claims_only_what_the_outage_has_shown(outcome, seconds, criticality):
     knowledge = knowledge_of(CART)
     (cache_down,) = matrix.plan(CART, knowledge)
     knowledge.remember(History(cache_down, outcome, seconds, took_effect=True))
-    assert matrix.needs(CART, ["redis"], knowledge) == (DependencyNeed("redis", need, outcome, seconds),)
+    assert matrix.criticalities(CART, ["redis"], knowledge) == (
+        DependencyCriticality("redis", criticality, outcome, seconds),
+    )
 
 
 @pytest.mark.parametrize(

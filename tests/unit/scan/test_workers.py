@@ -128,16 +128,16 @@ def test_calls_beyond_the_limit_and_unused_dependencies_are_listed() -> None:
 
 def test_a_trial_is_selected_by_its_kind_or_its_name_even_beyond_the_limit() -> None:
     calls = [call(f"COMMAND{number:02}", CallKind.WRITE) for number in range(12)]
-    schedule = plan(*calls, settings=WorkerSettings(selection=("lost-reply command11", "pause")))
-    assert [trial.name for trial in schedule.trials] == ["pause", "pause while idle", "lost-reply COMMAND11"]
+    schedule = plan(*calls, settings=WorkerSettings(selection=("lost_reply command11", "pause")))
+    assert [trial.name for trial in schedule.trials] == ["pause", "pause while idle", "lost_reply COMMAND11"]
     assert not schedule.impossible
 
 
 def test_the_commit_of_a_fetch_and_that_of_an_acknowledgment_each_lose_a_reply() -> None:
     statements = ("DELETE jobs", "UPDATE jobs")
     calls = [call("COMMIT", CallKind.COMMIT, CallProtocol.POSTGRESQL, previous_name=name) for name in statements]
-    trials = plan(*calls, settings=WorkerSettings(selection=("lost-reply",))).trials
-    assert [trial.name for trial in trials] == [f"lost-reply COMMIT after {name}" for name in statements]
+    trials = plan(*calls, settings=WorkerSettings(selection=("lost_reply",))).trials
+    assert [trial.name for trial in trials] == [f"lost_reply COMMIT after {name}" for name in statements]
     fault = worker_trials.lost_reply(trials[1], 2)
     assert fault.parameters == {"call": {"name": "COMMIT", "after": "UPDATE jobs", "number": 2, "count": 1}}
     parse_trial_fault(fault)
@@ -254,7 +254,7 @@ def test_a_worker_that_sleeps_longer_than_it_works_is_also_killed_in_a_job() -> 
 def test_lost_replies_at_several_calls_share_a_finding() -> None:
     results = [trial_result(WorkerFault.LOST_REPLY, name, not_done=1) for name in ("BRPOP", "EXEC")]
     (finding,) = report_of(results).result.findings
-    assert (finding.fingerprint, finding.calls) == ("unfinished_jobs:queue:lost-reply", ("BRPOP", "EXEC"))
+    assert (finding.fingerprint, finding.calls) == ("unfinished_jobs:queue:lost_reply", ("BRPOP", "EXEC"))
 
 
 def test_the_wording_of_jobs_that_are_not_done() -> None:
@@ -289,7 +289,7 @@ def test_findings_are_grouped_by_cause_and_an_exit_comes_last() -> None:
     exits = [trial_result(fault, worker=WorkerState.EXITED) for fault in (WorkerFault.RESTART, WorkerFault.RESETS)]
     losses = [trial_result(fault, not_done=1) for fault in (WorkerFault.PAUSE, WorkerFault.HALF_OPEN)]
     fingerprints = [finding.fingerprint for finding in report_of([*exits, *losses]).findings]
-    assert fingerprints == ["unfinished_jobs:queue:lost-reply", "worker_exit:queue"]
+    assert fingerprints == ["unfinished_jobs:queue:lost_reply", "worker_exit:queue"]
 
 
 def test_a_subscription_alone_gets_trials() -> None:

@@ -186,7 +186,7 @@ class _FinishedTaskFields(Struct, rename="camel"):
     steps: tuple[_FinishedStepFields, ...]
     started_ms: Count
     ended_ms: Count
-    recovering_ms: Count = 0
+    recovery_started_ms: Count = 0
     """The time at which the last fault was reverted, or 0 if the task did not wait for the service to recover."""
     services: tuple[str, ...] = ()
     """The services that the task's faults targeted."""
@@ -228,7 +228,7 @@ def _other_tasks(state: ClusterState, task: Task, since_ms: int, until_ms: int) 
             finished.services
             and not finished.is_scan_without_faults
             and finished.started_ms <= until_ms
-            and (finished.recovering_ms or finished.ended_ms) >= since_ms
+            and (finished.recovery_started_ms or finished.ended_ms) >= since_ms
         ):
             task_ids.add(finished.id)
     namespace_by_task = {}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.model.api.scan_report import Need
+from raftchaos.model.api.scan_report import Criticality
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.evidence.timeline import response_text
 from raftchaos.scan.history.deployments import DeploymentHistory, DeploymentTrial, ReadinessHistory, reports_ready
@@ -21,12 +21,12 @@ async def ask_during_outage(service: DeployedService, trial: DeploymentTrial) ->
     tracer.forget()
     (fault,) = await tracer.inject(outage.faults)
     started_at = now()
-    limit = service.knowledge.settings.recovery_seconds if trial.need is Need.REQUIRED else 0.0
+    limit = service.knowledge.settings.recovery_seconds if trial.criticality is Criticality.REQUIRED else 0.0
     while reports_ready(readiness := await service.send(endpoint)) and now() - started_at < limit:
         await tracer.watch(RESEND_PAUSE_SECONDS)
     waited_seconds = now() - started_at
     tracer.add_milestone(response_text(readiness, endpoint))
-    outcome = await service.send(trial.request, service.knowledge.profiles[trial.request].patience_seconds)
+    outcome = await service.send(trial.request, service.knowledge.profiles[trial.request].response_timeout_seconds)
     tracer.add_milestone(response_text(outcome, trial.request))
     await tracer.revert_all()
     if not tracer.has_had_effect(fault):

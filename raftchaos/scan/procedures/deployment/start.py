@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.model.api.scan_report import Need
+from raftchaos.model.api.scan_report import Criticality
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.evidence.timeline import response_text
@@ -63,7 +63,7 @@ class StartProcedure:
         self._tracer.add_milestone(f"start without {dependency}", is_fault=True)
         await self._target.start()
         limit = _START_FACTOR * service.warm_up.seconds + self._knowledge.settings.recovery_seconds
-        outage_limit = limit + grace_seconds if trial.need is Need.OPTIONAL else limit
+        outage_limit = limit + grace_seconds if trial.criticality is Criticality.OPTIONAL else limit
         came_up = await self._wait_until_up(trial, started_at + outage_limit)
         if came_up:  # It may load its state only after it has begun to listen.
             await self._tracer.watch(service.warm_up.boot_seconds)
@@ -98,7 +98,9 @@ class StartProcedure:
         """Wait for a response. A server error counts only if the outage may explain it."""
         while await self._wait_until_listening(deadline):
             status = (await self._service.send(trial.request)).status
-            if status is not None and (trial.need is not Need.OPTIONAL or status < HTTPStatus.INTERNAL_SERVER_ERROR):
+            if status is not None and (
+                trial.criticality is not Criticality.OPTIONAL or status < HTTPStatus.INTERNAL_SERVER_ERROR
+            ):
                 return True
             await self._tracer.watch(RESEND_PAUSE_SECONDS)
         return False

@@ -119,7 +119,7 @@ class StopProcedure:
         send = sends.start(self._service.requests[trial.request], timeout)
         is_held = await tracer.wait_until(
             lambda: bool(profile.own_calls(tracer.calls_affected_by(fault), self._knowledge.background)),
-            profile.patience_seconds,
+            profile.response_timeout_seconds,
         )
         release_at = now() + hold_seconds
         # If a poller has made the call, the service must still have time to accept the request.

@@ -92,9 +92,9 @@ class PodEnvironment:
         self.faults: list[FaultDriver] = []
         self.connections = contextlib.ExitStack()
 
-    def fault(self, name: str, calls: str = PAY, **parameters: Any) -> FaultDriver:
+    def fault(self, name: str, external_host: str = PAY, **parameters: Any) -> FaultDriver:
         node = NodeContext("here", (), pods=(POD,))
-        driver = FaultDriver(name, {"calls": calls, **parameters}, self.host.data_dir, node=node)
+        driver = FaultDriver(name, {"externalHost": external_host, **parameters}, self.host.data_dir, node=node)
         driver.fault = build_fault(self.host, name)
         self.faults.append(driver)
         return driver

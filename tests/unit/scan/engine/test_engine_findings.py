@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.model.api.scan_report import Need, Severity
+from raftchaos.model.api.scan_report import Criticality, Severity
 from raftchaos.scan import tracer
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import Check
@@ -40,7 +40,10 @@ async def test_each_missing_timeout_is_blamed_on_its_own_dependency(dependencies
     result = await engine_for(dependencies, [Endpoint("GET /cart", cart)]).run()
 
     assert fingerprints(result) == {"timeout:a", "timeout:b"}
-    assert [cell.need for cell in result.requests[0].needs] == [Need.OPTIONAL, Need.REQUIRED]
+    assert [cell.criticality for cell in result.requests[0].dependencies] == [
+        Criticality.OPTIONAL,
+        Criticality.REQUIRED,
+    ]
     assert result.is_complete
 
 
@@ -98,7 +101,7 @@ async def test_a_slow_error_is_awaited_and_a_users_check_can_report_it(dependenc
         dependencies, [Endpoint("GET /cart", cart)], settings=ScanSettings(3.0), checks=checks
     ).run()
     assert fingerprints(result) == {"timeout:a", "slow_failure:a"}
-    assert result.requests[0].needs[0].outcome.status == 503
+    assert result.requests[0].dependencies[0].outcome.status == 503
 
 
 @pytest.mark.parametrize("function", ["plan", "judge", "describe"])
@@ -173,7 +176,7 @@ async def test_a_dependency_whose_write_is_lost_is_not_called_optional(dependenc
 
     checks = select_checks(Check, only=["wrong_status"]).checks
     result = await engine_for(dependencies, [Endpoint("POST /orders", order, writes=True)], checks=checks).run()
-    assert [cell.need for cell in result.requests[0].needs] == [Need.DEGRADED]
+    assert [cell.criticality for cell in result.requests[0].dependencies] == [Criticality.DEGRADED]
 
 
 async def test_the_last_of_several_writes_with_one_name_loses_its_reply_too(dependencies: Dependencies) -> None:

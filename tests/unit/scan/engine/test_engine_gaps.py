@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from raftchaos.model.api.scan_report import CaseStatus, Need, Severity
+from raftchaos.model.api.scan_report import CaseStatus, Criticality, Severity
 from raftchaos.model.scan.trials import Trace, TrialFault
 from raftchaos.model.state.statuses import Verdict
 from raftchaos.scan.cases import Gap, Site
@@ -117,7 +117,7 @@ async def test_an_outage_without_effect_passes_nothing(dependencies: Dependencie
     result = await engine_for(BypassedProxies(), [Endpoint("GET /cart", cart)]).run()
 
     assert not result.passed
-    assert [cell.need for cell in result.requests[0].needs] == [Need.UNKNOWN]
+    assert [cell.criticality for cell in result.requests[0].dependencies] == [Criticality.UNKNOWN]
 
 
 async def test_a_dependency_in_use_that_gets_no_fault_prevents_a_pass(dependencies: Dependencies) -> None:
