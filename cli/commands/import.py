@@ -71,12 +71,11 @@ def command(files: tuple[Path, ...], output: str) -> None:
         )
     elif documents:
         emit(as_yaml(documents))
-    error_lines = [error.message.splitlines()[-1].strip() for error in errors]
     for title, remarks in (
-        ("Not carried over:", [*lost_remarks, *error_lines]),
+        ("Not carried over:", [*lost_remarks, *errors]),
         ("Please check:", approximated_remarks),
     ):
         if remarks:
             click.echo("\n".join([title, *(f"  {escape(str(remark))}" for remark in remarks)]), err=True)
-    if lost_remarks or error_lines:
+    if lost_remarks or errors:
         raise SystemExit(_EXIT_INCOMPLETE)

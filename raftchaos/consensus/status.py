@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from raftchaos.consensus.raft.node import RaftNode
-from raftchaos.consensus.transport.handshake import NOT_A_MEMBER, Refusal
+from raftchaos.consensus.transport.handshake import Refusal
 from raftchaos.core.ports.components import ReplicaMetrics, ReplicaStatus
 from raftchaos.model.api.cluster import Quorum
 
@@ -100,7 +100,7 @@ def is_refused_as_member(node: RaftNode, refused_by: Mapping[str, Refusal]) -> b
         name
         for name, refusal in refused_by.items()
         if name in other_voters
-        and refusal.reason == NOT_A_MEMBER
+        and refusal.denies_membership
         and refusal.configuration_index >= node.state.configuration.index
     ]
     return 2 * len(refusing_voters) > len(other_voters)

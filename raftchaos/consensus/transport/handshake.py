@@ -11,6 +11,7 @@ import time
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 from raftchaos.core.stats.rolling_counter import PerMinuteCounter
 from raftchaos.errors import UsageError
@@ -22,8 +23,6 @@ from raftchaos.records.record import pack, unpack
 logger = logging.getLogger(__name__)
 
 MAX_HELLO_BYTES: Final = 4_096
-NOT_A_MEMBER: Final = "not a member of this cluster"
-"""The reason given when refusing a non-member. This is how a peer learns that it was removed while disconnected."""
 _LOGGED_PER_HOST_AND_MINUTE: Final = 20
 """The maximum number of log messages about rejected connections from one host in one minute."""
 _MAX_REASON_LENGTH: Final = 200
@@ -60,14 +59,19 @@ class Refusal(Struct, frozen=True, tag="refused"):
     reason: str
     configuration_index: int = 0
     """The index of the configuration on which the refusal is based."""
+    denies_membership: bool = False
+    """Whether the refused peer is not a member. This is how a peer learns that it was removed while disconnected."""
+
+
+NOT_A_MEMBER: Final = Refusal("not a member of this cluster", denies_membership=True)
 
 
 class HandshakeRefused(Exception):
     """Raised when either side does not accept the connection."""
 
-    def __init__(self, reason: str, configuration: int = 0) -> None:
-        super().__init__(reason)
-        self.refusal = Refusal(reason, configuration)
+    def __init__(self, refusal: Refusal | str) -> None:
+        self.refusal = Refusal(refusal) if isinstance(refusal, str) else refusal
+        super().__init__(self.refusal.reason)
 
 
 def encode(greeting: Hello | Refusal) -> bytes:
@@ -84,7 +88,7 @@ def parse_hello(body: bytes) -> Hello:
     """
     greeting: Hello | Refusal = unpack(body, Hello | Refusal)  # type: ignore[arg-type]  # msgspec accepts unions.
     if isinstance(greeting, Refusal):
-        raise HandshakeRefused(greeting.reason[:_MAX_REASON_LENGTH], greeting.configuration_index)
+        raise HandshakeRefused(replace(greeting, reason=greeting.reason[:_MAX_REASON_LENGTH]))
     try:
         parse_address(greeting.identity.address)
     except UsageError as error:
@@ -116,7 +120,7 @@ class RejectionLog:
     def __init__(self) -> None:
         self._counts = PerMinuteCounter()
 
-    def record(self, socket_address: Any, reason: str, detail: str = "") -> None:
+    def record(self, socket_address: Any, reason: str, detail: str = "", *, may_be_joining: bool = False) -> None:
         """Log that the connection from a socket address was closed."""
         has_address = isinstance(socket_address, tuple)
         host = str(socket_address[0]) if has_address else "unknown address"
@@ -127,7 +131,7 @@ class RejectionLog:
             logger.warning("closed many connections to the Raft port from %s; not logging further ones for now", host)
             return
         source = f"{host}:{socket_address[1]}" if has_address else host
-        if reason == NOT_A_MEMBER:
+        if may_be_joining:
             logger.info(
                 "%s is not a member yet: this is normal while a peer is joining, and the peer will retry", source
             )

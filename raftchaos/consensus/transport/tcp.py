@@ -19,6 +19,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, Protocol
 
+from msgspec.structs import replace
+
 from raftchaos import limits
 from raftchaos.consensus import codec
 from raftchaos.consensus.config import ReplicaConfig
@@ -382,8 +384,9 @@ class TcpNetwork:
     def _on_refusal(self, connection: Connection, refusal: Refusal) -> None:
         """Handle a failed handshake. Send the refusal on an incoming connection, or record it for an outgoing one."""
         if connection.peer is None:
-            self.rejections.record(connection.socket_address, refusal.reason)
-            connection.write(handshake.encode(Refusal(refusal.reason, self._listener.configuration_index)))
+            self.rejections.record(connection.socket_address, refusal.reason, may_be_joining=refusal.denies_membership)
+            reply = replace(refusal, configuration_index=self._listener.configuration_index)
+            connection.write(handshake.encode(reply))
         elif connection.peer not in self.connections:
             self.refused_by[connection.peer] = refusal
             self._listener.on_status_change()

@@ -218,7 +218,7 @@ def test_a_host_that_sends_many_does_not_fill_the_log(caplog: pytest.LogCaptureF
 
 def test_a_joining_peer_is_not_logged_as_a_failure(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.INFO):
-        RejectionLog().record(("10.0.0.1", 7000), handshake.NOT_A_MEMBER)
+        RejectionLog().record(("10.0.0.1", 7000), handshake.NOT_A_MEMBER.reason, may_be_joining=True)
     (log_record,) = caplog.records
     assert log_record.levelno == logging.INFO
     assert "closed" not in log_record.getMessage()

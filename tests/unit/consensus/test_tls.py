@@ -120,7 +120,7 @@ async def test_a_peer_cannot_speak_as_another(secure: SecureCluster) -> None:
 async def test_a_refusal_is_trusted_only_from_the_peer_that_was_called(secure: SecureCluster) -> None:
     await secure.grow("a", "b")
     await secure.stop("b")
-    refusal = Refusal(handshake.NOT_A_MEMBER, 2**40)
+    refusal = Refusal("removed", configuration_index=2**40, denies_membership=True)
 
     def refuse(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(wire.frame(pack(refusal)))
@@ -141,7 +141,7 @@ async def test_a_removed_peer_is_refused_by_its_data_directory(secure: SecureClu
     files = secure.files("b")
     secure.contexts["a"].is_revoked = lambda directory: directory == "directory-of-b"
     answer, _ = await secure.hello(peer_context(*files), "b")
-    assert answer["reason"] == handshake.NOT_A_MEMBER
+    assert answer["denies_membership"]
 
 
 async def test_certificates_and_the_ca_are_replaced_while_the_cluster_works(secure: SecureCluster) -> None:
