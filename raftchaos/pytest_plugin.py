@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 def raftchaos(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chaos]:
     """Put proxies in front of the tests' dependencies, and inject faults with context managers.
 
-    All processes of a test run share one raftchaos server, which starts when a test first needs it.
+    All processes of a test run share one peer, which starts when a test first needs it.
     """
     if sys.platform == "win32":
         pytest.skip("raftchaos does not run on Windows itself; run these tests in WSL")

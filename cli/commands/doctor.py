@@ -1,6 +1,6 @@
 """`raftchaos doctor`: diagnose what does not work on this machine, and suggest fixes.
 
-The command checks whether a *peer* (a raftchaos server) can run here, and whether the peers given in `--peer` respond.
+The command checks whether a peer can run here, and whether the peers given in `--peer` respond.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """`raftchaos exec`: run a program whose connections go through raftchaos proxies.
 
-The proxies belong to the *peer* (raftchaos server) on this machine. A proxy's *upstream* is the service to which it
+The proxies belong to the peer on this machine. A proxy's *upstream* is the service to which it
 forwards connections.
 """
 

@@ -27,7 +27,7 @@ An experiment needs no `order`, because its faults apply in the order in which i
 def translate(source: SourceNode) -> list[dict[str, Any]]:
     """Return an experiment whose faults are equivalent to the toxics and the disabled proxies in `source`.
 
-    If there are no such faults, return the proxies instead, as a section of a raftchaos server's configuration file.
+    If there are no such faults, return the proxies instead, as a section of a peer's configuration file.
     """
     source.ignore(IgnoredField.TOXIPROXY)
     # The proxies are a list under `proxies`, a top-level list (`SourceNode` stores it under the key ""), or a mapping

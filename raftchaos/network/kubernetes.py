@@ -29,7 +29,7 @@ HTTP_NOT_FOUND: Final = 404
 """The HTTP status for a resource that does not exist."""
 JSON_PATCH: Final = "application/json-patch+json"
 NODE_LABEL: Final = "kubernetes-node"
-"""The label on a raftchaos server whose value is the name of the Kubernetes node that the server runs on."""
+"""The label on a peer whose value is the name of the Kubernetes node that the peer runs on."""
 CONSENT_ANNOTATION: Final = "raftchaos.io/chaos"
 """The annotation that opts a namespace, a pod or a node in to faults. Its value must be `enabled`."""
 ACCESS_REVIEWS_PATH: Final = "/apis/authorization.k8s.io/v1/subjectaccessreviews"

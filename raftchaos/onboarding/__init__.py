@@ -1,7 +1,7 @@
 """Onboarding of new users: the logic behind `raftchaos init` and `raftchaos doctor`.
 
 `init` starts from the user's *service*, the program under test. It discovers the service's *dependencies*, such as
-databases and other services. It then plans a *peer* (a raftchaos server) with a proxy in front of each dependency, and
+databases and other services. It then plans a peer with a proxy in front of each dependency, and
 generates the first experiments. `doctor` runs *preflight checks*, which show whether a peer can run on this machine and
 which faults it could inject. Prompts and terminal output belong to `raftchaos.cli`.
 

@@ -1,4 +1,4 @@
-"""Planning of the name, ports and proxies of the *peer* (raftchaos server) that runs a user's first experiments.
+"""Planning of the name, ports and proxies of the peer that runs a user's first experiments.
 
 The *service* is the user's program under test, and its *dependencies* are the servers that it calls.
 """

@@ -1,4 +1,4 @@
-"""Preflight checks that show whether a peer (a raftchaos server) can run here, and which faults it cannot inject.
+"""Preflight checks that show whether a peer can run here, and which faults it cannot inject.
 
 The checks need no running peer and change nothing.
 """

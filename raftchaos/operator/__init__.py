@@ -1,7 +1,7 @@
 """The Kubernetes operator, which runs the experiments that are defined as custom resources.
 
 The operator is a client of the *cluster*, which here always means the group of running raftchaos instances (peers), not
-Kubernetes. The operator submits each ChaosOrchestration *resource* to the cluster as a task (one execution) or a
+Kubernetes. The operator submits each ChaosOrchestration *resource* to the cluster as a single task or a
 *schedule* (recurring executions), and mirrors the progress into the resource's status. The operator keeps no state of
 its own. A finalizer keeps a resource from being deleted before its faults are reverted.
 

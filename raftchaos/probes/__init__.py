@@ -1,4 +1,4 @@
-"""Probes and load generation, which run in sandboxed child processes of a raftchaos server (a peer).
+"""Probes and load generation, which run in sandboxed child processes of a peer.
 
 A *probe* is a repeated check of a service, such as an HTTP request. A *prober* is the object that runs one probe; there
 is a prober class for each probe type. The result of a check is passed, failed or *unknown*; an unknown result says

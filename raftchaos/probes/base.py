@@ -41,7 +41,7 @@ class ProbeUnavailableError(Exception):
 
 
 class ProbePolicy(NamedTuple):
-    """The limits that the administrator of this raftchaos server has set for probes."""
+    """The limits that the administrator of this peer has set for probes."""
 
     plugin_dir: Path | None = None
     """The directory of the commands that probes may run."""

@@ -1,4 +1,4 @@
-"""The clocks of a raftchaos server, and exponential backoff.
+"""The clocks of a peer, and exponential backoff.
 
 Components receive a `Clock` as an argument, so that a simulation can replace it. Durations and timeouts use
 CLOCK_BOOTTIME, which never jumps and keeps counting while the machine is suspended. The schedules and deadlines of

@@ -1,4 +1,4 @@
-"""Non-blocking logging to standard error for the processes of a raftchaos server, as plain text or as JSON lines.
+"""Non-blocking logging to standard error for the processes of a peer, as plain text or as JSON lines.
 
 Logging never waits for a reader. A stalled reader (a terminal after Ctrl-S, or a hung log collector) would otherwise
 delay urgent work, such as reverting faults. Nor does logging wait for a disk: if standard error is a file, a thread

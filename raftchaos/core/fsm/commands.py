@@ -9,7 +9,7 @@ Terms:
 
 - A *node* is an instance of raftchaos in the cluster. Its *incarnation* number increases each time it starts.
 - A field named `directory` holds the ID of a node's data directory, which is unique even if a name is reused.
-- A task is an accepted experiment (`orchestration`), and a run is one of its steps on one node.
+- A field named `orchestration` holds a task's experiment.
 - A *halt* is an emergency stop of all faults.
 - A *lease* is the time until which a node is allowed to keep faults active without hearing from the leader.
 

@@ -27,7 +27,7 @@ def response_times(
 
     Args:
         requests: The start time and the latency of each request, both in milliseconds.
-        runs: The runs that injected the faults. A run is one step of an experiment on one node. Its faults were
+        runs: The runs that injected the faults. Each run's faults were
             active from the timestamp `active_ms` until the timestamp `ended_ms`.
     """
     intervals = merge_intervals((run.active_ms, run.ended_ms) for run in runs if run.active_ms and run.ended_ms)

@@ -9,7 +9,7 @@ reverted by a request to the *data plane*, the process that runs the proxies.
 In a step, the field `do` names the action. The fields `fault` and `use` hold the indexes of the step's fault and of its
 injection.
 
-This module is used by the reaper (the watchdog process), by the raftchaos daemon at startup, and by `raftchaos fault
+This module is used by the reaper (the watchdog process), by the peer at startup, and by `raftchaos fault
 revert`. It is therefore synchronous and has few dependencies.
 """
 

@@ -1,7 +1,7 @@
 """Faults on Kubernetes pods and nodes, and the permission checks for all faults on a Kubernetes node.
 
 Most faults here are *patch faults*: they change some fields of a resource through the API server, and change them back.
-The *undo step* that reverts such a change is stored in a ConfigMap, so that the raftchaos daemon on another node can
+The *undo step* that reverts such a change is stored in a ConfigMap, so that the peer on another node can
 execute it if this node is lost. These ConfigMaps form the *remote journal*.
 
 - `patch_fault` contains the base class of `node_cordon`, `node_drain`, `pod_failure` and `scale`.

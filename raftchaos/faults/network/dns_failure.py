@@ -50,9 +50,9 @@ class DnsFailure(NftFault[DnsFailureParameters]):
         is_own_namespace: bool,
         cluster: Sequence[tuple[self_isolation_check.Address, int]],
     ) -> None:
-        """Refuse the fault if it would cut this raftchaos daemon off from the other daemons of its cluster.
+        """Refuse the fault if it would cut this peer off from the other peers of its cluster.
 
-        In addition to the base class's check, this refuses the fault if the daemon needs DNS to resolve their names.
+        In addition to the base class's check, this refuses the fault if the peer needs DNS to resolve their names.
         """
         super().check_self_isolation(parameters, packet_match, is_own_namespace, cluster)
         _, named_endpoints = self_isolation_check.split_cluster_addresses(self._host.cluster_addresses())

@@ -1,7 +1,7 @@
 """The `custom` fault, which runs the `inject` and `revert` executables of a plug-in.
 
 An *injection* is one use of the fault, identified by a key and a target. Its *undo step* is plain data that lets the
-reaper (a watchdog process) run `revert` if the raftchaos daemon dies. The counter `affected` is the number of items
+reaper (a watchdog process) run `revert` if the peer dies. The counter `affected` is the number of items
 that the plug-in reports as affected.
 
 The fault's parameters are defined in `raftchaos.model.faults.host.custom`.

@@ -1,7 +1,7 @@
 """Find the processes that match a selection, and refuse those that must never be affected.
 
 A *selection* matches processes by name, command line, PID file, port or container. The whole selection is refused if it
-matches init, a *peer's* own process, or a *stressor*. A peer is a raftchaos daemon, and a stressor is a process that a
+matches init, a peer's own process, or a *stressor*. A stressor is a process that a
 fault starts in order to consume a resource.
 """
 

@@ -1,7 +1,7 @@
 """The schedule of a fault that is switched on and off (`Pulse`) or repeated at intervals (`Every`).
 
 A schedule is a sequence of *beats*, the periods during which the fault is active. The schedule begins when the run
-starts. A run is one step of an experiment on one node.
+starts.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The `cpu_load` fault, which keeps CPUs busy.
 
-The load comes from the *stressor*, a group of busy processes that are separate from the raftchaos daemon. The fault's
+The load comes from the *stressor*, a group of busy processes that are separate from the peer. The fault's
 parameters are defined in `raftchaos.model.faults.host.cpu_load`.
 """
 

@@ -37,7 +37,7 @@ def make_token(owner: str, key: str, target: str) -> str:
     The token is used in the environment variable, in file names and in cgroup names.
 
     `key` identifies the fault, and contains the ID of the task. Clients can choose task IDs, so two clusters on one
-    machine might use the same key. The token therefore also depends on `owner`, the ID of the raftchaos daemon.
+    machine might use the same key. The token therefore also depends on `owner`, the ID of the peer.
     """
     return hashlib.sha256(f"{owner} {key}@{target}".encode()).hexdigest()[:24]
 

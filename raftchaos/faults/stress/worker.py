@@ -5,7 +5,7 @@
 The first line on standard input is a JSON object with these keys:
 
 - `stressor` and `parameters`: the stressor's name and parameters.
-- `parent`: the PID of the raftchaos daemon's main process.
+- `parent`: the PID of the peer's main process.
 - `folder`: the directory for the file in which the worker reports its progress.
 - `cgroup`: the stressor's own cgroup, if it has one.
 - `deadline`: the end of the *lease* (the time until which faults may stay active), in seconds of CLOCK_BOOTTIME.

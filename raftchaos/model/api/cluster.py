@@ -164,7 +164,7 @@ class NodeView(ApiResponse, frozen=True):
     lag_entries: int | None
     """The number of committed entries that the node has not acknowledged. Only the leader reports this number."""
     live_runs: tuple[str, ...]
-    """The IDs of the node's runs whose faults may be active. A run is one step of a task on one node."""
+    """The IDs of the node's runs whose faults may be active."""
 
 
 class Nodes(ApiResponse, frozen=True):

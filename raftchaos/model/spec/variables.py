@@ -1,7 +1,7 @@
 """The `variables` of an experiment, and the substitution of `{{ expression }}` in the experiment's other fields.
 
 The user who runs an experiment file can override its variables. Environment variables are read only on that user's
-machine. The raftchaos server that receives the document substitutes all expressions before it validates anything else,
+machine. The peer that receives the document substitutes all expressions before it validates anything else,
 so the cluster's replicated log contains no unsubstituted `{{ ... }}` expressions.
 """
 

@@ -110,7 +110,7 @@ class Document(Struct, frozen=True):
     prefix: Path
     """The path of the document within the API request that contains it. Empty for a document in a file."""
     source_data: Mapping[str, Any]
-    """The raw data with its expressions intact. This is the form that a client sends to a raftchaos server."""
+    """The raw data with its expressions intact. This is the form that a client sends to a peer."""
 
 
 def check_structure(data: object, origin: Origin, problems: Problems, prefix: Path = ()) -> Document | None:
