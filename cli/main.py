@@ -112,8 +112,8 @@ class LazyGroup(click.Group):
         try:
             return super().invoke(ctx)
         except KeyboardInterrupt:  # While an experiment is running, `raftchaos run` handles Ctrl-C itself.
-            # `ctx.obj` holds the command-line arguments.
-            if ctx.obj and ctx.obj[0] == "run":
+            arguments = ctx.obj
+            if arguments and arguments[0] == "run":
                 print_note(f"interrupted; to run it again: {quoted_command()}")
             raise
         except InvalidDocument as error:

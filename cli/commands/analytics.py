@@ -116,7 +116,7 @@ def _show_incidents(start: float, end: float | None, peers: str, output: str) ->
     for anomaly in response.anomalies:
         expected = "yes" if anomaly.expected else "[red]no[/]"
         until = format_utc(anomaly.closed_at) if anomaly.closed_at else "open"
-        # `explained_by` holds the IDs of the active faults. Each ID begins with its task's ID and a slash.
+        # A run's ID begins with its task's ID and a slash.
         task_ids = (run_id.partition("/")[0] for run_id in anomaly.explained_by)
         causes = escape(", ".join(dict.fromkeys(task_ids)))
         node = escape(anomaly.node)

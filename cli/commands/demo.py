@@ -99,11 +99,12 @@ def outcome_parts(outcome: DemoOutcome) -> list[RenderableType]:
     failover_lines = [
         f"The leader, {escape(failover.killed)}, was killed: {failover.without_leader_seconds * 1000:.0f} ms later "
         f"{escape(failover.leader)} took over, and {escape(failover.killed)} "
-        f"was back after {failover.restarted_seconds:.1f} s."
+        f"was back after {failover.restart_seconds:.1f} s."
     ]
-    if failover.fault_off_seconds is not None:
+    if failover.time_to_revert_seconds is not None:
         failover_lines.append(
-            f"Its fault was reverted within {failover.fault_off_seconds * 1000:.0f} ms, by its surviving processes."
+            f"Its fault was reverted within {failover.time_to_revert_seconds * 1000:.0f} ms, by its "
+            "surviving processes."
         )
     # An exit code above 1 means that a fault may not have been reverted.
     cleanup_message = (

@@ -115,7 +115,6 @@ def _exec_without_capture(program: Sequence[str], proxies: Sequence[ProxyView], 
     proxies = [proxy for proxy in proxies if proxy not in wildcard_proxies]
     # Exclude the proxies that were created through the toxiproxy-compatible API (`managed_by_toxiproxy`). That API has
     # no authentication, so any local user could use it to redirect a host to their own listener.
-    # `generated_certificate` is the certificate that the peer issued for `--certificate auto`, or empty.
     usable_proxies = [
         proxy
         for proxy in proxies

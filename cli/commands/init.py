@@ -414,7 +414,6 @@ def _parse_application(file: Path, text: str) -> ApplicationSpec:
 
 def _proxy_notes(peer: PlannedPeer, cluster_kinds: Mapping[str, str], config_file: Path) -> list[str]:
     """Return what the user should know about the proxies. `cluster_kinds` names the clustered dependencies."""
-    # `proxy.cluster` is the port range for the proxies of a clustered dependency's servers, or empty.
     notes = [
         f"{proxy.upstream} is {cluster_kinds[proxy.upstream]}, which announces the addresses of its servers: they get "
         f"proxies at {proxy.cluster}, so that clients cannot bypass raftchaos; see `cluster` in {config_file}"

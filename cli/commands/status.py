@@ -75,7 +75,6 @@ def status_parts(status: ClusterStatus) -> list[Any]:
     rows.add_row("leader", f"{escape(status.leader)} in term {status.term}")
     quorum_warning = "" if quorum.has_quorum else f", [red]no quorum: {quorum.missing} more needed[/]"
     rows.add_row("quorum", voters_text + quorum_warning)
-    # `recovering` lists the voters that were restored from a backup. They do not count until they have caught up.
     if quorum.recovering:
         rows.add_row("restored", f"{escape(', '.join(quorum.recovering))}: no vote until caught up with a leader")
     if status.observers:

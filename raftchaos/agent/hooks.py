@@ -121,8 +121,7 @@ class HookRunner:
         """Add the hooks of a task that are due and have not been called yet."""
         phase = task.hook_phase
         assert phase is not None
-        # `call.hook` is the index of a called hook, and `call.at` its phase. `hook.at` holds all phases of a hook.
-        called_indexes = {call.hook for call in task.hook_calls if call.at is phase}
+        called_indexes = {call.hook_index for call in task.hook_calls if call.phase is phase}
         for index, hook in enumerate(task.orchestration.hooks):
             if phase in hook.at and index not in called_indexes:
                 key = f"{task.id}/{phase}/{index}"

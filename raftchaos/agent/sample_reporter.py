@@ -101,9 +101,9 @@ class AssertionSampler:
         self._task_by_assertion = {}
         for task in tasks:
             for index, assertion in enumerate(task.orchestration.assertions):
-                if assertion.kind in (AssertionKind.AMPLIFICATION, AssertionKind.BREAKER):
+                if assertion.kind in (AssertionKind.MAX_RETRY_AMPLIFICATION, AssertionKind.MAX_BREAKER_TRIP_SECONDS):
                     self._proxy_by_assertion[task.id, index] = assertion.subject
-                elif assertion.kind is AssertionKind.ANOMALIES:
+                elif assertion.kind is AssertionKind.MAX_UNEXPECTED_ANOMALIES:
                     self._task_by_assertion[task.id, index] = task
         new_assertions = {
             key: proxy for key, proxy in self._proxy_by_assertion.items() if key not in previous_assertions

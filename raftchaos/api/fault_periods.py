@@ -22,8 +22,7 @@ def fault_period(task: TaskView, now_ms: int) -> tuple[float, float]:
     runs = [run for step in task.steps for run in step.runs if run.active_ms or run.granted_ms]
     omitted_details = task.omitted_fields or ()
     if not runs and "runs" in omitted_details and task.started_ms:
-        # There were too many runs to store, so use the times of the whole task. `recovery_started_ms` is the time at
-        # which the task began its recovery, which follows the faults.
+        # There were too many runs to store, so use the times of the whole task.
         return task.started_ms / 1000, (task.recovery_started_ms or task.ended_ms) / 1000
     if not runs:
         raise Refused(f"no fault of {task.id} was active, so it had no impact", hint="try again once it is running")

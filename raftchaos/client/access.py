@@ -72,7 +72,7 @@ class AccessCalls(ClientBase):
 
         id_or_name = token_reference(token)
         response = await self._delete(f"/tokens/{path_segment(id_or_name)}", RevokedToken)
-        # The response is None if an earlier attempt succeeded but its response was lost. `revoked` is the token's id.
+        # The response is None if an earlier attempt succeeded but its response was lost.
         return id_or_name if response is None else response.revoked
 
     async def authority(self) -> Authorities:

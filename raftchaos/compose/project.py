@@ -26,7 +26,7 @@ Json = dict[str, Any]
 
 
 @dataclass(frozen=True)
-class Engine:
+class DockerEngine:
     """A Docker engine that responds."""
 
     docker: Docker
@@ -39,7 +39,7 @@ class Engine:
         return self.address.startswith("unix:")
 
     @classmethod
-    async def connect(cls, named_address: str) -> Engine:
+    async def connect(cls, named_address: str) -> DockerEngine:
         """Return the named engine, or else the client's current one.
 
         Raises:
@@ -80,7 +80,7 @@ async def _current_address(docker: Docker) -> str:
 class Project:
     """A project as Compose has resolved it from its files, profiles and variables."""
 
-    engine: Engine
+    engine: DockerEngine
     options: ComposeOptions
     model: Json
 
@@ -92,7 +92,7 @@ class Project:
             HostEnvironmentError: There is no engine.
             UsageError: The project is invalid, or the service is unknown or cannot be replaced.
         """
-        engine = await Engine.connect(options.docker_host)
+        engine = await DockerEngine.connect(options.docker_host)
         model = await _read_model(engine.docker, options.arguments)
         if options.service and options.service not in model["services"]:
             services = (await _read_model(engine.docker, (*options.arguments, "--profile=*")))["services"]

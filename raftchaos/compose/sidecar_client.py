@@ -17,7 +17,7 @@ from typing import IO, Any, Final
 
 from raftchaos.compose import netfilter, sidecar, tunnel
 from raftchaos.compose.docker import SLOW_COMMAND_SECONDS, Container, Docker, DockerFailed
-from raftchaos.compose.project import Engine
+from raftchaos.compose.project import DockerEngine
 from raftchaos.compose.supervision import Supervision
 from raftchaos.compose.tunnel import Dial, Tunnel
 from raftchaos.errors import HostEnvironmentError
@@ -79,7 +79,7 @@ class SidecarClient:
     data: Tunnel
     """The tunnel for connections. It bypasses the engine if this machine has a route to the container."""
 
-    def __init__(self, engine: Engine, supervision: Supervision) -> None:
+    def __init__(self, engine: DockerEngine, supervision: Supervision) -> None:
         self._engine = engine
         self._supervision = supervision
         self.has_shortcut = False

@@ -59,8 +59,7 @@ class DemoOutcome(ApiObject, frozen=True):
     @property
     def exit_code(self) -> int:
         """The exit code of the command, which is 0 if everything went as expected."""
-        # `fault_off_seconds` is None if the killed leader's fault was never reverted.
-        if self.faults_left or self.failover.fault_off_seconds is None:
+        if self.faults_left or self.failover.time_to_revert_seconds is None:
             return RevertFailed.spec.exit_code
         return 1 if self.problems else 0
 
@@ -153,7 +152,7 @@ class Demonstration:
         ]
         if scan is not None and {finding.check for finding in scan.findings} != PLANTED_WEAKNESSES:
             problems.append("the scan did not find exactly the three weaknesses of the orders service")
-        if failover.fault_off_seconds is None:
+        if failover.time_to_revert_seconds is None:
             problems.append(f"the fault of {failover.killed} stayed active after it was killed")
         problems += [f"left behind: {leftover}" for leftover in (*leftover_faults, *leftover_processes)]
         return DemoOutcome(

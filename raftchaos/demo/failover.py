@@ -30,9 +30,9 @@ class Failover(ApiObject, frozen=True):
     """The name of the new leader."""
     without_leader_seconds: float
     """The time until a surviving peer reported a new leader."""
-    fault_off_seconds: float | None
+    time_to_revert_seconds: float | None
     """The time until the killed peer's data plane reported no fault, or None if the fault stayed active."""
-    restarted_seconds: float
+    restart_seconds: float
     """The time from restarting the killed peer until it was ready."""
 
 
@@ -57,17 +57,17 @@ async def fail_over(processes: DemoProcesses, client: Client) -> Failover:
                 raise HostEnvironmentError(f"no peer named a new leader within {_TIMEOUT_SECONDS:.0f} s of the kill")
             await asyncio.sleep(_POLL_INTERVAL_SECONDS)
         leaderless_seconds = time.monotonic() - killed_at
-    fault_off_seconds: float | None = None
-    while fault_off_seconds is None and time.monotonic() - killed_at < _TIMEOUT_SECONDS:
+    time_to_revert_seconds: float | None = None
+    while time_to_revert_seconds is None and time.monotonic() - killed_at < _TIMEOUT_SECONDS:
         if await asyncio.to_thread(_has_fault, peer.data_dir):
             await asyncio.sleep(_POLL_INTERVAL_SECONDS)
         else:
-            fault_off_seconds = time.monotonic() - killed_at
+            time_to_revert_seconds = time.monotonic() - killed_at
     await asyncio.sleep(_RESTART_DELAY_SECONDS)
     restarted_at = time.monotonic()
     await peer.start()
     await peer.wait_ready()
-    return Failover(killed_name, leader, leaderless_seconds, fault_off_seconds, time.monotonic() - restarted_at)
+    return Failover(killed_name, leader, leaderless_seconds, time_to_revert_seconds, time.monotonic() - restarted_at)
 
 
 def _has_fault(data_dir: Path) -> bool:

@@ -93,7 +93,7 @@ class Node:
 
 
 @dataclass(frozen=True)
-class Problem:
+class DocumentProblem:
     """A validation error at one location in a document."""
 
     line: int | None
@@ -113,11 +113,11 @@ class ValidationResult:
     """The result of validating a document without contacting the cluster."""
 
     valid: bool
-    problems: list[Problem]
+    problems: list[DocumentProblem]
 
 
 @dataclass(frozen=True)
-class Fault:
+class PlannedFault:
     """A fault with all its effective parameters."""
 
     type: str
@@ -130,7 +130,7 @@ class Step:
 
     name: str
     seconds: float
-    faults: list[Fault]
+    faults: list[PlannedFault]
     nodes: list[str]
     """The nodes on which the step would run. `*` stands for whichever node claims the step first."""
     pods: list[str]
@@ -143,7 +143,7 @@ class Step:
             name=step.name,
             seconds=step.duration_seconds,
             faults=[
-                Fault(fault.type, {name: value for name, value in fault.parameters.items() if value is not None})
+                PlannedFault(fault.type, {name: value for name, value in fault.parameters.items() if value is not None})
                 for fault in step.faults
             ],
             nodes=[run.node for run in step.runs],

@@ -22,13 +22,13 @@ from raftchaos._version import VERSION
 from raftchaos.client import Client
 from raftchaos.errors import InvalidDocument, NotFound, RaftchaosError, UsageError
 from raftchaos.mcp.answers import (
+    DocumentProblem,
     FaultExplained,
     FaultSummary,
     Halted,
     Node,
     Parameter,
     Preview,
-    Problem,
     Scenario,
     Status,
     Task,
@@ -154,9 +154,10 @@ class Tools:
         try:
             _load_experiment(experiment, variables)
         except InvalidDocument as error:
-            field_names = [field.name for field in fields(Problem)]
+            field_names = [field.name for field in fields(DocumentProblem)]
             problems = [
-                Problem(**{name: problem[name] for name in field_names}) for problem in error.details["problems"]
+                DocumentProblem(**{name: problem[name] for name in field_names})
+                for problem in error.details["problems"]
             ]
             return ValidationResult(valid=False, problems=problems)
         return ValidationResult(valid=True, problems=[])

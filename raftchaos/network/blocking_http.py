@@ -148,8 +148,8 @@ class BlockingConnection(http.client.HTTPConnection):
                 self._has_surplus_bytes = True
             chunk = response.read1(_CHUNK_BYTES)
         if not chunk:
-            # `length` is the number of body bytes that are still expected.
-            if response.length:
+            missing_bytes = response.length
+            if missing_bytes:
                 raise InvalidResponseError
             response.close()
             self._is_between_requests = True

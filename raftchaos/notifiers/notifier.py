@@ -78,7 +78,6 @@ class Notifier:
         Raises:
             DeliveryError: The receiver did not respond with a 2xx status in time.
         """
-        # `OBSERVED` means that the faults took effect, but the experiment did not check the service's health.
         if self._only_failures and notice.verdict in (Verdict.PASSED, Verdict.OBSERVED):
             return
         headers = {

@@ -17,14 +17,20 @@ from raftchaos.report import fixes
 from raftchaos.report import text as report_text
 
 _ADVICE_BY_FAILED_CLAIM: Final = {
-    AssertionKind.HOLDS: "Check the service's logs for the times when the probe failed.",
-    AssertionKind.DETECTS: "Add an alert for this fault, or make it fire sooner.",
-    AssertionKind.RECOVERS: "Check what delays the recovery of the service: timeouts, backoff, or dead connections.",
-    AssertionKind.AMPLIFICATION: fixes.limit_retries(),
-    AssertionKind.BREAKER: "Add a circuit breaker, so that clients pause when most of their requests fail.",
+    AssertionKind.MIN_SUCCESS_RATE: "Check the service's logs for the times when the probe failed.",
+    AssertionKind.MAX_DETECTION_SECONDS: "Add an alert for this fault, or make it fire sooner.",
+    AssertionKind.MAX_RECOVERY_SECONDS: (
+        "Check what delays the recovery of the service: timeouts, backoff, or dead connections."
+    ),
+    AssertionKind.MAX_RETRY_AMPLIFICATION: fixes.limit_retries(),
+    AssertionKind.MAX_BREAKER_TRIP_SECONDS: (
+        "Add a circuit breaker, so that clients pause when most of their requests fail."
+    ),
     AssertionKind.AUDIT: "Confirm a write only when a replica has it, and give each write an idempotency key.",
-    AssertionKind.DRAINS: "Check how long the workers take to reconnect, and when the queue delivers a job again.",
-    AssertionKind.ANOMALIES: "Check what else the fault affected.",
+    AssertionKind.MAX_DRAIN_SECONDS: (
+        "Check how long the workers take to reconnect, and when the queue delivers a job again."
+    ),
+    AssertionKind.MAX_UNEXPECTED_ANOMALIES: "Check what else the fault affected.",
 }
 """The advice for a failed assertion, keyed by the assertion's kind."""
 _ADVICE_FOR_JOBS: Final = {

@@ -141,7 +141,7 @@ class Chaos(FaultInjector):
         max_faults: int = ...,
         proxies: Iterable[Proxy] | None = ...,
         faults: Mapping[str, ProxyFaultFactory] | None = ...,
-        known: Iterable[Iterable[str]] = ...,
+        accepted: Iterable[Iterable[str]] = ...,
         recovery_timeout_seconds: float = ...,
     ) -> Coroutine[Any, Any, WeakSpots]: ...
 
@@ -153,7 +153,7 @@ class Chaos(FaultInjector):
         max_faults: int = ...,
         proxies: Iterable[Proxy] | None = ...,
         faults: Mapping[str, ProxyFaultFactory] | None = ...,
-        known: Iterable[Iterable[str]] = ...,
+        accepted: Iterable[Iterable[str]] = ...,
         recovery_timeout_seconds: float = ...,
     ) -> WeakSpots: ...
 
@@ -164,7 +164,7 @@ class Chaos(FaultInjector):
         max_faults: int = 2,
         proxies: Iterable[Proxy] | None = None,
         faults: Mapping[str, ProxyFaultFactory] | None = None,
-        known: Iterable[Iterable[str]] = (),
+        accepted: Iterable[Iterable[str]] = (),
         recovery_timeout_seconds: float = 10.0,
     ) -> WeakSpots | Coroutine[Any, Any, WeakSpots]:
         """Return the weak spots: the minimal sets of faults under which `call` raises or returns False.
@@ -180,8 +180,8 @@ class Chaos(FaultInjector):
             faults: The faults to try at each proxy, by name, such as
                 `{"slow": lambda proxy: proxy.latency(latency_ms=500)}`. The defaults are `down` (status 503, or a
                 connection reset for protocols other than HTTP) and `slow` (3 s of latency).
-            known: Weak spots that you already know about, which the search skips. Each is a list of fault names of the
-                form PROXY.FAULT.
+            accepted: Weak spots that you already know about, which the search skips. Each is a list of fault names of
+                the form PROXY.FAULT.
             recovery_timeout_seconds: The time limit for recovery after each set of faults is reverted. `call` has
                 recovered once it succeeds again and uses the same proxies as it did before any fault.
 
@@ -202,7 +202,7 @@ class Chaos(FaultInjector):
             commands=list(self._running_commands) if proxies is None else [],
             factories=faults,
             max_faults=max_faults,
-            known_weak_spots=[[names] if isinstance(names, str) else list(names) for names in known],
+            known_weak_spots=[[names] if isinstance(names, str) else list(names) for names in accepted],
             recovery_seconds=recovery_timeout_seconds,
         )
         exploration = FunctionScan(self._member, settings)

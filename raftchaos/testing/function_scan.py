@@ -257,7 +257,7 @@ def _describe_weak_spot(finding: Finding, dependency: Dependency) -> Description
     return Description(
         title=f"Weak spot: {finding.cause}",
         text=f"Under {finding.cause}, the function raised {finding.evidence.exception_type}.",
-        fix="Make the function survive these faults, or name them in `known`.",
+        fix="Make the function survive these faults, or name them in `accepted`.",
     )
 
 
@@ -344,7 +344,9 @@ class _Search(Workload[BaseCheck, _FaultSetTrial, _FaultSetHistory]):
         for names in self._settings.known_weak_spots:
             for name in names:
                 if name not in self._faults:
-                    raise ValueError(f"found {name!r} in known, expected PROXY.FAULT: {format_choices(self._faults)}")
+                    raise ValueError(
+                        f"found {name!r} in accepted, expected PROXY.FAULT: {format_choices(self._faults)}"
+                    )
 
     async def learn(self) -> None:
         self._results[()] = SetResult(True, await self._measure_baseline())
@@ -429,7 +431,7 @@ class _Search(Workload[BaseCheck, _FaultSetTrial, _FaultSetHistory]):
                 contradiction = f"failed under {_format_fault_set(fault_set)}, which had held"
             raise self._scan_error(
                 f"the function is flaky: it failed under {_format_fault_set(faults)} ({_format_error(first_error)}), "
-                f"then {contradiction}; let each call begin in the same state, or name this set in `known`"
+                f"then {contradiction}; let each call begin in the same state, or name this set in `accepted`"
             ) from error or first_error
 
     async def _run_trial(self, faults: FaultSet) -> _Call:

@@ -49,5 +49,6 @@ def anomaly_ranges(status: WriteAuditStatus) -> list[tuple[tuple[int, int], ...]
     findings = status.findings
     assert findings is not None, status.failure
     return [
-        anomaly.numbers for anomaly in (findings.lost, findings.duplicated, findings.out_of_order, findings.unconfirmed)
+        anomaly.sequence_ranges
+        for anomaly in (findings.lost, findings.duplicated, findings.out_of_order, findings.unconfirmed)
     ]

@@ -204,8 +204,6 @@ def merge_interim_report(
         if task_with_runs is None
         else SpanGrid.for_task(task_with_runs.task, until_ms, MAX_LIVE_SECONDS)
     )
-    # `recovery_started_ms` is the time at which the last fault ended, or 0 until the service's recovery is being
-    # observed.
     return _assemble_report(task, task_with_runs, spans, task.recovery_started_ms, records, missing_reasons)
 
 

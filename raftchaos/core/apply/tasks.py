@@ -208,7 +208,7 @@ def replace_pods(transaction: Transaction, command: commands.ReplacePods) -> Com
         orchestration=replace(task.orchestration, steps=steps),
         targets=tuple(sorted({*task.targets, *(node for step in steps for node in step.nodes)})),
         pods_refreshed_after_ms=command.ended_ms,
-        pods_iteration=progress.iteration,
+        pod_lookup_iteration=progress.iteration,
     )
     # Reserve space for the existing runs, and also for the maximum number of new runs on each node.
     existing_run_bytes = sum(admission.max_run_bytes(updated, run.id.step) for run in progress.runs)
@@ -343,7 +343,9 @@ def hook_called(transaction: Transaction, command: commands.HookCalled) -> Comma
     hooks = task.orchestration.hooks
     if command.at is not task.hook_phase or command.hook >= len(hooks) or command.at not in hooks[command.hook].at:
         return results.refuse(results.REFUSED, f"the task {task.id} has no such hook, or the hook is not due")
-    if any((earlier_call.hook, earlier_call.at) == (command.hook, command.at) for earlier_call in task.hook_calls):
+    if any(
+        (earlier_call.hook_index, earlier_call.phase) == (command.hook, command.at) for earlier_call in task.hook_calls
+    ):
         return results.ok(task=task.id, existing=True)
     call = HookCall(command.hook, command.at, command.failure)
     transaction.tasks.put(task.id, replace(task, hook_calls=(*task.hook_calls, call)))
@@ -430,9 +432,9 @@ def finish(transaction: Transaction, task: Task, cause: str, evaluation: Evaluat
     progress = Progress(task, transaction.runs_of(task.id))
     conclusion = conclude(progress, evaluation)
     hook_failures = [
-        EndHookFailed(task.orchestration.hooks[call.hook].action.name, call.failure)
+        EndHookFailed(task.orchestration.hooks[call.hook_index].action.name, call.failure)
         for call in task.hook_calls
-        if call.failure is not None and call.at is HookAt.END
+        if call.failure is not None and call.phase is HookAt.END
     ]
     conclusion = conclusion._replace(explanation=abridge_explanation(conclusion.explanation.extended(*hook_failures)))
     transaction.transition_task(task, cause, conclusion.status, explanation=conclusion.explanation)

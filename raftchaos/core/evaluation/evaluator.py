@@ -37,7 +37,7 @@ from raftchaos.core.evaluation.exposure import exposures, summarize_faults
 from raftchaos.core.evaluation.probe_series import ProbeSeries
 from raftchaos.core.evaluation.reach import ReachResult
 from raftchaos.core.evaluation.recovery import (
-    Recovery,
+    RecoveryEvaluation,
     decision_timeout_seconds,
     evaluate_one_shot_recovery,
     evaluate_recovery,
@@ -392,9 +392,9 @@ class SteadyStateEvaluator(Evaluator):
         attributed_results = []
         for assertion, result in zip(task.orchestration.assertions, results, strict=True):
             cause = None
-            if result.passed is False and assertion.kind is AssertionKind.HOLDS:
+            if result.passed is False and assertion.kind is AssertionKind.MIN_SUCCESS_RATE:
                 cause = self._find_independent_cause(task, [assertion.subject], period.start_ms, period.end_ms)
-            elif result.passed is False and assertion.kind is AssertionKind.RECOVERS:
+            elif result.passed is False and assertion.kind is AssertionKind.MAX_RECOVERY_SECONDS:
                 deadline_ms = period.end_ms + int(1000 * assertion.threshold)
                 cause = self._find_independent_cause(task, [assertion.subject], deadline_ms, self._now_ms)
             attributed_results.append(replace(result, reason=cause, passed=None) if cause else result)
@@ -474,7 +474,7 @@ class SteadyStateEvaluator(Evaluator):
         summary = None if task.recovering_since_ms else self.evaluate(task).fault_summary
         return HealthAssessment(wait_reason, Explanation.of(category, problem, summary))
 
-    def _evaluate_recovery(self, task: Task, faults_ended_ms: int, statuses: list[SloStatus]) -> Recovery:
+    def _evaluate_recovery(self, task: Task, faults_ended_ms: int, statuses: list[SloStatus]) -> RecoveryEvaluation:
         """Evaluate the recovery, and make a breach inconclusive if periodic outages or a confounder explain it."""
         runs = [run for run in self._state.runs_of(task.id) if run.active_ms]
         monitor = self._monitor_for(task)
@@ -489,10 +489,10 @@ class SteadyStateEvaluator(Evaluator):
                 pattern = series.periodicity(faults_ended_ms)
                 if pattern and pattern.continues_without_faults:
                     periodic = PeriodicOutage(series.probe.name, pattern.period_ms)
-                    return Recovery(is_decided=True, inconclusive=periodic, periodic_outage=periodic)
+                    return RecoveryEvaluation(is_decided=True, inconclusive=periodic, periodic_outage=periodic)
                 if pattern and self._now_ms < pattern.next_outage_by_ms + SAMPLE_DELIVERY_SECONDS * 1000:
                     # Wait to see whether the next outage comes on schedule.
-                    return Recovery(is_decided=False)
+                    return RecoveryEvaluation(is_decided=False)
         breach_start_ms, breach_end_ms = result.breach_interval
         since_ms = breach_start_ms or monitor.last_healthy_ms or faults_ended_ms - _CONFOUNDER_LOOKBACK_MS
         if result.breach is None:
@@ -508,7 +508,11 @@ class SteadyStateEvaluator(Evaluator):
                 if status.last_unhealthy_ms > deadline_ms
             ]
             confounder = self._find_independent_cause(task, late_probes, deadline_ms, self._now_ms)
-        return Recovery(is_decided=True, inconclusive=Confounded(result.breach, confounder)) if confounder else result
+        return (
+            RecoveryEvaluation(is_decided=True, inconclusive=Confounded(result.breach, confounder))
+            if confounder
+            else result
+        )
 
     def _statuses(self, task: Task, phase: ProbePhase) -> list[SloStatus]:
         return [series.status(self._now_ms) for series in self._monitor_for(task).series_in_phase(phase)]

@@ -198,7 +198,7 @@ def _judges_other_traffic(orchestration: ResolvedOrchestration) -> bool:
             return True
     if any(load.parameters.command is not None for load in orchestration.load):
         return True
-    return any(assertion.kind is AssertionKind.ANOMALIES for assertion in orchestration.assertions)
+    return any(assertion.kind is AssertionKind.MAX_UNEXPECTED_ANOMALIES for assertion in orchestration.assertions)
 
 
 class ReachEvaluator:
@@ -251,7 +251,7 @@ class ReachEvaluator:
         reached_proxies |= {
             assertion.subject
             for assertion in task.orchestration.assertions
-            if assertion.kind in (AssertionKind.AMPLIFICATION, AssertionKind.BREAKER)
+            if assertion.kind in (AssertionKind.MAX_RETRY_AMPLIFICATION, AssertionKind.MAX_BREAKER_TRIP_SECONDS)
         }
         analyzed_proxies = list(dict.fromkeys(proxy for _, proxy in calls))[:_MAX_ANALYZED_PROXIES]
         for proxy in set(analyzed_proxies).intersection(faulted_proxies):

@@ -42,7 +42,7 @@ _RUN_DURATION_TOLERANCE_MS: Final = 400
 """The time by which a run may appear shorter in the replicated log than it really was."""
 
 
-class Recovery(NamedTuple):
+class RecoveryEvaluation(NamedTuple):
     """The result of evaluating the time after the faults."""
 
     is_decided: bool
@@ -59,7 +59,7 @@ class Recovery(NamedTuple):
     """The evidence that the service also fails without faults."""
 
 
-def evaluate_recovery(now_ms: int, task: Task, faults_ended_ms: int, statuses: list[SloStatus]) -> Recovery:
+def evaluate_recovery(now_ms: int, task: Task, faults_ended_ms: int, statuses: list[SloStatus]) -> RecoveryEvaluation:
     """Return whether the service recovered in time and has stayed healthy for long enough.
 
     Args:
@@ -71,7 +71,7 @@ def evaluate_recovery(now_ms: int, task: Task, faults_ended_ms: int, statuses: l
     """
     limit_seconds = task.orchestration.recovery_timeout_seconds
     if not statuses:
-        return Recovery(is_decided=True)
+        return RecoveryEvaluation(is_decided=True)
     unmet_statuses = [status for status in statuses if not status.holds]
     late_statuses = [status for status in statuses if status.last_unhealthy_ms - faults_ended_ms > limit_seconds * 1000]
     if unmet_statuses:
@@ -81,36 +81,40 @@ def evaluate_recovery(now_ms: int, task: Task, faults_ended_ms: int, statuses: l
             slowest_probe_seconds(task) if breached_statuses else decision_timeout_seconds(task, unmet_statuses)
         )
         if now_ms - faults_ended_ms <= (limit_seconds + CONFIRMATION_SECONDS + extra_wait_seconds) * 1000:
-            return Recovery(is_decided=False)
+            return RecoveryEvaluation(is_decided=False)
         assert worst_status.observation is not None  # `observation` is None only if the objectives are met.
         if breached_statuses:
-            return Recovery(
+            return RecoveryEvaluation(
                 is_decided=True,
                 breach=NotRecovered(limit_seconds, worst_status.observation),
                 breach_interval=worst_status.breach_interval,
             )
-        return Recovery(is_decided=True, inconclusive=RecoveryUnknown(limit_seconds, worst_status.observation))
+        return RecoveryEvaluation(
+            is_decided=True, inconclusive=RecoveryUnknown(limit_seconds, worst_status.observation)
+        )
 
     time_to_recovery_ms = max([faults_ended_ms, *(status.healthy_since_ms for status in statuses)]) - faults_ended_ms
     if now_ms - faults_ended_ms - time_to_recovery_ms < CONFIRMATION_SECONDS * 1000:
-        return Recovery(is_decided=False)
+        return RecoveryEvaluation(is_decided=False)
     if late_statuses:
         finding = RecoveredLate(time_to_recovery_ms, limit_seconds)
-        return Recovery(
+        return RecoveryEvaluation(
             is_decided=True, breach=finding, breach_interval=(faults_ended_ms, faults_ended_ms + time_to_recovery_ms)
         )
     if time_to_recovery_ms >= limit_seconds * 1000:
-        return Recovery(is_decided=True, inconclusive=FirstSeenHealthyLate(time_to_recovery_ms, limit_seconds))
+        return RecoveryEvaluation(
+            is_decided=True, inconclusive=FirstSeenHealthyLate(time_to_recovery_ms, limit_seconds)
+        )
     # Only probes that were ever unhealthy contribute to the reported recovery time.
     healthy_since_ms = max(
         [faults_ended_ms, *(status.healthy_since_ms for status in statuses if status.last_unhealthy_ms)]
     )
-    return Recovery(is_decided=True, time_to_recovery_ms=healthy_since_ms - faults_ended_ms)
+    return RecoveryEvaluation(is_decided=True, time_to_recovery_ms=healthy_since_ms - faults_ended_ms)
 
 
 def evaluate_one_shot_recovery(
     now_ms: int, task: Task, runs: list[Run], probe_series: list[ProbeSeries], window: FaultWindow
-) -> Recovery | None:
+) -> RecoveryEvaluation | None:
     """Return a breach or an inconclusive result for the time after a one-shot fault, or None if there is neither.
 
     The check applies only if the last fault in `runs` was a one-shot fault. An outage in `window` that is longer than
@@ -135,11 +139,11 @@ def evaluate_one_shot_recovery(
     for objective in objectives:
         outage = objective.outage_breach(now_ms)
         if outage and overlaps_later_step:
-            return Recovery(
+            return RecoveryEvaluation(
                 is_decided=True, inconclusive=AfterOneShotFault(step_name, outage, overlaps_later_step=True)
             )
         if outage:
-            return Recovery(
+            return RecoveryEvaluation(
                 is_decided=True,
                 breach=AfterOneShotFault(step_name, outage),
                 breach_interval=objective.breach_interval(now_ms),
@@ -150,7 +154,7 @@ def evaluate_one_shot_recovery(
         return None
     for objective in objectives:
         if possible_outage := objective.possible_outage_breach(now_ms):
-            return Recovery(is_decided=True, inconclusive=AfterOneShotFault(step_name, possible_outage))
+            return RecoveryEvaluation(is_decided=True, inconclusive=AfterOneShotFault(step_name, possible_outage))
 
     # If the run timed out before its target was serving again, the fault may have lasted until the last failed or slow
     # request.
@@ -161,7 +165,7 @@ def evaluate_one_shot_recovery(
         replayed_objectives = [objective for series in probe_series for objective in series.replay(extended_window)]
         for objective in replayed_objectives:
             if error_evidence := objective.possible_error_breach():
-                return Recovery(is_decided=True, inconclusive=TargetNotBack(step_name, error_evidence))
+                return RecoveryEvaluation(is_decided=True, inconclusive=TargetNotBack(step_name, error_evidence))
     return None
 
 

@@ -38,6 +38,7 @@ from raftchaos.core.evaluation.traffic import TrafficProbe
 from raftchaos.core.evaluation.window_stats import (
     MIN_HEALTHY_STREAK,
     UNBOUNDED_INTERVAL,
+    Burst,
     Measurement,
     Outage,
     WindowStats,
@@ -424,10 +425,9 @@ class Objective:
         return TooManyErrors(self._error_count(), self.allowed_share, too_close_to_tell=within_limit)
 
 
-def _counts_without(stats: WindowStats, burst: tuple[float, float]) -> tuple[float, float]:
-    """Return the (total, bad) requests outside a burst. Note that `burst` has the opposite order: (bad, total)."""
-    burst_bad, burst_total = burst
-    return stats.total - burst_total, stats.bad - burst_bad
+def _counts_without(stats: WindowStats, burst: Burst) -> tuple[float, float]:
+    """Return the (total, bad) requests outside a burst."""
+    return stats.total - burst.total, stats.bad - burst.bad
 
 
 class PolledObjective(Objective):
@@ -593,8 +593,8 @@ class TrafficObjective(Objective):
         stats = self.reported_stats
         change = stats.status_change
         # The certain part has been judged as errors. If it was a tolerated burst, so was the rest of that burst.
-        burst_bad, burst_total = stats.widest_burst
-        tolerated = burst_total if burst_bad * 2 > burst_total else change.certain
+        burst = stats.widest_burst
+        tolerated = burst.total if burst.bad * 2 > burst.total else change.certain
         if change.possible - tolerated > self.allowed_share * stats.total:
             return StatusesMayHaveChanged(self._probe_name, stats.total, change.possible, change.status_class)
         return None

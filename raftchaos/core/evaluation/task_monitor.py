@@ -90,7 +90,7 @@ class TaskMonitor:
         self._allowed_error_shares = {
             assertion.subject: 1 - assertion.threshold
             for assertion in orchestration.assertions
-            if assertion.kind is AssertionKind.HOLDS
+            if assertion.kind is AssertionKind.MIN_SUCCESS_RATE
         }
         # The traffic probes divide the significance level among them (Bonferroni correction).
         self._alpha = ALPHA / max(1, sum(probe.type == "traffic" for probe in orchestration.steady_state))

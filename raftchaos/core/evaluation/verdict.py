@@ -74,9 +74,9 @@ def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
     for run in progress.runs:
         if run.status is RunStatus.REVERT_FAILED:
             return Conclusion(TaskStatus.REVERT_FAILED, Verdict.FAILED, Explanation.of(None, not_reverted(run)))
-    # `final_status` is set only if the task was stopped early.
-    if progress.task.final_status is not None:
-        return Conclusion(progress.task.final_status, *_verdict_after_early_end(progress, evaluation))
+    early_end_status = progress.task.final_status
+    if early_end_status is not None:
+        return Conclusion(early_end_status, *_verdict_after_early_end(progress, evaluation))
     if progress.task.orchestration.is_scan:
         return _conclude_scan(progress)
     if failure := first_failure(progress):

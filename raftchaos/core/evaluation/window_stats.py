@@ -117,6 +117,13 @@ class Outage(NamedTuple):
         return (self.min_ms + self.max_ms) // 2 if self.measurements > 1 else self.last_duration_ms
 
 
+class Burst(NamedTuple):
+    """The requests in a burst. Of two bursts, the one with more bad requests compares as greater."""
+
+    bad: float
+    total: float
+
+
 class WindowStats:
     """The statistics of a sequence of measurements, which must be observed in the order in which they began."""
 
@@ -179,13 +186,13 @@ class WindowStats:
 
         # Bursts
         self._recent: deque[Measurement] = deque()
-        self.worst_burst = (0.0, 0.0)
-        """The numbers of (bad, total) requests that certainly belong to the worst burst."""
+        self.worst_burst = Burst(0.0, 0.0)
+        """The requests that certainly belong to the worst burst."""
         self._worst_burst_span = 0.0
         """The number of requests from the first to the last bad one of the worst burst."""
-        self._worst_uninterrupted_burst = (0.0, 0.0)
+        self._worst_uninterrupted_burst = Burst(0.0, 0.0)
         """Like `worst_burst`, but only for the part of a burst in which the service did not work in between."""
-        self.widest_burst = (0.0, 0.0)
+        self.widest_burst = Burst(0.0, 0.0)
         """Like `worst_burst`, but including the requests that may belong to the burst, given `resolution_ms`."""
 
         # Healthy streak
@@ -407,7 +414,7 @@ class WindowStats:
     # ---- Counts and bursts
 
     @property
-    def tolerated_burst(self) -> tuple[float, float]:
+    def tolerated_burst(self) -> Burst:
         """The numbers of (bad, total) requests that a pass may disregard.
 
         The test for concentrated errors is a scan statistic: the probability that so many of the window's errors fall
@@ -463,7 +470,7 @@ class WindowStats:
         bad = sum(measurement.bad for measurement in burst)
         total = sum(measurement.total for measurement in burst)
         if (bad, total) > self.worst_burst:
-            self.worst_burst = (bad, total)
+            self.worst_burst = Burst(bad, total)
             bad_indexes = [index for index, measurement in enumerate(burst) if measurement.bad]
             span = burst[bad_indexes[0] : bad_indexes[-1] + 1] if bad_indexes else []
             self._worst_burst_span = sum(measurement.total for measurement in span)
@@ -474,22 +481,22 @@ class WindowStats:
             # Together, these two parts have no more requests than one whole second.
             first_second_capacity = max(recent.total for recent in self._recent) - self._recent[-1].bad
             first_second_bad = min(first_second_capacity, sum(recent.bad for recent in self._recent) - bad)
-            self.widest_burst = max(self.widest_burst, (bad + first_second_bad, total + first_second_bad))
+            self.widest_burst = max(self.widest_burst, Burst(bad + first_second_bad, total + first_second_bad))
 
 
-def _longest_error_sequence(measurements: Iterable[Measurement], baseline_rate: float) -> tuple[float, float]:
-    """Return the (bad, total) requests of the worst outage, including the partly served seconds at both its ends.
+def _longest_error_sequence(measurements: Iterable[Measurement], baseline_rate: float) -> Burst:
+    """Return the requests of the worst outage, including the partly served seconds at both its ends.
 
     Good requests do not interrupt a hidden outage, because they were sent after the bad ones that they end with.
     """
-    worst = (0.0, 0.0)
+    worst = Burst(0.0, 0.0)
     bad = 0.0
     total = 0.0
     for measurement in measurements:
         if measurement.bad:
             bad += measurement.bad
             total += measurement.total
-            worst = max(worst, (bad, total))
+            worst = max(worst, Burst(bad, total))
         if measurement.total and measurement.is_served and not measurement.shows_hidden_outage(baseline_rate):
             bad = measurement.bad
             total = measurement.total if measurement.bad else 0.0

@@ -164,7 +164,7 @@ def parallel_steps_windows(task: Task, runs: Iterable[Run]) -> list[FaultWindow]
     experiment = task.orchestration
     steps_overlap = experiment.steps_in_parallel and any(step.runs_full_duration for step in experiment.steps)
     evaluates_steps = any(ProbePhase.CHAOS in probe.during for probe in experiment.steady_state)
-    counts_requests = any(assertion.kind is AssertionKind.HOLDS for assertion in experiment.assertions)
+    counts_requests = any(assertion.kind is AssertionKind.MIN_SUCCESS_RATE for assertion in experiment.assertions)
     if not steps_overlap and (evaluates_steps or not counts_requests):
         return []
     intervals = merge_intervals((run.active_ms, run.ended_ms or MAX_INT64) for run in runs if run.active_ms)
@@ -180,8 +180,8 @@ def unevaluated_windows(progress: Progress) -> list[FaultWindow]:
     is_sequential = task.orchestration.mode is CoordinationMode.SEQUENTIAL
     runs_by_window: dict[tuple[int, int, str], list[Run]] = {}
     for run in progress.runs:
-        # `survival` is the result of evaluating the run's step, and is None until then.
-        if run.survival is None and run.reason != run_reasons.CONDITION_FALSE:
+        awaits_evaluation = run.survival is None
+        if awaits_evaluation and run.reason != run_reasons.CONDITION_FALSE:
             window_node = run.id.node if is_sequential else ""
             runs_by_window.setdefault((run.id.iteration, run.id.step, window_node), []).append(run)
     windows = []

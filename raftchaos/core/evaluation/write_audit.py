@@ -168,8 +168,7 @@ def _defective_writes(reports: Sequence[WriteLogReport], field: str, faults_star
     ]
     _, first_writes = defects_by_report[0]
     count = sum(writes.count for _, writes in defects_by_report)
-    # `numbers` holds the first few ranges of the defective writes' sequence numbers.
-    return DefectiveWrites(_clamp(count), first_writes.numbers, _clamp(min(sent_ms)), _clamp(max(sent_ms)))
+    return DefectiveWrites(_clamp(count), first_writes.sequence_ranges, _clamp(min(sent_ms)), _clamp(max(sent_ms)))
 
 
 def _clamp(number: int) -> int:

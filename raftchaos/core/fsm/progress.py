@@ -117,8 +117,8 @@ class Progress:
     def __init__(self, task: Task, runs: Iterable[Run]) -> None:
         self.task = task
         self.runs = sorted(runs, key=lambda run: run.id)
-        # `pods_iteration` is the iteration for which the pods were last looked up. It may have no runs yet.
-        self.iteration = max((task.pods_iteration, *(run.id.iteration for run in self.runs)))
+        # An iteration whose pods have been looked up may have no runs yet.
+        self.iteration = max((task.pod_lookup_iteration, *(run.id.iteration for run in self.runs)))
         self._slots: dict[tuple[int, int, str], list[Run]] = {}
         for run in sorted(self.runs, key=lambda run: run.id.attempt):
             self._slots.setdefault((run.id.iteration, run.id.step, slot_of(task, run.id)), []).append(run)

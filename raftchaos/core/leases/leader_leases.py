@@ -168,7 +168,6 @@ class LeaderLeases:
         if not monitor.is_stalled:
             monitor.answerable_at = now
         if node.status is NodeStatus.FAILED:
-            # `failed_index` is the log index of the node's `NodeFailed`.
             if ping.applied_index >= node.failed_index:
                 monitor.is_fenced = monitor.is_stalled = False
                 monitor.knows_of_failure = True

@@ -344,7 +344,7 @@ def _check_asserted_proxies(nodes: dict[str, Node], orchestration: ResolvedOrche
     asserted_proxies = {
         assertion.subject
         for assertion in orchestration.assertions
-        if assertion.kind in (AssertionKind.AMPLIFICATION, AssertionKind.BREAKER)
+        if assertion.kind in (AssertionKind.MAX_RETRY_AMPLIFICATION, AssertionKind.MAX_BREAKER_TRIP_SECONDS)
     }
     missing_proxies = sorted(asserted_proxies.difference(known_proxies))
     if not missing_proxies:

@@ -51,7 +51,7 @@ def gate_on_hooks(round_: PlanningRound, progress: Progress, planned_commands: l
         return [
             CallHooks(term, task.id, hook_phase, Evaluation() if finish_command is None else finish_command.evaluation)
         ]
-    failure_or_none_by_hook = {call.hook: call.failure for call in task.hook_calls if call.at is hook_phase}
+    failure_or_none_by_hook = {call.hook_index: call.failure for call in task.hook_calls if call.phase is hook_phase}
     for hook_index, failure in failure_or_none_by_hook.items():
         if hook_phase is HookAt.START and failure is not None:
             reason = StartHookFailed(task.orchestration.hooks[hook_index].action.name, failure)

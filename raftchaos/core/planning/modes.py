@@ -297,7 +297,8 @@ def plan_finish(round_: PlanningRound, progress: Progress) -> list[Command]:
     has_recovery_probes = any(ProbePhase.AFTER in probe.during for probe in orchestration.steady_state)
     # These assertions are decided only after the faults. `AUDIT` checks that confirmed writes can still be read.
     has_late_assertions = any(
-        assertion.kind in (AssertionKind.ANOMALIES, AssertionKind.AUDIT) for assertion in orchestration.assertions
+        assertion.kind in (AssertionKind.MAX_UNEXPECTED_ANOMALIES, AssertionKind.AUDIT)
+        for assertion in orchestration.assertions
     )
     if may_watch_recovery and (has_recovery_probes or has_late_assertions):
         return [WatchRecovery(term, task.id, _full_evaluation(round_, task))]

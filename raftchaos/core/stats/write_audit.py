@@ -45,7 +45,7 @@ class WriteSummary(Record, frozen=True, array_like=True):
     """A compact description of a set of writes, such as all lost writes."""
 
     count: Count = 0
-    numbers: Annotated[tuple[tuple[Count, Count], ...], Meta(max_length=_MAX_REPORTED_RANGES)] = ()
+    sequence_ranges: Annotated[tuple[tuple[Count, Count], ...], Meta(max_length=_MAX_REPORTED_RANGES)] = ()
     """The writes' sequence numbers as inclusive (first, last) ranges. Only the first few ranges are kept."""
     first_ms: Count = 0
     """The time from the opening of the write log until the first of these writes was sent."""

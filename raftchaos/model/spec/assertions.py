@@ -16,13 +16,13 @@ from raftchaos.model.schema.violations import FieldConflict, Violation
 from raftchaos.model.state.resolved import AssertionKind, ResolvedAssertion
 
 SUBJECT_FIELDS: Final = {
-    AssertionKind.HOLDS: "probe",
-    AssertionKind.DETECTS: "probe",
-    AssertionKind.RECOVERS: "probe",
-    AssertionKind.AMPLIFICATION: "proxy",
-    AssertionKind.BREAKER: "proxy",
-    AssertionKind.DRAINS: "load",
-    AssertionKind.ANOMALIES: "",
+    AssertionKind.MIN_SUCCESS_RATE: "probe",
+    AssertionKind.MAX_DETECTION_SECONDS: "probe",
+    AssertionKind.MAX_RECOVERY_SECONDS: "probe",
+    AssertionKind.MAX_RETRY_AMPLIFICATION: "proxy",
+    AssertionKind.MAX_BREAKER_TRIP_SECONDS: "proxy",
+    AssertionKind.MAX_DRAIN_SECONDS: "load",
+    AssertionKind.MAX_UNEXPECTED_ANOMALIES: "",
 }
 """For each kind of assertion, the field that names its subject, or "" if that kind has no subject."""
 

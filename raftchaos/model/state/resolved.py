@@ -363,13 +363,13 @@ class ResolvedLoad(Record, frozen=True, omit_defaults=True):
 class AssertionKind(StrEnum):
     """The kind of an assertion. The values are the field names in documents."""
 
-    HOLDS = "minSuccessRate"
-    DETECTS = "maxDetectionSeconds"
-    RECOVERS = "maxRecoverySeconds"
-    AMPLIFICATION = "maxRetryAmplification"
-    BREAKER = "maxBreakerTripSeconds"
-    ANOMALIES = "maxUnexpectedAnomalies"
-    DRAINS = "maxDrainSeconds"
+    MIN_SUCCESS_RATE = "minSuccessRate"
+    MAX_DETECTION_SECONDS = "maxDetectionSeconds"
+    MAX_RECOVERY_SECONDS = "maxRecoverySeconds"
+    MAX_RETRY_AMPLIFICATION = "maxRetryAmplification"
+    MAX_BREAKER_TRIP_SECONDS = "maxBreakerTripSeconds"
+    MAX_UNEXPECTED_ANOMALIES = "maxUnexpectedAnomalies"
+    MAX_DRAIN_SECONDS = "maxDrainSeconds"
     AUDIT = "audit"
     """The assertion that a load's confirmed writes can still be read after the faults (the *write audit*).
 
@@ -384,7 +384,8 @@ class ResolvedAssertion(Record, frozen=True):
     threshold: Annotated[float, Meta(ge=0, le=limits.MAX_DEADLINE)]
     """The threshold, whose unit depends on the kind."""
     subject: Annotated[str, Meta(max_length=limits.MAX_PROXY_NAME_LENGTH)] = ""
-    """The name of the probe, proxy or load that the assertion is about. Empty for the kind `ANOMALIES`."""
+    """The name of the probe, proxy or load that the assertion is about. Empty for the kind
+    `MAX_UNEXPECTED_ANOMALIES`."""
 
     @property
     def name(self) -> str:

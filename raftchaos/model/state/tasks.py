@@ -21,9 +21,8 @@ from raftchaos.records.record import Count, Record
 class HookCall(Record, frozen=True, array_like=True):
     """The result of calling a hook."""
 
-    hook: Count
-    """The hook's index in the document."""
-    at: HookAt
+    hook_index: Count
+    phase: HookAt
     failure: ProbeFailure | None = None
     """The reason for the failure, or None if the call succeeded."""
 
@@ -82,7 +81,7 @@ class Task(Record, frozen=True):
 
     It is 0 if the pods have not been looked up again since the task was submitted.
     """
-    pods_iteration: Count = 1
+    pod_lookup_iteration: Count = 1
     """The iteration for which the pods were last looked up. A later iteration may have begun since."""
     first_stages: tuple[Count, ...] = ()
     """In a rollout, the first stage in which each of the `targets` takes part. Each stage is one iteration."""

@@ -253,8 +253,8 @@ def check_assertion(
     """
     total_seconds = sum(step.delay_before_seconds + step.duration_seconds for step in experiment.steps)
     needed_seconds = {
-        AssertionKind.DETECTS: assertion.threshold,
-        AssertionKind.BREAKER: assertion.threshold + _BREAKER_SILENCE_SECONDS,
+        AssertionKind.MAX_DETECTION_SECONDS: assertion.threshold,
+        AssertionKind.MAX_BREAKER_TRIP_SECONDS: assertion.threshold + _BREAKER_SILENCE_SECONDS,
     }.get(assertion.kind, 0.0)
     if needed_seconds > total_seconds:
         actual = f"{assertion.threshold:g}, but the steps take only {total_seconds:g} s"
@@ -264,7 +264,7 @@ def check_assertion(
             actual,
             FieldConflict(f"steps of at least {needed_seconds:g} s"),
         )
-    if assertion.kind is AssertionKind.DRAINS:
+    if assertion.kind is AssertionKind.MAX_DRAIN_SECONDS:
         _check_drain_assertion(context, assertion, experiment)
     if SUBJECT_FIELDS[assertion.kind] != "probe":
         return
@@ -283,16 +283,19 @@ def check_assertion(
             context.origin, (*context.path, field), format_value(assertion.subject), violation, word=assertion.subject
         )
         return
-    if assertion.kind is AssertionKind.DETECTS and probe.type in _PASSIVE_PROBE_TYPES:
+    if assertion.kind is AssertionKind.MAX_DETECTION_SECONDS and probe.type in _PASSIVE_PROBE_TYPES:
         actual = f"a probe of the type {probe.type}"
         expected = "an active probe, such as alert or http"
-    elif assertion.kind is AssertionKind.DETECTS and ProbePhase.CHAOS in probe.during:
+    elif assertion.kind is AssertionKind.MAX_DETECTION_SECONDS and ProbePhase.CHAOS in probe.during:
         actual = "a probe that aborts the task when it detects a fault"
         expected = "`during: [before, after]` or `during: [before]` in this probe"
-    elif assertion.kind is AssertionKind.RECOVERS and ProbePhase.AFTER not in probe.during:
+    elif assertion.kind is AssertionKind.MAX_RECOVERY_SECONDS and ProbePhase.AFTER not in probe.during:
         actual = "a probe that need not hold after the faults"
         expected = "`after` in the `during` of this probe"
-    elif assertion.kind is AssertionKind.RECOVERS and assertion.threshold > experiment.recovery_timeout_seconds:
+    elif (
+        assertion.kind is AssertionKind.MAX_RECOVERY_SECONDS
+        and assertion.threshold > experiment.recovery_timeout_seconds
+    ):
         field = str(assertion.kind)
         expected = f"at most recoveryTimeoutSeconds, which is {experiment.recovery_timeout_seconds:g}"
         actual = f"{assertion.threshold:g}"

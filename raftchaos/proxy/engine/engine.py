@@ -313,7 +313,6 @@ class Engine:
             or http_filter.unparsed_counter
         ):
             return None
-        # `non_http_counter` is set once the connection no longer carries HTTP/1.1.
         if http_filter.non_http_counter:
             is_eligible = http_filter.is_opaque()
         else:

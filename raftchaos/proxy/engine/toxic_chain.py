@@ -146,9 +146,7 @@ class ToxicChain:
         client = ClientInfo(self._client_address, self.is_new, tracker.host or "", self._in_sample, self._calls)
         toxic = fault.attach(client, now)
         if toxic is not None:
-            # `non_http_counter` is set if the connection does not carry HTTP/1.1. It names the counter for the actual
-            # protocol. `unparsed_counter` is set if the cause was an ambiguous HTTP message, which is counted
-            # separately.
+            # A connection that is skipped because of an ambiguous HTTP message is counted separately.
             if tracker.non_http_counter and not tracker.unparsed_counter:
                 toxic.on_unsupported_traffic(tracker.non_http_counter)
             # Tell the new toxic what is already known: how TLS was handled, or why the connection cannot be parsed.

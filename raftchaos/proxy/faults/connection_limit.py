@@ -21,8 +21,8 @@ class ConnectionLimitToxic(ConnectionToxic["ConnectionLimit"]):
     may_close: ClassVar[bool] = True
 
     def on_close(self) -> None:
-        # `close_mode` is set only for rejected connections.
-        if self.close_mode is None:
+        was_admitted = self.close_mode is None
+        if was_admitted:
             self.fault.open_connections -= 1
 
 

@@ -155,7 +155,6 @@ class ProxyServer:
         if (https or port == _HTTPS_PORT) and not (spec.is_temporary or spec.is_transparent or spec.cluster):
             forward_proxy = forward_proxy_url(host, port)
         self._forward_proxy = ForwardProxy.parse(forward_proxy) if forward_proxy else None
-        # `spec.tls` is set only if the proxy handles TLS that starts in the middle of a connection (STARTTLS).
         self._handles_starttls = bool(spec.tls)
         self._starttls_termination = self._load_certificate() if spec.tls else None
         if self._starttls_termination is not None:

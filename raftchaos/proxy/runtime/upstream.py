@@ -129,7 +129,6 @@ async def connect_transparently(
         TimeoutError: Connecting took too long.
     """
     host, port, _ = parse_service(spec.upstream)
-    # `pod_port_group` is set only for proxies that intercept a pod's outgoing connections.
     sock = await open_original_destination(client, port, outgoing=bool(spec.pod_port_group))
     with _closing_on_error(sock):
         async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):

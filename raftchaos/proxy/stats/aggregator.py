@@ -117,8 +117,6 @@ class TrafficAggregator:
             for is_in_sample, outcomes in outcomes_by_membership.items()
         }
         request_count, _ = bucket.counts.get("type", {}).get(REQUEST, (0, 0))
-        # `samples` and `unsampled` are unrelated to a fault's sample of clients. `samples` holds example requests, and
-        # `unsampled` is the number of all other requests.
         bucket.unsampled = request_count - len(bucket.samples)
         return bucket
 

@@ -61,7 +61,7 @@ _MAX_FREEZES: Final = 100
 """How often a worker is frozen in search of the middle of a job. About one attempt in three finds it."""
 
 
-class Recovery(NamedTuple):
+class WorkerRecovery(NamedTuple):
     """How a wait for the worker and its jobs has ended."""
 
     state: WorkerState
@@ -157,7 +157,7 @@ class WorkerTrialRunner:
         summary = self._worker.ledger.summarize(now(), self._worker.numbers_from(self._first_number))
         if self._was_overdue and recovery.state is WorkerState.WORKING and not summary.not_done.count:
             # The rest of the trial was left out, so a late recovery must not make it pass.
-            recovery = Recovery(WorkerState.STALLED, None, self._recovery_seconds)
+            recovery = WorkerRecovery(WorkerState.STALLED, None, self._recovery_seconds)
         is_working = recovery.state is WorkerState.WORKING
         lost_subscriptions = await self._wait_for_subscriptions(trial.dependency) if is_working else None
         return WorkerTrialResult(
@@ -403,7 +403,7 @@ class WorkerTrialRunner:
 
     # ---- After the fault
 
-    async def wait_for_recovery(self, first_number: int) -> Recovery:
+    async def wait_for_recovery(self, first_number: int) -> WorkerRecovery:
         """Wait until the worker has done a new job and all jobs from a number on, or has been idle for too long.
 
         A worker that exits is started again, as a supervisor would do.
@@ -429,7 +429,7 @@ class WorkerTrialRunner:
             if restart_count < _MAX_RESTARTS:
                 await worker.start_again()
         state = WorkerState.WORKING if is_working else WorkerState.STALLED
-        return Recovery(state if exit_code is None else WorkerState.EXITED, exit_code, now() - started_at)
+        return WorkerRecovery(state if exit_code is None else WorkerState.EXITED, exit_code, now() - started_at)
 
     def _are_done(self, first_number: int) -> bool:
         return not self._worker.open_count(first_number)

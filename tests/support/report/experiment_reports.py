@@ -75,7 +75,7 @@ def failed_report(name: str = "checkout-bears-failing-payments") -> TaskReport:
 def report_with_assertions(**held: bool | None) -> TaskReport:
     """Return a report with a healthy steady state, the given assertion results, and an anomaly on node-2."""
     outcomes = tuple(
-        StoredAssertionResult(name, AssertionKind.HOLDS, SuccessRate(name, 60, 0.5, 0.9), result)
+        StoredAssertionResult(name, AssertionKind.MIN_SUCCESS_RATE, SuccessRate(name, 60, 0.5, 0.9), result)
         for name, result in held.items()
     )
     metric = 'error_ratio{endpoint="GET /cart"}'

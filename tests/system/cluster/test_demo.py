@@ -61,7 +61,7 @@ def test_the_demonstration(tmp_path: Path) -> None:
     failover = summary["failover"]
     assert failover["killed"] != failover["leader"]
     assert failover["withoutLeaderSeconds"] > 0
-    assert failover["faultOffSeconds"] is not None
+    assert failover["timeToRevertSeconds"] is not None
     failing, slow = summary["task"]["steps"]
     for step in (failing, slow):
         assert sum(effect["affected"] for run in step["runs"] for effect in run["effects"]) > 0

@@ -91,7 +91,7 @@ def test_explore_finds_the_minimal_fault_sets_that_break_a_function(
             get(prices, catalog)
 
         known_spots = [["redis.slow"], ["catalog.slow"]]  # Each call under these faults would take three seconds.
-        weak_spots = raftchaos.scan(checkout, known=known_spots)
+        weak_spots = raftchaos.scan(checkout, accepted=known_spots)
     assert weak_spots == [("redis.down",), ("prices.down", "catalog.down")]
     assert weak_spots.passed == [("prices.down",), ("prices.slow",)], "the fallback is tried only where it is reached"
     assert isinstance(weak_spots.errors["redis.down",], ConnectionError)
@@ -118,7 +118,7 @@ def test_a_dependency_behind_a_pooled_connection_is_explored(
                 get(banner)
             carts.ping()
 
-        weak_spots = raftchaos.scan(page, max_faults=1, known=[["redis.slow"], ["banner.slow"]])
+        weak_spots = raftchaos.scan(page, max_faults=1, accepted=[["redis.slow"], ["banner.slow"]])
     assert weak_spots == [("redis.down",)]
 
 
@@ -136,7 +136,7 @@ def test_a_service_with_grpc_can_be_down(raftchaos: Chaos) -> None:
                     with grpc.insecure_channel(stock.address, [("grpc.enable_http_proxy", 0)]) as channel:
                         channel.unary_unary("/Stock/Get")(b"tea", timeout=30)
 
-                assert raftchaos.scan(call, known=[["stock.slow"]]) == [("stock.down",)]
+                assert raftchaos.scan(call, accepted=[["stock.slow"]]) == [("stock.down",)]
         finally:
             server.stop(None).wait()
 
@@ -144,11 +144,13 @@ def test_a_service_with_grpc_can_be_down(raftchaos: Chaos) -> None:
 def test_explore_follows_fallbacks_up_to_the_allowed_depth(raftchaos: Chaos, web: ProxyOpener) -> None:
     chain = [web(name) for name in "abc"]
     assert raftchaos.scan(lambda: get(*chain), faults=DOWN) == []
-    assert raftchaos.scan(lambda: get(*chain), faults=DOWN, max_faults=3, known=[["c.down", "a.down", "b.down"]]) == []
+    assert (
+        raftchaos.scan(lambda: get(*chain), faults=DOWN, max_faults=3, accepted=[["c.down", "a.down", "b.down"]]) == []
+    )
     only_a: dict[str, ProxyFaultFactory] = {"gone": lambda proxy: proxy.reset_peer() if proxy is chain[0] else None}
     assert raftchaos.scan(lambda: get(*chain), faults=only_a, proxies=chain[:2]).passed == [("a.gone",)]
-    with pytest.raises(ValueError, match=r"found 'a\.dwon' in known, expected PROXY\.FAULT: one of a\.down"):
-        raftchaos.scan(lambda: get(*chain), known=[["a.dwon"]])
+    with pytest.raises(ValueError, match=r"found 'a\.dwon' in accepted, expected PROXY\.FAULT: one of a\.down"):
+        raftchaos.scan(lambda: get(*chain), accepted=[["a.dwon"]])
 
 
 @pytest.mark.parametrize(
@@ -236,7 +238,7 @@ def test_resetting_an_idle_connection_counts_as_an_effect(raftchaos: Chaos, tmp_
             with suppress(OSError):
                 carts.ping()
 
-        assert raftchaos.scan(page, known=[["redis.slow"]]).passed == [("redis.down",)]
+        assert raftchaos.scan(page, accepted=[["redis.slow"]]).passed == [("redis.down",)]
 
 
 def test_an_exploration_is_one_task(raftchaos: Chaos, web: ProxyOpener) -> None:
@@ -270,7 +272,7 @@ async def test_an_async_function_runs_in_the_task_of_the_test(raftchaos: Chaos) 
                     writer.write(b"hello\n")
                     return await reader.readline() == b"hello\n"
 
-            assert await raftchaos.scan(call, known=[["echo.slow"]]) == [("echo.down",)]
+            assert await raftchaos.scan(call, accepted=[["echo.slow"]]) == [("echo.down",)]
 
             async def hang_under_a_fault() -> None:
                 with suppress(OSError):

@@ -313,7 +313,7 @@ def test_arrivals_at_a_proxy_are_reported_for_its_assertions_every_second() -> N
         for at in (1, 2, 3):
             await asyncio.sleep(1.0)
             add_bucket(at)
-        experiment = orchestration(assertions=(ResolvedAssertion(AssertionKind.BREAKER, 5.0, "web"),))
+        experiment = orchestration(assertions=(ResolvedAssertion(AssertionKind.MAX_BREAKER_TRIP_SECONDS, 5.0, "web"),))
         await harness.peers["a"].log.propose("t", encode(SubmitTask("t", experiment)))
         await asyncio.sleep(2.5)
         add_bucket(4)
@@ -330,7 +330,7 @@ def test_arrivals_at_a_proxy_are_reported_for_its_assertions_every_second() -> N
 
 def test_anomalies_are_reported_once_for_each_analyzed_minute() -> None:
     async def scenario(harness: ReporterHarness) -> None:
-        experiment = orchestration(assertions=(ResolvedAssertion(AssertionKind.ANOMALIES, 0.0),))
+        experiment = orchestration(assertions=(ResolvedAssertion(AssertionKind.MAX_UNEXPECTED_ANOMALIES, 0.0),))
         await harness.peers["a"].log.propose("t", encode(SubmitTask("t", experiment)))
         await harness.peers["a"].log.propose(
             "p", encode(PlanRuns(harness.peers["a"].state().term, "t", [("t/1/0/b/1", 9)]))

@@ -59,7 +59,7 @@ def outcome(result: FinishedTask) -> tuple[str, bool | None, AnyReason]:
 )
 def test_the_time_to_detect_ends_with_the_first_bad_answer(after: int, verdict: str, reason: AnyReason) -> None:
     driver = StateMachineDriver()
-    submit_with_assertion(driver, AssertionKind.DETECTS, 10.0, "pager", PAGER)
+    submit_with_assertion(driver, AssertionKind.MAX_DETECTION_SECONDS, 10.0, "pager", PAGER)
     driver.pass_time(10.0 + after - 0.5)
     driver.answers["pager"] = PROBE_FAILED
     result = driver.finish("t")
@@ -73,7 +73,7 @@ def test_the_time_to_detect_ends_with_the_first_bad_answer(after: int, verdict: 
     [(29_900, reasons.FaultDetected("pager", 0, 5)), (29_000, reasons.AlarmBeforeFaults("pager"))],
 )
 def test_an_alarm_counts_once_the_fault_is_granted(alarm_ms: int, reason: AnyReason) -> None:
-    assertions = (ResolvedAssertion(AssertionKind.DETECTS, 5.0, "pager"),)
+    assertions = (ResolvedAssertion(AssertionKind.MAX_DETECTION_SECONDS, 5.0, "pager"),)
     evaluator = AssertionEvaluator(orchestration(steady_state=(PAGER,), assertions=assertions), 0)
     evaluator.on_sample("n1", TaskSample("t", ProbeSource(0), ProbeSample(alarm_ms, ((1, 1),))))
     (result,) = evaluator.evaluate(FaultPeriod(((30_000, 40_000),), granted_ms=29_800), ["n1"], [], {})
@@ -82,7 +82,7 @@ def test_an_alarm_counts_once_the_fault_is_granted(alarm_ms: int, reason: AnyRea
 
 def test_monitoring_that_is_down_detects_nothing_and_proves_nothing() -> None:
     driver = StateMachineDriver()
-    submit_with_assertion(driver, AssertionKind.DETECTS, 10.0, "pager", PAGER)
+    submit_with_assertion(driver, AssertionKind.MAX_DETECTION_SECONDS, 10.0, "pager", PAGER)
     driver.pass_time(11.0)
     driver.answers["pager"] = PROBE_UNAVAILABLE
     result = driver.finish("t")
@@ -93,7 +93,7 @@ def test_monitoring_that_is_down_detects_nothing_and_proves_nothing() -> None:
 @pytest.mark.parametrize(("bound", "verdict"), [(5.0, "passed"), (1.0, "failed")])
 def test_the_time_to_recover_of_one_probe(bound: float, verdict: str) -> None:
     driver = StateMachineDriver()
-    submit_with_assertion(driver, AssertionKind.RECOVERS, bound, "answers", probe())
+    submit_with_assertion(driver, AssertionKind.MAX_RECOVERY_SECONDS, bound, "answers", probe())
     driver.pass_time(39.5)
     driver.answers["answers"] = PROBE_FAILED
     driver.pass_time(3.0)
@@ -105,7 +105,7 @@ def test_the_time_to_recover_of_one_probe(bound: float, verdict: str) -> None:
 
 def test_a_probe_that_never_failed_counts_as_recovered() -> None:
     driver = StateMachineDriver()
-    submit_with_assertion(driver, AssertionKind.RECOVERS, 5.0, "answers", probe())
+    submit_with_assertion(driver, AssertionKind.MAX_RECOVERY_SECONDS, 5.0, "answers", probe())
     assert outcome(driver.finish("t"))[:2] == ("passed", True)
 
 
@@ -113,7 +113,7 @@ def test_a_probe_that_never_failed_counts_as_recovered() -> None:
 def test_retry_amplification_compares_the_request_rate_with_the_baseline(retries: int, verdict: str) -> None:
     driver = StateMachineDriver()
     driver.arriving["web"] = (1, 1)
-    submit_with_assertion(driver, AssertionKind.AMPLIFICATION, 2.0, "web")
+    submit_with_assertion(driver, AssertionKind.MAX_RETRY_AMPLIFICATION, 2.0, "web")
     driver.pass_time(3.0)
     driver.arriving["web"] = (20, 2)  # the load has begun
     driver.pass_time(7.0)
@@ -124,7 +124,7 @@ def test_retry_amplification_compares_the_request_rate_with_the_baseline(retries
 
 def test_the_traffic_of_an_earlier_experiment_is_not_part_of_the_baseline_of_a_load() -> None:
     load = ResolvedLoad("shoppers", LoadParameters(url="http://shop/", requests_per_second=20.0))
-    assertion = ResolvedAssertion(AssertionKind.AMPLIFICATION, 2.5, "web")
+    assertion = ResolvedAssertion(AssertionKind.MAX_RETRY_AMPLIFICATION, 2.5, "web")
     evaluator = AssertionEvaluator(orchestration(load=(load,), assertions=(assertion,)), started_ms=20_000)
     earlier_load = [20] * 10
     pause = [0] * 12
@@ -148,7 +148,7 @@ def test_a_circuit_breaker_counts_as_open_when_requests_stop(after: int, verdict
     """A half-open breaker lets an occasional request through to check whether the service is back."""
     driver = StateMachineDriver()
     driver.arriving["web"] = (20, 2)
-    submit_with_assertion(driver, AssertionKind.BREAKER, 10.0, "web")
+    submit_with_assertion(driver, AssertionKind.MAX_BREAKER_TRIP_SECONDS, 10.0, "web")
     driver.pass_time(10.0 + after)
     for second in range(20):
         driver.arriving["web"] = (1, 1) if second % 5 == 4 else (0, 0)
@@ -156,7 +156,7 @@ def test_a_circuit_breaker_counts_as_open_when_requests_stop(after: int, verdict
     assert outcome(driver.finish("t")) == (verdict, verdict == "passed", reason)
 
 
-@pytest.mark.parametrize("claim", [AssertionKind.AMPLIFICATION, AssertionKind.BREAKER])
+@pytest.mark.parametrize("claim", [AssertionKind.MAX_RETRY_AMPLIFICATION, AssertionKind.MAX_BREAKER_TRIP_SECONDS])
 def test_an_assertion_is_inconclusive_without_request_counts(claim: AssertionKind) -> None:
     driver = StateMachineDriver()
     driver.arriving["web"] = (20, 2)
@@ -170,7 +170,7 @@ def test_an_assertion_is_inconclusive_without_request_counts(claim: AssertionKin
 def test_the_first_fault_waits_for_requests_to_compare_with() -> None:
     driver = StateMachineDriver()
     driver.arriving["web"] = (0, 0)
-    submit_with_assertion(driver, AssertionKind.BREAKER, 5.0, "web")
+    submit_with_assertion(driver, AssertionKind.MAX_BREAKER_TRIP_SECONDS, 5.0, "web")
     driver.pass_time(30.0)
     assert driver.state.tasks["t"].status == "pending"
     driver.arriving["web"] = (20, 2)
@@ -182,7 +182,7 @@ def test_a_new_leader_restarts_the_wait_for_baseline_requests() -> None:
     driver = StateMachineDriver()
     driver.arriving["web"] = (20, 2)
     delayed = step("one", 30.0, delay_before_seconds=90.0)
-    assertions = (ResolvedAssertion(AssertionKind.BREAKER, 5.0, "web"),)
+    assertions = (ResolvedAssertion(AssertionKind.MAX_BREAKER_TRIP_SECONDS, 5.0, "web"),)
     driver.accept("t", orchestration("parallel", delayed, assertions=assertions))
     driver.pass_time(80.0)
     driver.services = SteadyStateEvaluator()
@@ -193,7 +193,7 @@ def test_a_new_leader_restarts_the_wait_for_baseline_requests() -> None:
 def test_no_fault_is_injected_without_baseline_requests() -> None:
     driver = StateMachineDriver()
     driver.arriving["web"] = (0, 0)
-    submit_with_assertion(driver, AssertionKind.BREAKER, 5.0, "web")
+    submit_with_assertion(driver, AssertionKind.MAX_BREAKER_TRIP_SECONDS, 5.0, "web")
     result = driver.finish("t", 70)
     assert (result.status, result.verdict, result.runs) == ("aborted", "inconclusive", ())
     assert result.explanation == Explanation.of(ReasonCategory.UNKNOWN, TooFewBaselineRequests("web", 0, 0, 20, 5))
@@ -202,14 +202,14 @@ def test_no_fault_is_injected_without_baseline_requests() -> None:
 def test_requests_within_other_protocols_cannot_be_counted() -> None:
     driver = StateMachineDriver()
     driver.arriving["web"] = (0, 20)
-    submit_with_assertion(driver, AssertionKind.AMPLIFICATION, 2.0, "web")
+    submit_with_assertion(driver, AssertionKind.MAX_RETRY_AMPLIFICATION, 2.0, "web")
     assert outcome(driver.finish("t"))[1:] == (None, reasons.RequestsNotCountable("web"))
 
 
 @pytest.mark.parametrize(("anomalies", "verdict"), [(0, "passed"), (2, "failed"), (None, "inconclusive")])
 def test_a_task_waits_for_the_anomalies_of_its_last_minute(anomalies: int | None, verdict: str) -> None:
     driver = StateMachineDriver()
-    submit_with_assertion(driver, AssertionKind.ANOMALIES, 0.0, "")
+    submit_with_assertion(driver, AssertionKind.MAX_UNEXPECTED_ANOMALIES, 0.0, "")
     driver.pass_time(60.0)
     assert driver.state.tasks["t"].status == "recovering"
     until_ms = START_MS + 60_000
@@ -229,7 +229,9 @@ def test_a_task_waits_for_the_anomalies_of_its_last_minute(anomalies: int | None
 
 def test_an_assertion_about_an_unknown_proxy_is_refused() -> None:
     driver = StateMachineDriver()
-    misspelled = orchestration("parallel", assertions=(ResolvedAssertion(AssertionKind.BREAKER, 5.0, "wbe"),))
+    misspelled = orchestration(
+        "parallel", assertions=(ResolvedAssertion(AssertionKind.MAX_BREAKER_TRIP_SECONDS, 5.0, "wbe"),)
+    )
     refused = driver.submit("t", misspelled)
     assert (refused["error"], refused["hint"]) == (
         "an assertion refers to wbe, which is not a proxy",

@@ -205,7 +205,8 @@ def test_a_service_fails_if_its_error_share_exceeds_the_objective(wrong: str, sh
     """`wrong` lists the failing results out of every ten. An assertion may override the probe's error share."""
     driver = StateMachineDriver()
     start_task(
-        driver, assertions=(ResolvedAssertion(AssertionKind.HOLDS, 1 - share, "answers"),) if share != 0.05 else ()
+        driver,
+        assertions=(ResolvedAssertion(AssertionKind.MIN_SUCCESS_RATE, 1 - share, "answers"),) if share != 0.05 else (),
     )
     run_to_end(driver, lambda at: PROBE_FAILED if str(int(2 * at) % 10) in wrong else PROBE_PASSED)
     result = driver.result("t")

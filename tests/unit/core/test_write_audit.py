@@ -58,7 +58,7 @@ def test_a_write_log_finds_exactly_the_defects_of_a_store(seed: int) -> None:
         (findings.lost, findings.duplicated, findings.out_of_order, findings.unconfirmed), expected, strict=True
     ):
         assert writes.count == len(numbers)
-        assert {write for first, last in writes.numbers for write in range(first, last + 1)} <= numbers
+        assert {write for first, last in writes.sequence_ranges for write in range(first, last + 1)} <= numbers
         assert not numbers or (writes.first_ms, writes.last_ms) == (
             1000 * sent[min(numbers)],
             1000 * sent[max(numbers)],

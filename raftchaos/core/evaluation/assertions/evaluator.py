@@ -24,7 +24,7 @@ class AssertionEvaluator:
         self._transitions = {
             probe_indexes[assertion.subject]: ProbeTransitions()
             for assertion in self._assertions
-            if assertion.kind is AssertionKind.DETECTS
+            if assertion.kind is AssertionKind.MAX_DETECTION_SECONDS
         }
         self._probe_indexes = probe_indexes
         # If the task has a load, ignore the traffic from before the task started. That traffic lacks the load's
@@ -33,7 +33,7 @@ class AssertionEvaluator:
         self._request_rates = {
             index: RequestRateSeries(assertion.subject, rates_since_ms)
             for index, assertion in enumerate(self._assertions)
-            if assertion.kind in (AssertionKind.AMPLIFICATION, AssertionKind.BREAKER)
+            if assertion.kind in (AssertionKind.MAX_RETRY_AMPLIFICATION, AssertionKind.MAX_BREAKER_TRIP_SECONDS)
         }
         self._write_audits = {
             index: WriteAuditEvaluator(orchestration, assertion.subject)
@@ -82,7 +82,9 @@ class AssertionEvaluator:
         """Return whether a node has yet to report its results for the period that ended at `faults_ended_ms`."""
         if any(audit.awaits_comparison(now_ms, faults_ended_ms, nodes) for audit in self._write_audits.values()):
             return True
-        asserts_anomalies = any(assertion.kind is AssertionKind.ANOMALIES for assertion in self._assertions)
+        asserts_anomalies = any(
+            assertion.kind is AssertionKind.MAX_UNEXPECTED_ANOMALIES for assertion in self._assertions
+        )
         return asserts_anomalies and self._anomalies.awaits_samples(now_ms, faults_ended_ms, nodes)
 
     def evaluate(
@@ -104,25 +106,25 @@ class AssertionEvaluator:
         results = []
         for index, assertion in enumerate(self._assertions):
             match assertion.kind:
-                case AssertionKind.HOLDS:
+                case AssertionKind.MIN_SUCCESS_RATE:
                     outcome = evaluate_success_rate(assertion, summary_by_probe[assertion.subject])
-                case AssertionKind.DETECTS:
+                case AssertionKind.MAX_DETECTION_SECONDS:
                     outcome = self._transitions[self._probe_indexes[assertion.subject]].evaluate_detection(
                         assertion, period
                     )
-                case AssertionKind.RECOVERS:
+                case AssertionKind.MAX_RECOVERY_SECONDS:
                     outcome = evaluate_recovery(assertion, period, recovery_statuses.get(assertion.subject))
-                case AssertionKind.AMPLIFICATION:
+                case AssertionKind.MAX_RETRY_AMPLIFICATION:
                     outcome = self._request_rates[index].evaluate_amplification(period, assertion.threshold)
-                case AssertionKind.BREAKER:
+                case AssertionKind.MAX_BREAKER_TRIP_SECONDS:
                     outcome = self._request_rates[index].evaluate_breaker(period, assertion.threshold)
-                case AssertionKind.DRAINS:
+                case AssertionKind.MAX_DRAIN_SECONDS:
                     outcome = self._job_ledgers[assertion.subject].evaluate_drain(period.start_ms, assertion.threshold)
                 case AssertionKind.AUDIT if assertion.subject in self._job_ledgers:
                     outcome = self._job_ledgers[assertion.subject].evaluate(period.start_ms)
                 case AssertionKind.AUDIT:
                     outcome = AssertionFinding(*self._write_audits[index].evaluate(period.start_ms))
-                case AssertionKind.ANOMALIES:
+                case AssertionKind.MAX_UNEXPECTED_ANOMALIES:
                     outcome = self._anomalies.evaluate(assertion, period, nodes)
             results.append(StoredAssertionResult(assertion.name, str(assertion.kind), outcome.reason, outcome.passed))
         return tuple(results)

@@ -40,7 +40,6 @@ def detect_periodicity(measurements: Sequence[Measurement], faults_ended_ms: int
         measurements: The results of one probe (a repeated check of the service), in chronological order.
         faults_ended_ms: The time at which the last fault ended.
     """
-    # `total` is a measurement's number of requests, and `is_served` means that at least half of them were good.
     with_requests = (measurement for measurement in measurements if measurement.total)
     groups = groupby(with_requests, lambda measurement: measurement.is_served)
     outage_starts_ms = [next(group).begin_ms for is_served, group in groups if not is_served]
