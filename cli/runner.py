@@ -56,7 +56,7 @@ def wait_timeout_error(task: str, timeout: float | None, other_tasks: Sequence[s
     return WaitTimeoutError(
         f"the task {task} had not ended after {timeout:g} s",
         hint=_still_running_hint(task, other_tasks),
-        details={"task": task, "others": list(other_tasks)},
+        details={"task": task, "otherTasks": list(other_tasks)},
     )
 
 

@@ -231,7 +231,7 @@ def _revert_offline(data_dir: Path | None, output: str) -> None:
 
     folder = absolute_path(data_dir) if data_dir else find_local_data_dir()
     outcome = revert_all(folder)
-    data = {"dataDir": str(folder), "reverted": list(outcome.reverted), "left": outcome.problem_by_run}
+    data = {"dataDir": str(folder), "reverted": list(outcome.reverted), "notReverted": outcome.problem_by_run}
     if outcome.problem_by_run:
         reasons = "".join(f"\n  {run}: {problem}" for run, problem in outcome.problem_by_run.items())
         failed_runs = f"{len(outcome.problem_by_run)} of {len(outcome.reverted) + len(outcome.problem_by_run)} runs"

@@ -65,7 +65,7 @@ def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed
         "name": candidate.name,
         "dataDir": str(folder),
         "cluster": cluster_id,
-        "was": {"cluster": summary.cluster_id, "members": sorted(summary.members)},
+        "previous": {"cluster": summary.cluster_id, "members": sorted(summary.members)},
         "commitIndex": summary.commit_index,
         "lastTerm": summary.last_term,
         "lastIndex": summary.last_index,

@@ -110,7 +110,7 @@ def connect(host: str, port: int, timeout: float = 0.5) -> dict[str, Any]:
             outcome = connection.recv(16).decode()
     except OSError as error:
         outcome = type(error).__name__
-    return {"said": outcome, "seconds": time.monotonic() - started_at}
+    return {"outcome": outcome, "seconds": time.monotonic() - started_at}
 
 
 def datagrams(host: str, port: int, count: int, timeout: float = 0.5) -> dict[str, Any]:

@@ -46,7 +46,7 @@ class TwoHosts:
         self.serve(self.there, list(self.THERE))
         for host in self.THERE:  # Neighbor discovery takes a moment after the link is up.
             attempts = 0
-            while self.measure("connect", host=host, port=PORT)["said"] != "hello":
+            while self.measure("connect", host=host, port=PORT)["outcome"] != "hello":
                 attempts += 1
                 assert attempts < 20, f"{host} does not answer"
 

@@ -21,4 +21,4 @@ async def measure_network(hosts: TwoHosts, command: str, **arguments: Any) -> An
 async def connects(hosts: TwoHosts, host: str = SERVER_IPV4, port: int = PORT, where: str | None = None) -> bool:
     """Return whether a TCP echo succeeds."""
     measurement = await measure_network(hosts, "connect", host=host, port=port, where=where)
-    return bool(measurement["said"] == "hello")
+    return bool(measurement["outcome"] == "hello")

@@ -188,6 +188,6 @@ def test_a_service_in_a_container_reaches_its_proxies(terminal: UserTerminal, tw
     terminal.start(f"{here} peer --config chaos/peer.yaml")
 
     def relayed() -> bool:
-        return bool(two_hosts.measure("connect", two_hosts.there, host=machine, port=proxy)["said"] == "hello")
+        return bool(two_hosts.measure("connect", two_hosts.there, host=machine, port=proxy)["outcome"] == "hello")
 
     wait_until(relayed, 60, "the container reaches its dependency through the proxy")

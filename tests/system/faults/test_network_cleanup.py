@@ -67,7 +67,7 @@ class Wire:
         return self.hosts.look() == self.before
 
     def _connect_ends_with(self, outcome: str, host: str) -> bool:
-        return bool(self.hosts.measure("connect", host=host, port=PORT)["said"] == outcome)
+        return bool(self.hosts.measure("connect", host=host, port=PORT)["outcome"] == outcome)
 
 
 @pytest.fixture

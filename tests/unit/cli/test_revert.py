@@ -33,7 +33,10 @@ def test_a_fault_whose_proxy_process_is_gone_counts_as_reverted(
     raftchaos: Command, journal: UndoJournal, tmp_path: Path
 ) -> None:
     result = raftchaos("fault", "revert", "--all", "--data-dir", str(tmp_path), "-o", "json")
-    assert (result.code, json.loads(result.out)) == (0, {"dataDir": str(tmp_path), "reverted": [RUN], "left": {}})
+    assert (result.code, json.loads(result.out)) == (
+        0,
+        {"dataDir": str(tmp_path), "reverted": [RUN], "notReverted": {}},
+    )
     assert [(record.done, record.reverted_by) for record in journal.records().values()] == [(True, "command")]
     assert journal.epoch == 1
     second_result = raftchaos("fault", "revert", "--all", "--data-dir", str(tmp_path))

@@ -74,7 +74,7 @@ async def test_a_wait_for_several_tasks_names_those_that_were_not_waited_for(
     result = await ask("run", str(file), "--parallel", "--wait", "--keep-running", "--timeout", "0.2", "-o", "json")
     assert result.code == 4
     problem = json.loads(result.out)
-    (other,) = problem["details"]["others"]
+    (other,) = problem["details"]["otherTasks"]
     assert other.startswith("slower-payments-")
     assert f"also still running: {other}" in problem["hint"]
 

@@ -29,7 +29,7 @@ async def test_faults_compose_and_are_reverted_independently(hosts: TwoHosts, ma
         await fault.inject()
     await partition.revert()
     assert await connects(hosts)
-    assert (await measure_network(hosts, "connect", host=SERVER_IPV6, port=PORT))["said"] == "ConnectionRefusedError"
+    assert (await measure_network(hosts, "connect", host=SERVER_IPV6, port=PORT))["outcome"] == "ConnectionRefusedError"
     assert (await reject.revert())["affected"] == 1
 
 

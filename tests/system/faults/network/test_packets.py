@@ -27,7 +27,7 @@ async def test_a_partition_is_silent_counted_and_ends(hosts: TwoHosts, make: Fau
     lost = await measure_network(hosts, "datagrams", host=host, port=PORT, count=20)
     assert lost == {"sent": 20, "back": 0, "errors": []}, "the sender gets no error"
     assert await fault.effects() | {"bytes": 0} == {"affected": 20, "packets_out": 20, "packets_in": 0, "bytes": 0}
-    assert (await measure_network(hosts, "connect", host=host, port=PORT))["said"] == "TimeoutError"
+    assert (await measure_network(hosts, "connect", host=host, port=PORT))["outcome"] == "TimeoutError"
     assert (await fault.revert())["affected"] >= 21
     assert await connects(hosts, host)
     assert await fault.seen() == []
@@ -187,7 +187,7 @@ async def test_a_reset_refuses_at_once(hosts: TwoHosts, make: FaultFactory) -> N
     fault = make("packet_reject", hosts=SERVER_IPV4, ports=PORT)
     await fault.inject()
     measurement = await measure_network(hosts, "connect", host=SERVER_IPV4, port=PORT)
-    assert measurement["said"] == "ConnectionRefusedError"
+    assert measurement["outcome"] == "ConnectionRefusedError"
     assert measurement["seconds"] < 0.3
     assert (await fault.revert())["affected"] == 1
 
@@ -200,7 +200,7 @@ async def test_a_rejection_with_icmp(hosts: TwoHosts, make: FaultFactory, answer
     await fault.inject()
     for host in (SERVER_IPV4, SERVER_IPV6):
         measurement = await measure_network(hosts, "connect", host=host, port=PORT, timeout=3.0)
-        assert measurement["said"] == expected
+        assert measurement["outcome"] == expected
 
 
 async def test_incoming_connections_are_rejected(hosts: TwoHosts, make: FaultFactory) -> None:
@@ -208,7 +208,7 @@ async def test_incoming_connections_are_rejected(hosts: TwoHosts, make: FaultFac
     fault = make("packet_reject", localPorts=PORT, direction="incoming")
     await fault.inject()
     measurement = await measure_network(hosts, "connect", host=TwoHosts.HERE[0], port=PORT, where=hosts.there)
-    assert measurement["said"] == "ConnectionRefusedError"
+    assert measurement["outcome"] == "ConnectionRefusedError"
     assert (await fault.revert())["packets_in"] == 1
 
 
