@@ -7,8 +7,7 @@ fault.
 All plots share one time axis and stretch to the width of the page. Horizontal positions are therefore percentages. Only
 the curves use SVG scaling, because scaling would distort text.
 
-In a report, `interval_ms` is the interval between the values of a time series, and is unrelated to the experiment's
-steps. `traffic.stalled_intervals` lists the indexes of the *stalled* intervals, in which clients waited and none got a
+`traffic.stalled_intervals` lists the indexes of the *stalled* intervals, in which clients waited and none got a
 response.
 """
 

@@ -33,6 +33,7 @@ def test_a_document_with_explore_is_pointed_to_the_scan(steps: str) -> None:
         ("load: [{name: a, url: 'redis://cache', requestsPerSecond: 1, ledger: {}}]", "audit"),
         ("steps: [{name: a, scenario: latency, search: {parameter: latencyMs, from: 1, to: 9}}]", "bisect"),
         ("steps: [{name: a, scenario: http_error, parameters: {nameFault: true}}]", "addFaultHeader"),
+        ("steps: [{name: a, scenario: http_error, parameters: {calls: api.example.com}}]", "externalHost"),
     ],
 )
 def test_an_old_field_is_refused_with_its_new_name(fields: str, new_name: str) -> None:
