@@ -15,8 +15,8 @@ FOLDERS: Final = ("dashboards", "provisioning", "prometheus")
 FILE_SUFFIXES: Final = frozenset({".json", ".yaml", ".yml"})
 _SAFE_URL: Final = re.compile(r"https?://[A-Za-z0-9._~:/?#@!$&()*+,;=%\[\]-]+")
 """A URL that needs no escaping in a JSON string or in an unquoted YAML scalar."""
-DEFAULT_RUNBOOKS_URL: Final = "https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks"
-"""The base URL of the runbook links in the bundled files. `export` can replace it with another URL."""
+DEFAULT_RUNBOOKS_URL: Final = "https://raftchaos.example/docs/guides/runbooks"
+"""The base URL of the bundled runbook links: a placeholder in a reserved domain, for `export` to replace."""
 
 
 def export(folder: Path, runbooks: str = DEFAULT_RUNBOOKS_URL) -> list[Path]:

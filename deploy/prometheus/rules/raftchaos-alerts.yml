@@ -10,7 +10,7 @@ groups:
         annotations:
           summary: "No peer of {{ $labels.job }} leads: nothing is planned and nothing new starts."
           description: "Active faults end with their leases. The peers that are scraped see no leader for 15 seconds."
-          runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/no-leader.md
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/no-leader.md
       # Jobs are recognised by their names, which begin with raftchaos: a target that is not scraped has no other labels.
       - alert: RaftchaosNotScraped
         expr: max by (job) (up{job=~"raftchaos.*"}) == 0 or absent(up{job=~"raftchaos.*"})
@@ -18,14 +18,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No peer of {{ or $labels.job \"raftchaos\" }} can be scraped: no other alert can fire."
-          runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/not-scraped.md
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/not-scraped.md
       - alert: RaftchaosPeerNotScraped
         expr: min by (job, instance) (up{job=~"raftchaos.*"}) == 0
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.job }} cannot be scraped: nothing is known of the faults there."
-          runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/not-scraped.md
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/not-scraped.md
       - alert: RaftchaosQuorumAtRisk
         # What the peer that reaches most voters says: one that is cut off reaches itself alone.
         expr: max by (job) (raftchaos_raft_quorum_margin) <= 0 and max by (job) (raftchaos_raft_voters) > 2
@@ -33,33 +33,33 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} cannot lose one more voter (margin {{ $value }})."
-          runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/quorum-at-risk.md
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/quorum-at-risk.md
       - alert: RaftchaosNodeFailed
         expr: max by (job, node) (raftchaos_node_status{status="failed"}) == 1
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "Node {{ $labels.node }} of {{ $labels.job }} does not answer."
-          runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/node-failed.md
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/node-failed.md
       - alert: RaftchaosRevertFailed
         expr: sum by (job, instance, fault) (increase(raftchaos_revert_failures_total[5m])) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} could not revert {{ $labels.fault }} and tries again."
-          runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/revert-failed.md
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/revert-failed.md
       - alert: RaftchaosFaultPastItsLease
         expr: sum by (job, instance) (raftchaos_orphaned_faults) > 0
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} faults are active at {{ $labels.instance }} without a live lease."
-          runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/fault-past-its-lease.md
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/fault-past-its-lease.md
       - alert: RaftchaosAnomalyRate
         expr: sum by (job) (increase(raftchaos_anomalies_total{expected="false", severity=~"medium|high"}[15m])) >= 3
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanize }} anomalies in 15 minutes at {{ $labels.job }} that no fault explains."
-          runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/anomaly-rate.md
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/anomaly-rate.md
       - alert: RaftchaosHealthLow
         # Only where requests came: elsewhere the score is not a number.
         expr: >-
@@ -69,14 +69,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The traffic of {{ $labels.instance }} has a health of {{ $value | humanize }} of 100."
-          runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/health-low.md
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/health-low.md
       - alert: RaftchaosForecastBreach
         expr: max by (job, instance, metric) (raftchaos_forecast_crossing_probability) > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.metric }} of {{ $labels.instance }} is beyond its limit, or probably will be within half an hour."
-          runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/forecast-breach.md
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/forecast-breach.md
       - alert: RaftchaosOperatorIdle
         # None of several operators acts, or the one that does fails again and again.
         expr: >-
@@ -86,11 +86,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Experiments that are applied to Kubernetes may wait: {{ $labels.job }} has not succeeded for minutes."
-          runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/operator-idle.md
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/operator-idle.md
       - alert: RaftchaosNotificationsPending
         expr: max by (job) (raftchaos_notifications_pending) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} notifications of {{ $labels.job }} have not reached their receivers for ten minutes."
-          runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/notifications-pending.md
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/notifications-pending.md

@@ -20,7 +20,7 @@ tests:
             exp_annotations:
               summary: "No peer of j leads: nothing is planned and nothing new starts."
               description: "Active faults end with their leases. The peers that are scraped see no leader for 15 seconds."
-              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/no-leader.md
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/no-leader.md
   - name: the leadership moves to another peer
     interval: 5s
     input_series:
@@ -53,7 +53,7 @@ tests:
           - exp_labels: {severity: critical, job: raftchaos-east}
             exp_annotations:
               summary: "No peer of raftchaos-east can be scraped: no other alert can fire."
-              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/not-scraped.md
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/not-scraped.md
   - name: there is no peer to scrape
     interval: 5s
     input_series:
@@ -65,7 +65,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "No peer of raftchaos can be scraped: no other alert can fire."
-              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/not-scraped.md
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/not-scraped.md
   - name: one of two peers can be scraped
     interval: 5s
     input_series:
@@ -87,7 +87,7 @@ tests:
           - exp_labels: {severity: warning, job: raftchaos, instance: b}
             exp_annotations:
               summary: "b of raftchaos cannot be scraped: nothing is known of the faults there."
-              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/not-scraped.md
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/not-scraped.md
   - name: a peer is started again, and another target that is none of ours is gone
     interval: 5s
     input_series:
@@ -109,7 +109,7 @@ tests:
           - exp_labels: {severity: warning, job: j}
             exp_annotations:
               summary: "j cannot lose one more voter (margin 0)."
-              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/quorum-at-risk.md
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/quorum-at-risk.md
   - name: one of five voters is lost, and a cluster of one never could lose any
     interval: 5s
     input_series:
@@ -142,7 +142,7 @@ tests:
           - exp_labels: {severity: warning, job: j, node: n3}
             exp_annotations:
               summary: "Node n3 of j does not answer."
-              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/node-failed.md
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/node-failed.md
   - name: a node is only degraded
     interval: 5s
     input_series:
@@ -163,7 +163,7 @@ tests:
           - exp_labels: {severity: critical, job: j, instance: a, fault: network_loss}
             exp_annotations:
               summary: "a could not revert network_loss and tries again."
-              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/revert-failed.md
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/revert-failed.md
   - name: it could not once, long ago
     interval: 5s
     input_series:
@@ -183,7 +183,7 @@ tests:
           - exp_labels: {severity: critical, job: j, instance: a}
             exp_annotations:
               summary: "2 faults are active at a without a live lease."
-              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/fault-past-its-lease.md
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/fault-past-its-lease.md
   - name: faults are active within their leases
     interval: 5s
     input_series:
@@ -204,7 +204,7 @@ tests:
           - exp_labels: {severity: warning, job: j}
             exp_annotations:
               summary: "4 anomalies in 15 minutes at j that no fault explains."
-              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/anomaly-rate.md
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/anomaly-rate.md
   - name: many, and a fault explains them all; and small ones
     interval: 5s
     input_series:
@@ -230,7 +230,7 @@ tests:
           - exp_labels: {severity: warning, job: j, instance: a}
             exp_annotations:
               summary: "The traffic of a has a health of 41 of 100."
-              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/health-low.md
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/health-low.md
     promql_expr_test:
       - expr: job:raftchaos_healthy:ratio
         eval_time: 200s
@@ -268,27 +268,27 @@ tests:
           - exp_labels: {severity: warning, job: j, instance: a, metric: requests}
             exp_annotations:
               summary: "requests of a is beyond its limit, or probably will be within half an hour."
-              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/forecast-breach.md
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/forecast-breach.md
           - exp_labels: {severity: warning, job: j, instance: a, metric: error_ratio}
             exp_annotations:
               summary: "error_ratio of a is beyond its limit, or probably will be within half an hour."
-              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/forecast-breach.md
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/forecast-breach.md
           - exp_labels: {severity: warning, job: j, instance: a, metric: latency_p95}
             exp_annotations:
               summary: "latency_p95 of a is beyond its limit, or probably will be within half an hour."
-              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/forecast-breach.md
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/forecast-breach.md
           - exp_labels: {severity: warning, job: j, instance: a, metric: cpu_percent}
             exp_annotations:
               summary: "cpu_percent of a is beyond its limit, or probably will be within half an hour."
-              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/forecast-breach.md
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/forecast-breach.md
           - exp_labels: {severity: warning, job: j, instance: a, metric: memory_percent}
             exp_annotations:
               summary: "memory_percent of a is beyond its limit, or probably will be within half an hour."
-              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/forecast-breach.md
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/forecast-breach.md
           - exp_labels: {severity: warning, job: j, instance: a, metric: disk_percent}
             exp_annotations:
               summary: "disk_percent of a is beyond its limit, or probably will be within half an hour."
-              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/forecast-breach.md
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/forecast-breach.md
       - {eval_time: 8m, alertname: RaftchaosForecastBreach, exp_alerts: []}
   - name: it may be, or may not
     interval: 5s
@@ -310,7 +310,7 @@ tests:
           - exp_labels: {severity: warning, job: j}
             exp_annotations:
               summary: "2 notifications of j have not reached their receivers for ten minutes."
-              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/notifications-pending.md
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/notifications-pending.md
   - name: notifications come and are delivered
     interval: 1m
     input_series:
@@ -330,7 +330,7 @@ tests:
           - exp_labels: {severity: warning, job: o}
             exp_annotations:
               summary: "Experiments that are applied to Kubernetes may wait: o has not succeeded for minutes."
-              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/guides/runbooks/operator-idle.md
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/operator-idle.md
   - name: another operator takes over, and one try fails
     interval: 1m
     input_series:
