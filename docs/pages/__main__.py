@@ -7,6 +7,8 @@ from typing import Final
 
 from docs.pages.advice import advice_page
 from docs.pages.api import api_page
+from docs.pages.checks import checks_page
+from docs.pages.cli import cli_page
 from docs.pages.experiments import experiments_page
 from docs.pages.faults import faults_page
 from docs.pages.metrics import metrics_page
@@ -22,6 +24,8 @@ def generated() -> dict[str, str]:
     return {
         "docs/reference/advice.md": advice_page(),
         "docs/reference/api.md": api_page((ROOT / "docs/reference/api.md").read_text()),
+        "docs/reference/checks.md": checks_page(),
+        "docs/reference/cli.md": cli_page(),
         "docs/reference/experiments.md": experiments_page(),
         "docs/reference/faults.md": faults_page(),
         "docs/reference/metrics.md": metrics_page(),

@@ -174,10 +174,7 @@ spec:
         "load",
         "Sends requests to a service that has too little traffic to be evaluated. The load begins when the task is "
         "accepted, and ends with the task or with the lease of the sending node. Latency is measured from the "
-        "time a request was due, so that stalls are not hidden. `raftchaos analytics` shows the requests as the "
-        "endpoint `load NAME`. Link-local addresses are refused unless the peer runs with `--probe-link-local`. "
-        "Headers, body and credentials are hidden in API responses, but stored in the cluster's log "
-        "([security.md](../guides/security.md)).",
+        "time a request was due, so that stalls are not hidden.",
         Load,
         """\
 apiVersion: raftchaos.io/v1
@@ -194,11 +191,8 @@ spec:
     ),
     _Section(
         "load: audit",
-        "A failover can lose or duplicate writes without any error. A load with an `audit` audits this: it writes "
-        "numbered records and reads them back after the faults. The experiment fails if a confirmed write is lost, "
-        "duplicated, or stored after a write that was sent after its confirmation. The verdict lists the numbers of "
-        "these writes, when they were sent (in seconds after the first fault began), and how many failed writes were "
-        "stored nevertheless.\n\n"
+        "An [audit](../guides/lost-writes.md) writes numbered records, and reads them back after the faults. The "
+        "experiment fails if a confirmed write is lost, duplicated or out of order.\n\n"
         "| url | a write is | confirmed by |\n|---|---|---|\n"
         "| `http://`, `https://` | your request, with the name of a record in place of `{record}` in URL, headers and "
         "body | a [good response](probes.md#what-counts-as-a-good-response), such as a 2xx status or the usual "
@@ -208,13 +202,8 @@ spec:
         "| `postgresql://USER:PASSWORD@HOST:PORT/DATABASE`, for TLS with `?sslmode=require` | `INSERT` into the table "
         "`raftchaos_ledger`, which the load creates; later loads delete rows older than a day | its commit |\n"
         "| `kafka://HOST:PORT/TOPIC`, without TLS and SASL | a message to the first partition of a topic reserved for "
-        "ledgers; the producer is not idempotent | all in-sync replicas, or with `?acks=1` the leader |\n\n"
-        "`caFile` and `verify` set which certificates are trusted. No fault begins before a write is confirmed. The "
-        "verdict is *inconclusive* if the store cannot be read within `recoveryTimeoutSeconds` (at least 60), if one "
-        "node exceeds 500 000 writes, or if a sending node is lost, since only that node knows which writes were "
-        "confirmed. Over HTTP, a record counts as duplicated if it appears at least twice as often as the least "
-        "frequent record. If a single response should list all records but ends early or shows fewer and fewer, it "
-        "may be paginated, and the verdict is *inconclusive* too.",
+        "audits; the producer is not idempotent | all in-sync replicas, or with `?acks=1` the leader |\n\n"
+        "The verdict is *inconclusive* if the records cannot be read back in full, or if a sending node is lost.",
         WriteAuditSpec,
         """\
 apiVersion: raftchaos.io/v1
@@ -235,35 +224,11 @@ spec:
     ),
     _Section(
         "load: jobs",
-        "A worker can look healthy after a fault and still leave jobs undone. A load with a `command` counts them. It "
-        "submits jobs through your *producer*, a program that is started once, reads a job ID per line, and answers "
-        "each with `ok` or with a line that begins with `error`. Other output belongs on stderr.\n\n"
-        "```python\n#!/srv/shop/.venv/bin/python\nimport sys\nfrom shop.tasks import send_mail\n\n"
-        "for line in sys.stdin:\n    try:\n        send_mail.delay(line.strip())\n"
-        '        print("ok", flush=True)\n    except Exception as error:\n'
-        '        print("error", repr(error), flush=True)\n```\n\n'
-        "Each job records its ID when it is done. `audit.read` says where: a URL that lists all IDs in one response, "
-        "or one of the fields below. The format does not matter, but each occurrence of an ID counts as one "
-        "completion. IDs of earlier runs are ignored. A file may be rotated by renaming it. Commands run in the "
-        "peer's `--plugins` folder, as their owner and with [few environment variables](../guides/security.md). The "
-        "node that sends the load runs the commands and reads the file, so on a cluster, name that node in `from`.\n\n"
-        "No fault begins before a job is done, which must happen within 30 s. Some workers strand jobs only when they "
-        "are busy, so set `audit.backlog` and let each job take a moment. Connect the producer directly to the queue "
-        "and only the workers through a proxy, or no job is in flight during the fault.\n\n"
-        "The completions are read up to four times a second. After the last fault, the ledger checks all jobs up to "
-        "2 s after the queue accepts one again. It waits for them until `recoveryTimeoutSeconds` is over, and ends as "
-        "soon as none is missing. To notice a job that is repeated later than that, set `audit.settleSeconds`. The "
-        "verdict gives the delays and the time to drain the backlog, which `maxDrainSeconds` can limit, and the "
-        "HTML report has a chart of the backlog.\n\n"
-        "| verdict | if |\n|---|---|\n"
-        "| failed | an accepted job is *not done after N s* (the queue may still deliver it later); a job was done "
-        "twice, unless `audit.allow` is `duplicated`; or the producer answers only errors after the faults |\n"
-        "| inconclusive | the producer exits, hangs or prints something else; no job is accepted; the completions "
-        "cannot be read at the end; jobs are missing or repeated and the file was truncated; a sending node is lost; "
-        "or one node exceeds 50 000 jobs |\n\n"
-        "The producer gets one job at a time. A job whose reply takes longer than `timeoutSeconds` counts as a failed "
-        "request, but is tracked all the same. Between two steps, only the probes of `steadyState` wait for a "
-        "recovery. [In pytest](../guides/pytest.md#jobs), functions take the place of the commands.",
+        "A load with a `command` submits jobs through a [producer](../guides/job-queues.md#scan-a-worker), which must "
+        "be in the peer's `--plugins` folder. On a cluster, name that node in `from`. Connect the producer directly to "
+        "the queue, and only the workers through a proxy.\n\n"
+        "The experiment fails if an accepted job is done twice, or not within `recoveryTimeoutSeconds`. Each job "
+        "records its ID when it is done, and `audit.read` says where: at a URL, or in one of these fields.",
         CompletionSource,
         """\
 apiVersion: raftchaos.io/v1
@@ -432,9 +397,7 @@ spec:
         "Each entry makes one claim. If a claim is false, the task fails; if the data cannot decide it, the "
         "task is inconclusive. The verdict, `raftchaos task show` and the report show the result of each.\n\n"
         "Claims about a proxy compare with a baseline, so the first fault waits for at least 20 requests "
-        "in 5 s. The request rate must be constant, as that of a `load` is. A circuit breaker counts as open once no "
-        "request has arrived for the time that five requests took in the baseline, and for at least 3 s. Requests "
-        "cannot be counted while a proxy refuses connections.",
+        "in 5 s. The request rate must be constant, as that of a `load` is.",
         Assertion,
         """\
 apiVersion: raftchaos.io/v1
@@ -465,9 +428,7 @@ spec:
         "A request or a command before the first fault or at the end, for example to announce an experiment, warm "
         "a cache or add an annotation in Grafana. One active node calls each hook, and makes up to three attempts. "
         "If a start hook fails, no fault is injected and the task is inconclusive; end hooks still run. "
-        "The verdict names end hooks that failed. If the node is lost, another one calls the hook again with the "
-        "same id: the header `Raftchaos-Id`, or `RAFTCHAOS_ID` in the environment of a command. Hooks can reach "
-        "the same addresses and commands as probes. Headers, bodies and credentials are hidden in API responses.",
+        "A hook may be called twice, with the same `Raftchaos-Id` header or `RAFTCHAOS_ID` variable.",
         Hook,
         """\
 apiVersion: raftchaos.io/v1
@@ -533,13 +494,8 @@ spec:
         "precedence over the application's |\n"
         '| `steadyState: [{request: "*", during: [before, after]}]` | such a probe for each request |\n'
         "| `load: [{request: issues, requestsPerSecond: 20}]` | a load that sends that request |\n\n"
-        "`raftchaos run FILE --application OTHER` uses another application, for example that of a staging system. In "
-        "a built-in scenario, this option replaces the variable `url`: its probes check every request, and its loads "
-        "send the first one.\n\n"
-        "`raftchaos run` and `raftchaos validate` copy the requests into the experiment, so a schedule does not follow "
-        "later changes of the application. The API, the console, the MCP server and the Kubernetes operator read no "
-        "files, and refuse an experiment with such references. [Probes](probes.md) describes `login`, `sequence` and "
-        "`valueFrom`.",
+        "`raftchaos run FILE --application OTHER` uses another application, also for a template. Only the command line "
+        "reads such files, so a schedule does not follow later changes.",
         ApplicationSpec,
         """\
 apiVersion: raftchaos.io/v1

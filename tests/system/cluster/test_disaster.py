@@ -82,7 +82,7 @@ def test_a_survivor_continues_as_a_new_cluster(cluster: Cluster, shop: Shop) -> 
 
 
 def _assert_every_file_is_documented(peer: PeerProcess) -> None:
-    page = (Path(__file__).parents[3] / "docs" / "guides" / "operations.md").read_text()
+    page = (Path(__file__).parents[3] / "docs" / "reference" / "data-directory.md").read_text()
     names = r"(?<=authority-)[0-9a-f]+|(?<=audit/)\d+|(?<=synced-)\d+|(?<=reports/).+(?=\.)"
     for file in peer.data.rglob("*"):
         if not file.is_dir():

@@ -1,6 +1,6 @@
 """Tests of a newcomer's first steps, with only the source, an empty machine and the README.
 
-The tests type the README's commands against a service that needs Redis, and expect verdicts.
+The tests type the documented commands against a service that needs Redis, and expect verdicts.
 """
 
 from __future__ import annotations
@@ -96,9 +96,8 @@ def test_the_first_ten_minutes(terminal: UserTerminal, tmp_path: Path) -> None:
 
 
 def follow_own_service_section(terminal: UserTerminal, folder: Path) -> None:
-    """Follow the README's section about the user's own service, without starting a peer explicitly."""
-    assert shell_commands(page_section(README, "Scan your own service"))[0] == "source .venv/bin/activate"
-    init, start, run = shell_commands(page_section(README, "Experiments"))
+    """Follow the guide's section about the user's own service, without starting a peer explicitly."""
+    init, start, run = shell_commands(page_section(FIRST_STEPS, "A service that raftchaos cannot start"))
     terminal.environment.pop("RAFTCHAOS_PEER")
     terminal.environment["XDG_CONFIG_HOME"] = str(folder / "config")
     port = free_port()

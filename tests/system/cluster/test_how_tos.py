@@ -1,8 +1,7 @@
-"""Tests that type the tutorial and the how-to guides verbatim, against services that behave like a reader's."""
+"""Tests that type the how-to guides verbatim, against services that behave like a reader's."""
 
 from __future__ import annotations
 
-import os
 import re
 import subprocess
 import threading
@@ -44,10 +43,7 @@ def terminal(tmp_path: Path) -> Iterator[UserTerminal]:
 
 
 def follow_page(terminal: UserTerminal, text: str) -> dict[str, str]:
-    """Save the experiments of a page, type its commands, and return each experiment's output by name.
-
-    The experiment named `failing` is expected to fail, as the tutorial says.
-    """
+    """Save the experiments of a page, type its commands, and return each experiment's output by name."""
     for experiment in re.findall(r"^```yaml\n(.*?)^```", text, re.MULTILINE | re.DOTALL):
         name = yaml.safe_load(experiment)["metadata"]["name"]
         assert f"`{name}.yaml`" in text
@@ -57,7 +53,7 @@ def follow_page(terminal: UserTerminal, text: str) -> dict[str, str]:
         if line.startswith(LONG_RUNNING_COMMANDS):
             start_and_wait(terminal, line)
             continue
-        output = terminal.type(line, seconds=400, code="run failing" in line)
+        output = terminal.type(line, seconds=400)
         if started := re.match(r"raftchaos run (\S+)\.yaml", line):
             outputs[started[1]] = output
     return outputs
@@ -90,20 +86,6 @@ def service(port: str, query: Callable[[], object], fallback_status: int) -> Ite
         server.shutdown()
         server.server_close()
         thread.join(5)
-
-
-def test_the_tutorial(terminal: UserTerminal) -> None:
-    text = read_page("tutorials/experiment")
-    if not os.environ.get("RAFTCHAOS_SOAK"):
-        text = text.partition("\n## How slow")[0]  # a search takes minutes
-    outputs = follow_page(terminal, text)
-    assert "verdict passed" in outputs["slow"]
-    assert "verdict failed" in outputs["failing"]
-    assert (terminal.folder / "failing.html").exists()
-    if "limit" not in outputs:
-        return
-    survived, broke = map(int, re.findall(r"survives latencyMs (\d+), breaks at (\d+)", outputs["limit"])[0])
-    assert survived < 1000 <= broke
 
 
 @pytest.mark.servers

@@ -15,7 +15,6 @@ from raftchaos.subprocesses.local_peer import responds_ok
 from tests.support.doc_pages import fenced_block, page_section, read_page, shell_commands
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.processes.cluster_driver import wait_until
-from tests.support.processes.http_traffic import Sampler
 from tests.support.terminal import (
     LONG_RUNNING_COMMANDS,
     UserTerminal,
@@ -37,56 +36,6 @@ def test_the_readme_s_cluster_forms_and_can_be_scraped(terminal: UserTerminal) -
     status, _, metrics = outputs
     assert "node-3" in status
     assert re.search(r"^raftchaos_raft_voters\S* 3(\.0)?$", metrics, re.MULTILINE), metrics
-
-
-@pytest.mark.timeout(400)  # The page has twelve commands, and each is slow on a busy machine.
-def test_three_peers_on_one_machine(terminal: UserTerminal) -> None:
-    text = page_section(read_page("guides/cluster"), "Three peers on one machine")
-    (terminal.folder / "experiment.yaml").write_text(fenced_block(text, "yaml"))
-    outputs: dict[str, str] = {}
-    traffic: Sampler | None = None
-    try:
-        for line in shell_commands(text):
-            if line.startswith(LONG_RUNNING_COMMANDS):
-                start_and_wait(terminal, line)
-                continue
-            if line.startswith("raftchaos run") and traffic is None:
-                traffic = Sampler(int(terminal.ports["9101"]), interval=0.2)
-            task = (re.findall(r"slow-web-\w+", "".join(outputs.values())) or ["TASK"])[-1]
-            outputs[line] = terminal.type(line.replace("TASK", task))
-    finally:
-        if traffic is not None:
-            traffic.close()
-    assert [line.split()[3] for line, _ in terminal.endless if line.startswith("raftchaos peer")] == [
-        "node-1",
-        "node-2",
-        "node-3",
-    ]
-    expected = {
-        "raftchaos proxy add web 127.0.0.1:9101 127.0.0.1:9001": "node-1 relays",
-        "curl http://127.0.0.1:9101/": "experiment.yaml",
-        "raftchaos validate experiment.yaml": "1 document is valid",
-        "raftchaos run experiment.yaml --dry-run": "would be accepted",
-        "raftchaos run experiment.yaml --wait": "verdict passed",
-        "raftchaos report TASK --output-file report.html": "",
-        "raftchaos status": "3 of 3 voters reachable",
-        "raftchaos task list": "passed",
-        'raftchaos halt --reason "customers complain"': "node-1, node-2, node-3",
-        "raftchaos resume": "lifted: halt-",
-    }
-    assert outputs.keys() == expected.keys()
-    for line, fragment in expected.items():
-        assert fragment in outputs[line], (line, outputs[line])
-    assert "<html" in (terminal.folder / "report.html").read_text()
-
-    for _, process in reversed(terminal.endless):
-        process.terminate()
-    codes = {line: process.wait(20) for line, process in terminal.endless if line.startswith("raftchaos peer")}
-    assert set(codes.values()) == {0}, codes
-    try:
-        wait_until(lambda: not terminal.processes(), 15, "every process of the peers has ended")
-    except AssertionError as error:
-        raise AssertionError(f"{error}: {[leftover.cmdline() for leftover in terminal.processes()]}") from None
 
 
 def test_the_templates_that_are_named(terminal: UserTerminal) -> None:

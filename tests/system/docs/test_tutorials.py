@@ -1,0 +1,165 @@
+"""Tests that follow both tutorials as written, as an ordinary user who has installed only the wheel with pipx.
+
+Each test has one shell in its own network and PID namespaces, so the documented ports are free and nothing outlives it.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import pytest
+
+from tests.support.doc_pages import fenced_block, page_section, read_page, shell_commands
+from tests.support.paths import REPOSITORY_ROOT
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.requirements import require_programs
+
+pytestmark = [pytest.mark.root, pytest.mark.timing, pytest.mark.timeout(900)]
+
+NOBODY: Final = 65534
+AS_NOBODY: Final = ("setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups")
+IN_NAMESPACES: Final = ("unshare", "--net", "--pid", "--mount-proc", "--kill-child")
+WITH_LOOPBACK: Final = ("sh", "-c", 'ip link set lo up && exec "$@"', "sh")
+SYSTEM_PATH: Final = "/usr/bin:/bin"
+COMMAND_TIMEOUT_SECONDS: Final = 300
+
+
+class Result(NamedTuple):
+    exit_code: int
+    output: str
+
+
+class Shell:
+    """A bash session that keeps its variables and background jobs between commands."""
+
+    def __init__(self, process: subprocess.Popen[bytes], folder: Path) -> None:
+        self.folder = folder
+        self._process = process
+        self._command_count = 0
+
+    def attempt(self, command: str) -> Result:
+        """Type a command, and wait for its result."""
+        self._command_count += 1
+        output = self.folder / f".output-{self._command_count}"
+        exit_code = self.folder / f".exit-code-{self._command_count}"
+        assert self._process.stdin is not None
+        self._process.stdin.write(f"{{ {command}\n}} < /dev/null &> {output}; echo $? > {exit_code}\n".encode())
+        wait_until(lambda: exit_code.exists() and exit_code.read_text(), COMMAND_TIMEOUT_SECONDS, f"{command} ends")
+        print(f"$ {command}\n{output.read_text()}")
+        return Result(int(exit_code.read_text()), output.read_text())
+
+    def run(self, *commands: str, exit_code: int = 0) -> str:
+        """Type commands, assert their exit code, and return the output of the last one."""
+        for command in commands:
+            result = self.attempt(command)
+            assert result.exit_code == exit_code, (command, result)
+        return result.output
+
+    def repeat_until(self, command: str, pattern: str) -> None:
+        """Repeat a command until it succeeds and prints the pattern, where a tutorial tells its reader to wait."""
+
+        def matches() -> bool:
+            result = self.attempt(command)
+            return result.exit_code == 0 and re.search(pattern, result.output) is not None
+
+        wait_until(matches, COMMAND_TIMEOUT_SECONDS, f"{command} prints {pattern}", 10)
+
+    def save_files(self, page: str) -> None:
+        """Write the files that a page tells its reader to save."""
+        for name, text in re.findall(r" as `(\S+)`:\n\n```\w+\n(.*?)^```", page, re.MULTILINE | re.DOTALL):
+            (self.folder / name).write_text(text)
+
+
+@pytest.fixture(scope="module")
+def home() -> Iterator[Path]:
+    """Provide the home directory of a user who has installed the wheel."""
+    require_programs("pipx")
+    with tempfile.TemporaryDirectory(prefix="home-", dir="/tmp") as folder:
+        os.chown(folder, NOBODY, NOBODY)
+        build = [sys.executable, "-m", "build", "--no-isolation", "--outdir", folder, REPOSITORY_ROOT]
+        subprocess.run(build, cwd=folder, check=True, timeout=COMMAND_TIMEOUT_SECONDS)
+        (wheel,) = Path(folder).glob("*.whl")
+        environment = {name: value for name, value in os.environ.items() if re.match(r"(?i)PIP_|\w+_PROXY", name)}
+        environment |= {"HOME": folder, "PATH": SYSTEM_PATH}
+        install = [*AS_NOBODY, "pipx", "install", "--pip-args=--no-compile", wheel]
+        subprocess.run(install, cwd=folder, env=environment, check=True, timeout=600)
+        # Linux would otherwise write the installation later, and delay the `fsync` of the peers.
+        subprocess.run(["sync"], check=True, timeout=COMMAND_TIMEOUT_SECONDS)
+        yield Path(folder)
+
+
+@pytest.fixture
+def shell(home: Path) -> Iterator[Shell]:
+    folder = Path(tempfile.mkdtemp(dir=home))
+    os.chown(folder, NOBODY, NOBODY)
+    environment = {
+        "HOME": str(home),
+        "PATH": f"{home}/.local/bin:{SYSTEM_PATH}",
+        "LANG": "C.UTF-8",
+        "RAFTCHAOS_RUNTIME_DIR": str(folder / ".run"),
+    }
+    command = [*IN_NAMESPACES, *WITH_LOOPBACK, *AS_NOBODY, "bash"]
+    with subprocess.Popen(command, cwd=folder, env=environment, stdin=subprocess.PIPE, bufsize=0) as process:
+        yield Shell(process, folder)
+        process.kill()
+
+
+def apply_diff(file: Path, diff: str) -> None:
+    lines = diff.splitlines(keepends=True)
+    before = "".join(line[1:] for line in lines if not line.startswith("+"))
+    after = "".join(line[1:] for line in lines if not line.startswith("-"))
+    file.write_text(file.read_text().replace(before, after))
+
+
+def without_timing_and_layout(text: str) -> str:
+    return " ".join(re.sub(r"[\d.]+ m?s\b", "", text).split())
+
+
+def test_scan_fix_and_replay(shell: Shell) -> None:
+    page = read_page("tutorials/scan")
+    shell.save_files(page)
+    start_provider, scan, replay, replay_after_fix, scan_after_fix, stop_provider = shell_commands(page)
+    shell.run(start_provider)
+
+    findings = shell.run(scan, exit_code=1)
+    assert "1 finding" in findings
+    for line in fenced_block(page, "text").splitlines():
+        assert without_timing_and_layout(line) in without_timing_and_layout(findings)
+    shell.run(replay, exit_code=1)
+
+    apply_diff(shell.folder / "shop.py", fenced_block(page, "diff"))
+    shell.run(replay_after_fix, scan_after_fix, stop_provider)
+    assert "POST /orders" in (shell.folder / "scan.html").read_text()
+
+
+@pytest.mark.servers
+def test_three_peers_with_a_failover_prometheus_and_a_forecast(shell: Shell) -> None:
+    require_programs("curl", "prometheus", "promtool")
+    page = read_page("tutorials/cluster")
+    shell.save_files(page)
+    sections = (shell_commands(page_section(page, title)) for title in re.findall(r"^## (.*)", page, re.MULTILINE))
+    peers, service, monitoring, experiment, (forecast,), failover, clean_up = sections
+
+    *start_prometheus, query_leader = monitoring
+    shell.run(*peers, *service, *start_prometheus)
+    shell.repeat_until(query_leader, r'instance="127.0.0.1:748[024]"')
+
+    assert "verdict passed" in shell.run(*experiment)
+    assert "slow-web" in (shell.folder / "report.html").read_text()
+
+    shell.repeat_until(forecast, "95 ?%")
+
+    find_leader, kill_leader, status, list_tasks, halt, resume = failover
+    old_leader = shell.run(find_leader, "echo $leader").strip()
+    shell.run(kill_leader)
+    shell.repeat_until(status, rf"leader +(?!{old_leader})node-\d.*\n.*2 of 3 voters reachable")
+    assert "passed" in shell.run(list_tasks)
+    assert "lifted: halt-" in shell.run(halt, resume)
+    shell.run(*clean_up)
