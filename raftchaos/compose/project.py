@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import itertools
 import json
+import logging
 import os
+import re
 import time
 from collections import Counter
 from collections.abc import Collection, Sequence
@@ -21,8 +23,11 @@ NOT_ONE_OFF: Final = "com.docker.compose.oneoff=False"
 """The label of all containers except those of `docker compose run`."""
 _KEEP_CONTAINERS: Final = ("--no-recreate", "--remove-orphans=false")  # A variable may change the second default.
 _HEALTH_POLL_SECONDS: Final = 0.25
+_VARIABLE: Final = re.compile(r"([^=\n]+)=(.*?)\n(?=[\w.-]+=|\Z)", re.DOTALL)  # A value may have several lines.
 
 Json = dict[str, Any]
+
+log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
@@ -189,6 +194,17 @@ class Project:
         options = [f"{name}={value}" for name, value in itertools.pairwise(words) if name == "--env-file"]
         folder = container.label(f"{COMPOSE_PROJECT_LABEL}.working_dir")
         return [*options, f"--project-directory={folder}"] if os.path.isdir(folder) else options
+
+    async def variables(self) -> dict[str, str]:
+        """Return the variables that the files can refer to, including those of `.env` and `--env-file`."""
+        try:
+            output = await self.engine.docker.run("compose", *self.options.arguments, "config", "--environment")
+        except DockerFailed as error:
+            if "unknown flag" not in error.output:
+                raise
+            log.warning("This version of Compose cannot list its variables, so secrets of --env-file may be reported.")
+            return dict(os.environ)
+        return dict(_VARIABLE.findall(output.decode(errors="replace")))
 
     async def containers(self) -> list[Container]:
         """Return the containers of all services, running or not."""

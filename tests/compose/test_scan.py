@@ -72,6 +72,30 @@ def test_a_built_image_is_scanned_and_replayed_without_linux(shop: ScriptedShop)
     project.scan(*shop.scan_options, replay, codes=(0,))
 
 
+def test_a_report_knows_the_drivers_and_the_secrets_of_the_container(shop: ScriptedShop) -> None:
+    project = shop.project
+    (project.folder / "dev.env").write_text('LOGIN="first\\ncorrecthorse"\nDB_PASSWORD=opensesame\n')
+    (project.folder / "psycopg2.py").touch()
+    program = (
+        "import os, psycopg2, runpy; "
+        "os.environ['API_TOKEN'] = open('/run/secrets/login').read().split()[1] + ' ' + os.environ['WORD']; "
+        "runpy.run_path('shop.py', run_name='__main__')"
+    )
+    shop.sections["secrets"] = {"login": {"environment": "LOGIN"}}
+    shop.write(
+        command=["python3", "-c", program],
+        volumes=[".:/app:ro"],
+        working_dir="/app",
+        read_only=False,
+        secrets=["login"],
+        environment={"ERROR_STATUS": "404", "WORD": "${DB_PASSWORD}"},
+    )
+    report = project.scan(*shop.scan_options, "--check=wrong_status", "--compose-options=--env-file dev.env")
+    (finding,) = report.result.findings
+    assert "no cart for … …" in finding.details.log_lines[0]
+    assert finding.details.native_drivers == ("psycopg2",)
+
+
 def test_a_worker_loses_the_job_during_which_it_is_ended(project: ComposeProject) -> None:
     port = free_port()
     worker = with_host_programs(

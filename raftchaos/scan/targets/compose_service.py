@@ -53,8 +53,10 @@ class ComposeService(LoggedProgram):
         super().__init__((), f"the service {project.options.service}")
         self.capture = ComposeCapture(client, project, plan.hosts, plan.ca_files, on_event)
         self._has_started = False
+        self._project_variables: dict[str, str] = {}
 
     async def _acquire_resources(self, cleanup: contextlib.AsyncExitStack) -> None:
+        self._project_variables = await self.capture.project.variables()
         await cleanup.enter_async_context(self.capture.running(checks_health=False))
         self.arguments = (self.capture.copy.settings.path, *self.capture.copy.settings.args)
 
@@ -81,15 +83,15 @@ class ComposeService(LoggedProgram):
         return settings
 
     def secrets(self) -> list[str]:
-        """Return the credentials in the container's variables and command, and the project's secret files."""
+        """Return the credentials in the variables and the command, and the project's `secrets`."""
         values = self.capture.copy.settings.config.environment | {"command": " ".join(self.arguments)}
-        texts = []
+        texts = secrets_in(values) + secrets_in(self._project_variables)
         for secret in self.capture.project.model.get("secrets", {}).values():
             file = Path(secret.get("file", ""))
             if os.path.isfile(file) and os.access(file, os.R_OK):
                 texts.append(file.read_text(errors="replace"))
-            texts.append(os.environ.get(secret.get("environment", ""), ""))
-        return secrets_in(values) + [line.strip() for text in texts for line in text.splitlines() if line.strip()]
+            texts.append(self._project_variables.get(secret.get("environment", ""), ""))
+        return [line.strip() for text in texts for line in text.splitlines() if line.strip()]
 
     @contextlib.contextmanager
     def _stopping_scan_on_failure(self) -> Iterator[None]:

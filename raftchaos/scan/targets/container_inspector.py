@@ -57,8 +57,7 @@ class ContainerInspector:
         return stacks
 
     def native_drivers(self) -> tuple[str, ...]:
-        """Return none, since the processes of a container may be on another machine."""
-        return ()
+        return () if self._hooks is None else self._hooks.native_drivers
 
     async def end_snapshots(self) -> None:
         """Make the hooks idle, and fetch the source files, for which there was no time while calls were held."""

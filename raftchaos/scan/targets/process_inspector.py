@@ -37,12 +37,12 @@ _WAKE_SECONDS: Final = 0.2
 """The time for idle hooks to notice the first request. They look every 0.1 s."""
 _REPLY_TIMEOUT_SECONDS: Final = 2.0
 _POLL_SECONDS: Final = 0.005
-_NATIVE_DRIVER_FILES: Final = {"psycopg2": b"/psycopg2/_psycopg."}
 
 
 class _Reply(msgspec.Struct):
     number: int
     stacks: tuple[Stack, ...] = ()
+    drivers: tuple[str, ...] = ()
     error: str = ""
 
 
@@ -58,6 +58,8 @@ class HookFolder:
         self._exchange_folder.mkdir(mode=0o700, exist_ok=True)
         self._exchange_folder.chmod(exchange_mode)
         self._numbers = itertools.count(1)
+        self.native_drivers: tuple[str, ...] = ()
+        """The loaded drivers without frames, from all snapshots so far."""
         self.make_idle()
 
     def make_idle(self) -> None:
@@ -73,6 +75,7 @@ class HookFolder:
         deadline = now() + _REPLY_TIMEOUT_SECONDS
         files = sorted(self._exchange_folder.glob("*.json"))
         replies = [await _read_reply(file, number, deadline, is_running) for file in files]
+        self.native_drivers = tuple(sorted(set(self.native_drivers).union(*(reply.drivers for reply in replies))))
         if errors := [reply.error for reply in replies if reply.error]:
             log.debug("A snapshot of the stacks is incomplete: %s", errors)
             return None
@@ -114,13 +117,7 @@ class ProcessInspector:
             self._hooks.make_idle()
 
     def native_drivers(self) -> tuple[str, ...]:
-        mapped_files = b""
-        for process in self._command.processes():
-            try:
-                mapped_files += Path(f"/proc/{process.pid}/maps").read_bytes()
-            except OSError as error:
-                log.debug("The libraries of process %d are unknown: %r", process.pid, error)
-        return tuple(module for module, file in _NATIVE_DRIVER_FILES.items() if file in mapped_files)
+        return () if self._hooks is None else self._hooks.native_drivers
 
     def source_line(self, frame: Frame) -> SourceLine | None:
         path = Path(frame.file).absolute()

@@ -24,6 +24,8 @@ _FOLDER = os.path.dirname(os.path.abspath(__file__))
 _EXCHANGE_FOLDER = os.path.join(_FOLDER, "private")
 _IDLE_POLL_SECONDS = 0.1
 _ACTIVE_POLL_SECONDS = 0.005
+_NATIVE_DRIVERS = ("psycopg2",)
+"""The modules whose calls have no frames."""
 _MAX_LINKS = 8
 """The number of futures and tasks that are followed from a task to the one that awaits it."""
 # gevent replaces these later, but the snapshots need a real thread.
@@ -136,7 +138,7 @@ def _write(name: str, text: str) -> None:
 def _reply(number: int) -> None:
     import json
 
-    reply: dict[str, Any] = {"number": number}
+    reply: dict[str, Any] = {"number": number, "drivers": [name for name in _NATIVE_DRIVERS if name in sys.modules]}
     try:
         reply["stacks"] = _stacks()
     except Exception as error:  # noqa: BLE001 - The service changes its tasks meanwhile, and must not be disturbed.
