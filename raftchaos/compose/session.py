@@ -170,6 +170,7 @@ class ComposeCapture:
     async def verify(self) -> None:
         """Raise `SidecarFailed` unless all connections so far were relayed, and bring `untouched` up to date."""
         await self.router.collect_untouched()
+        self._sidecar.check_stall()
         self.copy.check_client()
 
     async def is_listening(self, host_port: int) -> bool:

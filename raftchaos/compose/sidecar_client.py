@@ -29,6 +29,9 @@ _DEFAULT_IMAGE: Final = "python:3.13-slim"
 _START_SECONDS: Final = 60.0
 _RENEWAL_SECONDS: Final = sidecar.LEASE_SECONDS / 10
 _LAST_WORDS_SECONDS: Final = 1.0
+_PING_SECONDS: Final = 0.1
+_STALL_SECONDS: Final = 1.0
+"""A relay that pauses this long can cause timeouts in the service. A busy machine causes shorter pauses."""
 _LOADER: Final = """\
 import base64, json, sys, types, zlib
 if sys.version_info < (3, 11):
@@ -83,6 +86,7 @@ class SidecarClient:
         self._engine = engine
         self._supervision = supervision
         self.has_shortcut = False
+        self._has_stalled = False
 
     @contextlib.asynccontextmanager
     async def running(self, name: str, dial: Dial) -> AsyncIterator[None]:
@@ -111,7 +115,22 @@ class SidecarClient:
                 stack.callback(self.data.close)
             # Closing the tunnel ends all calls that are still waiting.
             self._supervision.failure.add_done_callback(lambda _: self.data.close())
+            await stack.enter_async_context(self._supervision.running(self._watch_for_stall()))
             yield
+
+    def check_stall(self) -> None:
+        """Raise `SidecarFailed` if the relay has ever paused for so long that the service may have noticed."""
+        if self._has_stalled:
+            raise self._supervision.fail(f"it did not respond for more than {_STALL_SECONDS:g} s")
+
+    async def _watch_for_stall(self) -> None:
+        while not self._has_stalled:
+            await asyncio.sleep(_PING_SECONDS)
+            async with self._supervision.running(self.call("ping")) as reply:
+                # With a single timeout, a pause of this process would count against the sidecar.
+                for _ in range(round(_STALL_SECONDS / _PING_SECONDS)):
+                    await asyncio.wait([reply], timeout=_PING_SECONDS)
+                self._has_stalled = not reply.done()
 
     async def call(self, function: str, *arguments: object) -> Any:
         """Return the result of a method of `Sidecar`. Raises `SidecarFailed`, at the latest when the lease ends."""

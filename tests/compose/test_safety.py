@@ -67,6 +67,18 @@ def test_a_kill_or_freeze_leaves_nothing_and_is_no_finding(shop: ScriptedShop, v
     wait_until(lambda: not project.processes(), 60, "all processes have ended")
 
 
+def test_a_freeze_that_ends_within_the_lease_discards_the_trial(shop: ScriptedShop) -> None:
+    scan = shop.project.start(
+        RAFTCHAOS, "scan", *shop.scan_options, "--check=timeout", "--timeout=4", "--report=report.json"
+    )
+    sidecar = scan.child("--attach").cmdline()[-1]
+    scan.wait_for("Faults will be injected")
+    shop.project.run("sh", "-c", f"docker pause {sidecar}; sleep 3; docker unpause {sidecar}")
+    assert scan.process.wait(WAIT_SECONDS) == 4, scan.log.read_text()
+    result = shop.project.report().result
+    assert (result.stopped_by, result.findings) == (Gap.SIDECAR_FAILED, ())
+
+
 def test_the_lease_and_the_undo_record_outlast_the_watchdog(shop: ScriptedShop) -> None:
     project = shop.project
     shop.up()
