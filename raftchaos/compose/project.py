@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import itertools
 import json
 import logging
@@ -218,6 +219,29 @@ class Project:
                 name for name, definition in self.services.items() if reached & {*definition.get("depends_on", ())}
             }
         return reached - {self.options.service}
+
+    def image_name(self, service: str) -> str:
+        """Return the name of the image that Compose pulls or builds for a service."""
+        return str(self.services[service].get("image", f"{self.name}-{service}"))
+
+    async def prepare_images(self) -> None:
+        """Pull and build what `up` would, so that it takes only a moment. It also reports the pulls that fail."""
+        run = functools.partial(
+            self.engine.docker.run, "compose", *self.options.arguments, timeout=SLOW_COMMAND_SECONDS
+        )
+        if pulled := await self._services_awaiting_image("image", forcing_policy="always"):
+            await run("pull", "--ignore-pull-failures", *pulled)
+        if built := await self._services_awaiting_image("build", forcing_policy="build"):
+            await run("build", *built)
+
+    async def _services_awaiting_image(self, source_key: str, forcing_policy: str) -> list[str]:
+        candidates = {name: definition for name, definition in self.services.items() if source_key in definition}
+        return [
+            name
+            for name, definition in candidates.items()
+            if definition.get("pull_policy") == forcing_policy
+            or await self.engine.docker.image_config(self.image_name(name)) is None
+        ]
 
     async def up(self, services: Collection[str], *options: str) -> None:
         """Create or start services. Existing containers keep their settings and their number."""

@@ -120,11 +120,9 @@ class ComposeCapture:
             await stack.enter_async_context(self.proxies)
             await stack.enter_async_context(self._watchdog.guarding())
             await stack.enter_async_context(self.supervision.running(self._watchdog.send_heartbeats()))
-            originals = await running_originals(self.project)
+            originals = await _take_project(self.project, self._watchdog, self._on_event)
             if not originals:
-                self._on_event(ComposeStep.STARTING_PROJECT)
                 self._unstarted_dependents = self.project.dependents()
-                await _create_project(self.project, self._watchdog)
                 others = self.project.services.keys() - self._unstarted_dependents - {self.project.options.service}
                 await self.project.up(others, "--detach")
                 await self.project.wait_for_dependencies(others)
@@ -194,7 +192,7 @@ class ComposeCapture:
     async def _create(self, replacement: Replacement, *, checks_health: bool) -> None:
         project = self.project
         # As with `docker compose up`, an image that was built anew replaces the one that is running.
-        image = project.definition.get("image", f"{project.name}-{project.options.service}")
+        image = project.image_name(project.options.service)
         if (config := await self._docker.image_config(image)) is None:
             image = replacement.original.image
             config = replacement.original.config
@@ -246,13 +244,27 @@ async def running_originals(project: Project) -> list[Container]:
     return [original for original in originals if original.state.running]
 
 
-async def _create_project(project: Project, watchdog: Watchdog) -> None:
-    """Create what is missing, and record that the containers which are not running will be started."""
+async def _take_project(
+    project: Project, watchdog: Watchdog, on_step: Callable[[ComposeStep], None]
+) -> list[Container]:
+    """Lock a project, and return the running originals.
+
+    If there are none, create what is missing, and record that the containers which are not running will be started.
+    """
+    await watchdog.lock_project()
+    if originals := await running_originals(project):
+        return originals
+    on_step(ComposeStep.STARTING_PROJECT)
+    # This may take minutes. Whatever the user creates or starts meanwhile is theirs.
+    await project.prepare_images()
+    if originals := await running_originals(project):
+        return originals
     async with watchdog.recording_creation():
         await project.up(project.services, "--no-start")
     containers = [container for container in await project.containers() if container.service in project.services]
     watchdog.record.started = [container.id for container in containers if not container.state.running]
     watchdog.save()
+    return []
 
 
 @contextlib.asynccontextmanager
@@ -262,7 +274,6 @@ async def project_running(options: ComposeOptions) -> AsyncIterator[None]:
     watchdog = Watchdog(project)
     await check_sidecar(project.engine.docker)
     async with watchdog.guarding(has_lease=False):
-        if not await running_originals(project):
-            await _create_project(project, watchdog)
+        if not await _take_project(project, watchdog, lambda _: None):
             await project.up(project.services, "--detach")
         yield

@@ -27,6 +27,7 @@ import msgspec
 from raftchaos.compose.docker import SLOW_COMMAND_SECONDS, Container, Docker, DockerFailed
 from raftchaos.compose.project import NOT_ONE_OFF, Project
 from raftchaos.compose.sidecar import LEASE_SECONDS
+from raftchaos.compose.sidecar_client import sidecar_image
 from raftchaos.config import state_home
 from raftchaos.errors import Conflict, HostEnvironmentError, RaftchaosError
 from raftchaos.network.container_engine import COMPOSE_PROJECT_LABEL, COMPOSE_SERVICE_LABEL, REPLACED_PROJECT_LABEL
@@ -39,6 +40,8 @@ _EXIT_POLL_SECONDS: Final = 0.05
 _ATTEMPTS: Final = 3
 """The engine may still be carrying out the last command of a client that was killed."""
 _RETRY_SECONDS: Final = 1.0
+_REMOVE_CONTAINERS: Final = ["rm", "--force", "--volumes"]
+"""`--volumes` removes only the anonymous volumes that the engine has created for the container itself."""
 
 Inventory = dict[str, list[str]]
 """The IDs of containers, networks and volumes, by these kinds."""
@@ -75,14 +78,11 @@ class Watchdog:
         """Undo the recorded changes at the end of a block. With a lease, `send_heartbeats` must run during it.
 
         Raises:
-            Conflict: The project is already captured.
+            Conflict: This user has already captured the project.
             HostEnvironmentError: The record cannot be written, or the project could not be restored.
         """
         with self._locked() as lock:
             await restore(self.folder, is_late=True)
-            if others := await self._docker.containers(f"{REPLACED_PROJECT_LABEL}={self._project.name}"):
-                names = " ".join(container.name.lstrip("/") for container in others)
-                raise self._conflict(f"wait for its end; if it was killed, run `docker rm --force {names}`")
             self._write_record()
             # asyncio would kill a process of its own if a second Ctrl-C ends this one first.
             self._process = spawn.start(
@@ -122,6 +122,23 @@ class Watchdog:
             except BlockingIOError:
                 raise self._conflict("wait for its end, or stop it") from None
             yield lock
+
+    async def lock_project(self) -> None:
+        """Keep out the engine's other users until the project is restored. Raises `Conflict` or `DockerFailed`.
+
+        The lock is a container that never runs, because the engine gives a name to only one of them.
+        """
+        replaced_label = f"{REPLACED_PROJECT_LABEL}={self._project.name}"
+        labels = (f"--label={replaced_label}", f"--label={COMPOSE_PROJECT_LABEL}={self.record.replacement}")
+        name = f"raftchaos-lock-{self._project.name}"
+        try:
+            await self._docker.run("create", f"--name={name}", "--network=none", *labels, sidecar_image(), "python3")
+        except DockerFailed as error:
+            if "already in use" not in error.output:
+                raise
+            names = {name, *(other.name.lstrip("/") for other in await self._docker.containers(replaced_label))}
+            command = f"docker rm --force {' '.join(sorted(names))}"
+            raise self._conflict(f"wait for its end; if it was killed, run `{command}`") from None
 
     def _conflict(self, hint: str) -> Conflict:
         return Conflict(f"another raftchaos command is using the Compose project {self._project.name}", hint=hint)
@@ -226,27 +243,30 @@ async def restore(folder: Path, *, is_late: bool = False) -> None:
 
 
 async def _undo(docker: Docker, record: UndoRecord) -> None:
-    # `--volumes` removes only the anonymous volumes that the engine has created for the container itself.
-    remove_containers = ["rm", "--force", "--volumes"]
     own_label = f"{COMPOSE_PROJECT_LABEL}={record.replacement}"
     replacements = await docker.containers(own_label, COMPOSE_SERVICE_LABEL)
     # A service that asks for a grace period may need it to leave the user's volumes in order.
     await docker.stop([container for container in replacements if container.config.stop_timeout])
     try:
-        await _apply(docker, remove_containers, [container.id for container in replacements])
+        await _apply(docker, _REMOVE_CONTAINERS, [container.id for container in replacements])
     except DockerFailed:  # Containers that have ended must not keep the originals down. They are tried again below.
         if any(container.state.running for container in await docker.containers(own_label, COMPOSE_SERVICE_LABEL)):
             raise
+    try:
+        await _undo_project_changes(docker, record)
+    finally:  # The lock and the placeholders were needed until now.
+        await _apply(docker, _REMOVE_CONTAINERS, await docker.labeled("container", own_label))
+
+
+async def _undo_project_changes(docker: Docker, record: UndoRecord) -> None:
     existing = set(await docker.labeled("container", record.project_label))
     if record.is_stopping:  # The engine carries on with a stop whose client has died, and would ignore the start.
         await _apply(docker, ["stop"], existing.intersection(record.stopped))
     await _apply(docker, ["start"], [stopped for stopped in record.stopped if stopped in existing])
-    # The placeholders have kept the originals at their addresses until now.
-    await _apply(docker, remove_containers, await docker.labeled("container", own_label))
     await _apply(docker, ["stop"], existing.intersection(record.started))
     if record.created or record.before_creation is not None:
         created = await _created(docker, record)
-        await _apply(docker, remove_containers, created["container"])
+        await _apply(docker, _REMOVE_CONTAINERS, created["container"])
         await _apply(docker, ["network", "rm"], created["network"])
         await _apply(docker, ["volume", "rm"], created["volume"])
 

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import signal
+import socket
 import time
 
 import pytest
 
 from raftchaos.scan.cases import Gap
-from tests.support.docker.images import REDIS_IMAGE
+from tests.support.docker.images import PYTHON_IMAGE, REDIS_IMAGE
 from tests.support.docker.projects import RAFTCHAOS, WAIT_SECONDS, Background, ComposeProject
 from tests.support.docker.scripted_shop import ScriptedShop
 from tests.support.processes.cluster_driver import wait_until
@@ -198,3 +200,24 @@ def test_a_stopped_service_with_other_data_than_its_files_is_refused(shop: Scrip
     shop.project.compose("create")
     shop.write(volumes=[*volumes, "real:/data"], command=["other"])
     assert "other values of `command`, `volumes`" in shop.project.run(RAFTCHAOS, "scan", *shop.scan_options, codes=(2,))
+
+
+def test_during_a_build_the_project_is_locked_and_new_volumes_are_the_users(shop: ScriptedShop) -> None:
+    project = shop.project
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        server.settimeout(WAIT_SECONDS)
+        step = ["python3", "-c", f"import socket; socket.create_connection({server.getsockname()}).recv(1)"]
+        (project.folder / "Dockerfile").write_text(f"FROM {PYTHON_IMAGE}\nRUN {json.dumps(step)}\n")
+        project.environment["DOCKER_BUILDKIT"] = "0"
+        del shop.service["image"]
+        shop.sections["volumes"] = {"data": {}}
+        shop.services["cache"]["volumes"] = ["data:/data"]
+        shop.write(build={"context": ".", "network": "host"})
+        command = (RAFTCHAOS, "scan", project.start_peer(), *shop.scan_options, "--dry-run")
+        scan = project.start(*command)
+        with server.accept()[0]:
+            project.compose("run", "--rm", "cache", "redis-cli", "--version")
+            as_other_user = ("env", f"XDG_STATE_HOME={project.folder}/other")
+            assert "another raftchaos command" in project.run(*as_other_user, *command, codes=(5,))
+    assert scan.process.wait(WAIT_SECONDS) == 0, scan.log.read_text()
+    assert f"{project.folder.name}_data" in project.engine_state()
