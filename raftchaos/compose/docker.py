@@ -72,6 +72,7 @@ class Mount(_Inspected):
     destination: str
     source: str = ""
     name: str = ""
+    is_writable: bool = msgspec.field(name="RW", default=True)
 
 
 class Endpoint(_Inspected):

@@ -27,6 +27,8 @@ _OMITTED_KEYS: Final = frozenset(
 _COPY_LOGGING: Final = {"driver": "json-file", "options": {"max-size": "16m", "max-file": "2"}}
 _ANONYMOUS_VOLUME_NAME: Final = re.compile("[0-9a-f]{64}")
 SIDECAR_SERVICE: Final = "raftchaos-sidecar"
+DEFAULT_GRACE_SECONDS: Final = 10
+"""The default of `stop_grace_period`."""
 
 
 @dataclass
@@ -128,6 +130,9 @@ class Replacement:
         for key in ("pid", "ipc"):
             if copy.get(key, "").startswith("service:"):
                 copy[key] = self._container_reference(copy[key].removeprefix("service:"))
+        if any(mount.is_writable and mount.type != "tmpfs" for mount in self.original.mounts):
+            # A copy without this setting is killed almost at once, which could leave the user's files half written.
+            copy.setdefault("stop_grace_period", f"{DEFAULT_GRACE_SECONDS}s")
         return copy | {
             "container_name": self.copy_name,
             "network_mode": f"service:{SIDECAR_SERVICE}",

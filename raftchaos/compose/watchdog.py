@@ -245,7 +245,7 @@ async def restore(folder: Path, *, is_late: bool = False) -> None:
 async def _undo(docker: Docker, record: UndoRecord) -> None:
     own_label = f"{COMPOSE_PROJECT_LABEL}={record.replacement}"
     replacements = await docker.containers(own_label, COMPOSE_SERVICE_LABEL)
-    # A service that asks for a grace period may need it to leave the user's volumes in order.
+    # A service with a grace period may need it to leave the user's volumes in order.
     await docker.stop([container for container in replacements if container.config.stop_timeout])
     try:
         await _apply(docker, _REMOVE_CONTAINERS, [container.id for container in replacements])

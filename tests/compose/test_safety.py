@@ -221,3 +221,18 @@ def test_during_a_build_the_project_is_locked_and_new_volumes_are_the_users(shop
             assert "another raftchaos command" in project.run(*as_other_user, *command, codes=(5,))
     assert scan.process.wait(WAIT_SECONDS) == 0, scan.log.read_text()
     assert f"{project.folder.name}_data" in project.engine_state()
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+def test_the_copy_has_time_to_save_the_users_data(shop: ScriptedShop, number: int) -> None:
+    saved = shop.project.folder / "saved"
+    saved.touch()
+    shop.write(volumes=[*shop.service["volumes"], "./saved:/saved"])
+    saved.chmod(0o666)
+    before = shop.project.engine_state()
+    scan = start_scan(shop)
+    save_slowly = "lambda: __import__('time').sleep(2) or Path('/saved').write_text('cart')"
+    shop.evaluate(f"bool(__import__('atexit').register({save_slowly}))")
+    scan.process.send_signal(number)
+    wait_until_restored(shop.project, before)
+    assert saved.read_text() == "cart"

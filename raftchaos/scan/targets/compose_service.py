@@ -19,6 +19,7 @@ from raftchaos.compose.container import ServiceContainer
 from raftchaos.compose.docker import DockerFailed
 from raftchaos.compose.options import ComposeStep
 from raftchaos.compose.project import Project
+from raftchaos.compose.replacement import DEFAULT_GRACE_SECONDS
 from raftchaos.compose.session import ComposeCapture
 from raftchaos.compose.supervision import SidecarFailed
 from raftchaos.core.ports.scan import ScanSession
@@ -33,8 +34,6 @@ from raftchaos.scan.workloads.http import readiness
 T = TypeVar("T")
 
 _STOP_GRACE_SECONDS: Final = 1
-_COMPOSE_GRACE_SECONDS: Final = 10
-"""The default of `stop_grace_period`."""
 _LISTEN_POLL_SECONDS: Final = 0.05
 
 
@@ -78,7 +77,7 @@ class ComposeService(LoggedProgram):
             stop_signal = signals.get("SIG" + config.stop_signal.upper().removeprefix("SIG"), Signals.SIGTERM)
             settings = dataclasses.replace(settings, stop_signal=stop_signal)
         if not plan.has_stop_grace_period:
-            seconds = _COMPOSE_GRACE_SECONDS if config.stop_timeout is None else config.stop_timeout
+            seconds = DEFAULT_GRACE_SECONDS if config.stop_timeout is None else config.stop_timeout
             settings = dataclasses.replace(settings, stop_grace_seconds=float(seconds))
         return settings
 
@@ -135,7 +134,7 @@ class ComposeService(LoggedProgram):
     async def stop(self) -> None:
         with self._stopping_scan_on_failure():
             copy = self.capture.copy
-            # A service that asks for a grace period may need it to leave the user's volumes in order.
+            # A service with a grace period may need it to leave the user's volumes in order.
             await copy.stop(None if copy.settings.config.stop_timeout else _STOP_GRACE_SECONDS)
 
     async def kill(self) -> None:
