@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import io
 import os
+import re
 import shutil
 import signal
 import tarfile
@@ -25,6 +26,7 @@ SLOW_COMMAND_SECONDS: Final = 3600.0
 _COMMAND_SECONDS: Final = 60.0
 _QUOTED_ERROR_LINES: Final = 5
 _EXIT_SECONDS: Final = 1.0
+_ANONYMOUS_VOLUME_NAME: Final = re.compile("[0-9a-f]{64}")
 
 
 class DockerFailed(HostEnvironmentError):
@@ -73,6 +75,11 @@ class Mount(_Inspected):
     source: str = ""
     name: str = ""
     is_writable: bool = msgspec.field(name="RW", default=True)
+
+    @property
+    def is_anonymous_volume(self) -> bool:
+        """Whether it is a volume that the engine has named."""
+        return self.type == "volume" and _ANONYMOUS_VOLUME_NAME.fullmatch(self.name) is not None
 
 
 class Endpoint(_Inspected):

@@ -13,9 +13,10 @@ import time
 from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Final
 
-from raftchaos.compose.docker import SLOW_COMMAND_SECONDS, Config, Container, Docker, DockerFailed
+from raftchaos.compose.docker import SLOW_COMMAND_SECONDS, Config, Container, Docker, DockerFailed, Mount
 from raftchaos.compose.options import ComposeOptions
 from raftchaos.errors import HostEnvironmentError, UsageError
 from raftchaos.network.container_engine import COMPOSE_PROJECT_LABEL
@@ -23,6 +24,7 @@ from raftchaos.network.container_engine import COMPOSE_PROJECT_LABEL
 NOT_ONE_OFF: Final = "com.docker.compose.oneoff=False"
 """The label of all containers except those of `docker compose run`."""
 _KEEP_CONTAINERS: Final = ("--no-recreate", "--remove-orphans=false")  # A variable may change the second default.
+_KEYS_THAT_ADD_MOUNTS: Final = frozenset({"volumes_from", "use_api_socket"})
 _HEALTH_POLL_SECONDS: Final = 0.25
 _VARIABLE: Final = re.compile(r"([^=\n]+)=(.*?)\n(?=[\w.-]+=|\Z)", re.DOTALL)  # A value may have several lines.
 
@@ -176,13 +178,28 @@ class Project:
             )
 
     def _has_declared_volumes(self, container: Container) -> bool:
-        """Compare the named volumes. The paths of bind mounts cannot be compared, since an engine may rewrite them."""
-        actual = {mount.destination.rstrip("/"): mount.name for mount in container.mounts}
-        return all(
-            actual.get(mount["target"].rstrip("/")) == self.model["volumes"][mount["source"]]["name"]
-            for mount in self.definition.get("volumes", ())
-            if mount["type"] == "volume" and "source" in mount
+        remaining = {os.path.normpath(mount.destination): mount for mount in container.mounts}
+        for declared in self.definition.get("volumes", ()):
+            if not self._has_declared_source(remaining.pop(os.path.normpath(declared["target"]), None), declared):
+                return False
+        for key, folder in (("secrets", "/run/secrets"), ("configs", "/")):
+            for file in self.definition.get(key, ()):
+                remaining.pop(os.path.normpath(os.path.join(folder, file.get("target", file["source"]))), None)
+        # Any further mount may be the file that points the service at a test database.
+        has_further_mounts = any(
+            mount.type != "tmpfs" and not mount.is_anonymous_volume for mount in remaining.values()
         )
+        return not has_further_mounts or not _KEYS_THAT_ADD_MOUNTS.isdisjoint(self.definition)
+
+    def _has_declared_source(self, mount: Mount | None, declared: Json) -> bool:
+        if declared["type"] not in ("volume", "bind") or "source" not in declared:
+            return True
+        if mount is None or mount.type != declared["type"]:
+            return False
+        if mount.type == "volume":
+            return bool(mount.name == self.model["volumes"][declared["source"]]["name"])
+        # An engine in a virtual machine rewrites the path to one that does not exist here.
+        return not os.path.exists(mount.source) or Path(mount.source).resolve() == Path(declared["source"]).resolve()
 
     def _has_declared_command(self, container: Container, image: Config) -> bool:
         if command := self.definition.get("command"):

@@ -5,7 +5,6 @@ Compose thus interprets every setting of the service itself, and the user's proj
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -25,7 +24,6 @@ _OMITTED_KEYS: Final = frozenset(
     {"build", "depends_on", "develop", "deploy", "links", "profiles", "restart", "scale", "labels", "label_file"}
 )
 _COPY_LOGGING: Final = {"driver": "json-file", "options": {"max-size": "16m", "max-file": "2"}}
-_ANONYMOUS_VOLUME_NAME: Final = re.compile("[0-9a-f]{64}")
 SIDECAR_SERVICE: Final = "raftchaos-sidecar"
 DEFAULT_GRACE_SECONDS: Final = 10
 """The default of `stop_grace_period`."""
@@ -155,7 +153,7 @@ class Replacement:
         """Return the mounts of the service, with the original's anonymous volumes in place of new ones."""
         mounts = {mount["target"].rstrip("/"): dict(mount) for mount in self.project.definition.get("volumes", ())}
         for volume in self.original.mounts:
-            if volume.type == "volume" and _ANONYMOUS_VOLUME_NAME.fullmatch(volume.name):
+            if volume.is_anonymous_volume:
                 mount = mounts.setdefault(volume.destination, {"type": "volume", "target": volume.destination})
                 if mount["type"] == "volume":
                     mount.setdefault("source", volume.name)

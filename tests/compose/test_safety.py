@@ -11,6 +11,10 @@ import time
 
 import pytest
 
+from raftchaos.compose.options import ComposeOptions
+from raftchaos.compose.project import Project
+from raftchaos.compose.session import running_originals
+from raftchaos.errors import UsageError
 from raftchaos.scan.cases import Gap
 from tests.support.docker.images import PYTHON_IMAGE, REDIS_IMAGE
 from tests.support.docker.projects import RAFTCHAOS, WAIT_SECONDS, Background, ComposeProject
@@ -200,6 +204,19 @@ def test_a_stopped_service_with_other_data_than_its_files_is_refused(shop: Scrip
     shop.project.compose("create")
     shop.write(volumes=[*volumes, "real:/data"], command=["other"])
     assert "other values of `command`, `volumes`" in shop.project.run(RAFTCHAOS, "scan", *shop.scan_options, codes=(2,))
+
+
+async def test_bind_mounts_are_compared_with_the_files(shop: ScriptedShop) -> None:
+    options = ComposeOptions("shop", (f"--project-directory={shop.project.folder}",))
+    (shop.project.folder / "test").mkdir()
+    shop.sections |= {key: {"file": {"file": "shop.py"}} for key in ("secrets", "configs")}
+    shop.write(volumes=["./test/:/data/", "/anonymous"], secrets=["file"], configs=["file"], tmpfs=["/tmp"])
+    shop.project.compose("create")
+    assert await running_originals(await Project.load(options)) == []
+    for other_volumes in (["./real:/data"], []):
+        shop.write(volumes=other_volumes)
+        with pytest.raises(UsageError, match="other values of `volumes`"):
+            await running_originals(await Project.load(options))
 
 
 def test_during_a_build_the_project_is_locked_and_new_volumes_are_the_users(shop: ScriptedShop) -> None:
