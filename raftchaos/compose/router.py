@@ -170,6 +170,15 @@ class Router:
         named |= {(network, pattern.port or 0) for pattern in self.https.hosts for network in _ALL_NETWORKS}
         await self._sidecar.call("redirect", sorted(named), self._subnets, self._gateways)
 
+    async def is_starting(self, service: str) -> bool:
+        """Return whether a running container of a service declares ports, but accepts connections on none of them."""
+        for address, container in self._containers.items():
+            ports = container.exposed_ports[:_MAX_PROBED_PORTS]
+            is_ipv4 = ipaddress.ip_address(address).version == 4  # Many servers never listen on IPv6.
+            if container.service == service and ports and is_ipv4 and self._is_nearby(address):
+                return not any(await asyncio.gather(*(self._sidecar.call("accepts", address, port) for port in ports)))
+        return False
+
     async def collect_untouched(self) -> None:
         """Count the connections that the sidecar has let pass. Raises `SidecarFailed`."""
         for host, port in await self._sidecar.call("take_untouched"):

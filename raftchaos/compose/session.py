@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import dataclasses
 import json
+import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import IO, Final
@@ -37,6 +38,8 @@ _KEYS_THAT_COMPOSE_APPLIES_AT_START: Final = frozenset({"secrets", "configs", "p
 _HOOK_KEYS: Final = frozenset({"post_start", "pre_stop"})
 _RESTART_PAUSE_SECONDS: Final = 0.5
 _CLIENT_CHECK_SECONDS: Final = 1.0
+_PORT_WAIT_SECONDS: Final = 60.0
+"""The time for a database to set up a new volume. The copy then starts anyway, since a port may never open."""
 
 
 class ComposeCapture:
@@ -135,6 +138,8 @@ class ComposeCapture:
             await stack.enter_async_context(self._sidecar.running(replacement.sidecar_name, self.router.dial))
             await stack.enter_async_context(self.router.running(self.supervision))
             await stack.enter_async_context(self.supervision.running(self._check_client_regularly()))
+            if not originals:
+                await self._wait_for_ports()
             stack.push_async_callback(self.copy.close)
             stack.callback(self._on_event, ComposeStep.RESTORING_PROJECT)
             yield
@@ -178,6 +183,13 @@ class ComposeCapture:
         """
         port = self._sidecar.container.published_ports.get(host_port)
         return port is None or port in await self._sidecar.call("listening_ports")
+
+    async def _wait_for_ports(self) -> None:
+        """Let the dependencies start. Many projects rely on a restart policy for this, which a scan does not apply."""
+        deadline = time.monotonic() + _PORT_WAIT_SECONDS
+        for service in self.project.definition.get("depends_on", ()):
+            while await self.router.is_starting(service) and time.monotonic() < deadline:  # noqa: ASYNC110
+                await asyncio.sleep(_RESTART_PAUSE_SECONDS)
 
     async def _check_client_regularly(self) -> None:
         while True:

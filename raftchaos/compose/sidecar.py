@@ -142,19 +142,21 @@ class Sidecar:
 
     async def _dial(self, destination: Address) -> socket.socket:
         try:
-            return await connect(destination, _CONNECT_SECONDS, PROXY_SOCKET_MARK)
+            sock = await connect(destination, _CONNECT_SECONDS, PROXY_SOCKET_MARK)
         except ConnectionRefusedError:
             if destination not in self._closed:
                 self._closed.add(destination)
                 self._write_rules()
                 self._control.start_task(self._wait_until_open(destination))
             raise
+        if destination in self._closed:
+            self._closed.remove(destination)
+            self._write_rules()
+        return sock
 
     async def _wait_until_open(self, destination: Address) -> None:
         while not await self.accepts(*destination):  # noqa: ASYNC110 - A port gives no notice.
             await asyncio.sleep(_CLOSED_POLL_SECONDS)
-        self._closed.remove(destination)
-        self._write_rules()
 
     async def resolve(self, name: str) -> list[str]:
         """Return the addresses that the service would get for a name, which may be none."""

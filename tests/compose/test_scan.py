@@ -96,6 +96,14 @@ def test_a_report_knows_the_drivers_and_the_secrets_of_the_container(shop: Scrip
     assert finding.details.native_drivers == ("psycopg2",)
 
 
+def test_a_service_that_exits_without_its_dependency_starts_after_it(shop: ScriptedShop) -> None:
+    late_redis = ["sh", "-c", "sleep 5; exec redis-server --protected-mode no"]
+    shop.services["cache"] |= with_host_programs(command=late_redis, expose=[6379, 7000])
+    program = "import runpy, shop; shop.ping(); runpy.run_path('shop.py', run_name='__main__')"
+    shop.write(command=["python3", "-c", program], working_dir="/app")
+    assert "cache (cache:6379)" in shop.project.run(RAFTCHAOS, "scan", *shop.scan_options, "--dry-run")
+
+
 def test_a_worker_loses_the_job_during_which_it_is_ended(project: ComposeProject) -> None:
     port = free_port()
     worker = with_host_programs(
