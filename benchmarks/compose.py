@@ -38,6 +38,7 @@ from tests.support.services.sample_shops.deployment import shop_command
 
 APPLICATIONS = {"kinto": kinto.APPLICATION, "gitea": gitea.APPLICATION}
 ROUNDS = 30
+DIRECT = "direct"
 TIMING_SERVICE = """
 import http.server, socket, statistics, timeit
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -65,7 +66,7 @@ def add_timing_service(project: ComposeProject) -> int:
 
 
 def print_call_times(ports: dict[str, int]) -> None:
-    """Ask timing services in turns, so that all meet the same load."""
+    """Print what each path adds to a direct call. The services are asked in turns, so that all meet the same load."""
 
     def ask(port: int) -> float:
         with urllib.request.urlopen(f"http://127.0.0.1:{port}", timeout=WAIT_SECONDS) as response:
@@ -74,13 +75,15 @@ def print_call_times(ports: dict[str, int]) -> None:
     wait_until(lambda: all(map(ask, ports.values())), WAIT_SECONDS, "all services respond")
     rounds = [{name: ask(port) for name, port in ports.items()} for _ in range(ROUNDS)]
     for name in ports:
-        print(f"{name}: {statistics.median(times[name] for times in rounds):.2f} ms per call", flush=True)
+        total = statistics.median(times[name] for times in rounds)
+        added = statistics.median(times[name] - times[DIRECT] for times in rounds)
+        print(f"{name}: {total:.3f} ms per call, of which {added:.3f} ms are added", flush=True)
 
 
 def start_timing_services(stack: contextlib.ExitStack) -> dict[str, int]:
     """Start one timing service for each path that a call can take, and return their ports."""
     direct, routed, attached = (stack.enter_context(compose_project()) for _ in range(3))
-    projects = {"direct": direct, "sidecar and proxy": routed, "the same through `docker attach`": attached}
+    projects = {DIRECT: direct, "sidecar and proxy": routed, "the same through `docker attach`": attached}
     ports = {name: add_timing_service(project) for name, project in projects.items()}
     direct.compose("up", "--detach")
     attached.environment["PYTHONPATH"] = str(REPOSITORY_ROOT / "tests/support/without_linux")
