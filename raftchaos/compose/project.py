@@ -228,6 +228,15 @@ class Project:
         """Return the containers of all services, running or not."""
         return await self.engine.docker.containers(self.label, NOT_ONE_OFF)
 
+    def stopped_dependencies(self, containers: Sequence[Container]) -> list[str]:
+        """Return the services that should be running according to the chosen one's `depends_on`, but are not."""
+        running = {container.service for container in containers if container.state.running}
+        return [
+            name
+            for name, dependency in self.definition.get("depends_on", {}).items()
+            if name not in running and dependency["condition"] != "service_completed_successfully"
+        ]
+
     def dependents(self) -> set[str]:
         """Return the services that depend on the chosen one, directly or not."""
         reached = {self.options.service}

@@ -60,8 +60,8 @@ class Replacement:
 
     @property
     def original(self) -> Container:
-        """The first container of the service. Raises `UsageError` if it has none."""
-        return self._containers_of(self.project.options.service)[0]
+        """A container of the service, if possible a running one. Raises `UsageError` if it has none."""
+        return max(self._containers_of(self.project.options.service), key=lambda container: container.state.running)
 
     def _containers_of(self, service: str) -> list[Container]:
         containers = [container for container in self.containers if container.service == service]
@@ -98,7 +98,7 @@ class Replacement:
             "container_name": self.sidecar_name,
             "networks": networks,
             "expose": list(self.original.config.exposed_ports or ()),
-            "ports": list(map(self._with_current_host_port, definition.get("ports", ()))),
+            "ports": [current for port in definition.get("ports", ()) for current in self._current_ports(port)],
             "external_links": [*definition.get("external_links", ()), *links],
             "sysctls": {
                 name: value for name, value in definition.get("sysctls", {}).items() if name.startswith("net.")
@@ -114,13 +114,16 @@ class Replacement:
             "logging": {"driver": "none"},  # Docker would otherwise store the traffic of the tunnel.
         }
 
-    def _with_current_host_port(self, port: Json) -> Json:
-        """Keep a port that the engine has chosen, since the user's URL has it."""
-        if not str(port.get("published", "")).lstrip("0").isdecimal():
-            for host_port, container_port in self.original.published_ports.items():
-                if container_port == port["target"]:
-                    return port | {"published": str(host_port)}
-        return port
+    def _current_ports(self, port: Json) -> list[Json]:
+        """Keep the ports that the engine has chosen for the replicas, since the user's URL has one of them."""
+        if str(port.get("published", "")).lstrip("0").isdecimal():
+            return [port]
+        chosen = []
+        for replica in self._containers_of(self.project.options.service):
+            host_ports = [number for number, target in replica.published_ports.items() if target == port["target"]]
+            if host_ports:
+                chosen.append(port | {"published": str(host_ports[0])})
+        return chosen or [port]
 
     def _copy(self, additions: Additions) -> Json:
         definition = self.project.definition

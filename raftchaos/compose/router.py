@@ -28,12 +28,12 @@ from raftchaos.capture.name_relay import NameRelay
 from raftchaos.capture.router import DATABASE_PROTOCOLS, CapturedDependency, CaptureEvent, UntouchedCounter
 from raftchaos.client.temporary_proxies import TemporaryProxies
 from raftchaos.compose.docker import Container
-from raftchaos.compose.project import Project
+from raftchaos.compose.project import NOT_ONE_OFF, Project
 from raftchaos.compose.sidecar import SHORTCUT_SECONDS
 from raftchaos.compose.sidecar_client import SidecarClient
 from raftchaos.compose.supervision import Supervision
 from raftchaos.compose.tunnel import Address, connect
-from raftchaos.errors import NotFound, RaftchaosError
+from raftchaos.errors import Conflict, NotFound, RaftchaosError
 from raftchaos.model.api.faults import ProxyView
 from raftchaos.model.untouched import UntouchedReason
 from raftchaos.network.address import HTTP_PREFIX, HTTPS_PREFIX, format_address, is_wildcard_domain
@@ -149,7 +149,16 @@ class Router:
             assert events.stdout is not None
             while await events.stdout.read(io.DEFAULT_BUFFER_SIZE):
                 await self._read_containers()
+                self._check_originals_stopped()
         raise ConnectionAbortedError("`docker events` has ended")
+
+    def _check_originals_stopped(self) -> None:
+        """Raise `Conflict` if an original runs. It gets no faults, and would do the work at which the copy fails."""
+        service = self._project.options.service
+        label, _, value = NOT_ONE_OFF.partition("=")
+        for container in self._containers.values():
+            if container.service == service and container.state.running and container.label(label) == value:
+                raise Conflict(f"{service} was started beside its copy, perhaps by `docker compose up`")
 
     async def _resolve_hosts(self) -> bool:
         """Resolve the allowed hosts as the service would, and return whether one has a new address."""

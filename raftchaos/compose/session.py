@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import dataclasses
 import json
+import logging
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from pathlib import Path
@@ -40,6 +41,8 @@ _RESTART_PAUSE_SECONDS: Final = 0.5
 _CLIENT_CHECK_SECONDS: Final = 1.0
 _PORT_WAIT_SECONDS: Final = 60.0
 """The time for a database to set up a new volume. The copy then starts anyway, since a port may never open."""
+
+log = logging.getLogger(__name__)
 
 
 class ComposeCapture:
@@ -130,6 +133,8 @@ class ComposeCapture:
                 await self.project.up(others, "--detach")
                 await self.project.wait_for_dependencies(others)
             replacement = Replacement(self._watchdog.record.replacement, self.project, await self.project.containers())
+            for name in self.project.stopped_dependencies(replacement.containers):
+                log.warning("The dependency %s is not running, so it gets no faults.", name)
             await self._create(replacement, checks_health=checks_health or self._is_health_awaited())
             if originals:
                 self._on_event(ComposeStep.STOPPING_SERVICE)

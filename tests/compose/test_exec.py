@@ -174,3 +174,17 @@ def test_container_faults_take_the_name_of_a_service(shop: ScriptedShop) -> None
     wait_until(lambda: capture.log.read_text().count("listening") == 2, 60, "the restart policy has started the copy")
     inject(shop, "process_pause", container="cache")
     shop.wait_for("ping(timeout=3)", "TimeoutError")
+
+
+def test_the_copy_stands_in_for_all_replicas_until_one_is_started(shop: ScriptedShop) -> None:
+    project = shop.project
+    shop.write(ports=["127.0.0.1::8080"], deploy={"replicas": 2})
+    project.compose("up", "--detach", "--no-deps", "shop")
+    addresses = [project.compose("port", f"--index={index}", "shop", "8080").strip() for index in (1, 2)]
+    capture = shop.capture()
+    capture.wait_for("The dependency cache is not running")
+    for address in addresses:
+        shop.url = f"http://{address}"
+        assert shop.evaluate("os.getpid()") == 1
+    project.compose("up", "--detach", "--no-deps", "shop")
+    capture.wait_for("shop was started beside its copy")
