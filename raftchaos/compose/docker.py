@@ -170,16 +170,19 @@ class Docker:
                 with contextlib.suppress(TimeoutError):  # A plug-in may hold the pipes until the watchdog ends it.
                     await asyncio.wait_for(process.wait(), _EXIT_SECONDS)
 
-    async def run(self, *arguments: str, stdin: bytes = b"", timeout: float | None = _COMMAND_SECONDS) -> bytes:
-        """Return the output of a command."""
-        async with self.started(*arguments, stdin=PIPE, stdout=PIPE, stderr=PIPE) as process:
+    async def run(
+        self, *arguments: str, stdin: bytes = b"", timeout: float | None = _COMMAND_SECONDS, stderr: int = PIPE
+    ) -> bytes:
+        """Return the output of a command, which includes its messages if `stderr` is STDOUT."""
+        async with self.started(*arguments, stdin=PIPE, stdout=PIPE, stderr=stderr) as process:
             try:
                 async with asyncio.timeout(timeout):
                     output, errors = await process.communicate(stdin)
             except TimeoutError:
                 raise DockerFailed(arguments[0], f"it did not end within {timeout:g} s") from None
         if process.returncode != 0:
-            problem = errors.decode(errors="replace") or f"it ended with the status {process.returncode}"
+            messages = errors if stderr == PIPE else output
+            problem = messages.decode(errors="replace") or f"it ended with the status {process.returncode}"
             raise DockerFailed(arguments[0], problem, process.returncode)
         return output
 

@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from subprocess import STDOUT
 from typing import Any, Final
 
 from raftchaos.compose.docker import SLOW_COMMAND_SECONDS, Config, Container, Docker, DockerFailed, Mount
@@ -26,6 +27,7 @@ NOT_ONE_OFF: Final = "com.docker.compose.oneoff=False"
 _KEEP_CONTAINERS: Final = ("--no-recreate", "--remove-orphans=false")  # A variable may change the second default.
 _KEYS_THAT_ADD_MOUNTS: Final = frozenset({"volumes_from", "use_api_socket"})
 _HEALTH_POLL_SECONDS: Final = 0.25
+_NETWORK_REMOVAL: Final = re.compile(r"Network (\S+) +Remov")
 _VARIABLE: Final = re.compile(r"([^=\n]+)=(.*?)\n(?=[\w.-]+=|\Z)", re.DOTALL)  # A value may have several lines.
 
 Json = dict[str, Any]
@@ -268,6 +270,23 @@ class Project:
             if definition.get("pull_policy") == forcing_policy
             or await self.engine.docker.image_config(self.image_name(name)) is None
         ]
+
+    async def check_networks(self) -> None:
+        """Raise `UsageError` if `up` would replace a network, which stops its containers and cannot be undone."""
+        if not await self.engine.docker.labeled("network", self.label):
+            return
+        command = ("--progress=plain", "--dry-run", "up", "--no-start", *_KEEP_CONTAINERS, *self.services)
+        try:
+            plan = await self.engine.docker.run("compose", *self.options.arguments, *command, stderr=STDOUT)
+        except DockerFailed as error:  # Old versions have no dry run, and `up` reports any problem of the project.
+            log.warning("Could not check that the project's networks match its files: %s", error.output)
+            return
+        if replaced := _NETWORK_REMOVAL.search(plan.decode(errors="replace")):
+            raise UsageError(
+                f"the network {replaced[1]} has other settings than the files give",
+                hint="use the --compose-options with which you started the project, "
+                "or apply the files with `docker compose up --detach --force-recreate`",
+            )
 
     async def up(self, services: Collection[str], *options: str) -> None:
         """Create or start services. Existing containers keep their settings and their number."""

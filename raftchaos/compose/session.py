@@ -276,6 +276,7 @@ async def _take_project(
     await project.prepare_images()
     if originals := await running_originals(project):
         return originals
+    await project.check_networks()
     async with watchdog.recording_creation():
         await project.up(project.services, "--no-start")
     containers = [container for container in await project.containers() if container.service in project.services]

@@ -240,7 +240,7 @@ def test_during_a_build_the_project_is_locked_and_new_volumes_are_the_users(shop
     assert f"{project.folder.name}_data" in project.engine_state()
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
 def test_the_copy_has_time_to_save_the_users_data(shop: ScriptedShop, number: int) -> None:
     saved = shop.project.folder / "saved"
     saved.touch()
@@ -253,3 +253,14 @@ def test_the_copy_has_time_to_save_the_users_data(shop: ScriptedShop, number: in
     scan.process.send_signal(number)
     wait_until_restored(shop.project, before)
     assert saved.read_text() == "cart"
+
+
+def test_a_network_that_differs_from_the_files_is_not_replaced(shop: ScriptedShop) -> None:
+    shop.project.compose("up", "--detach", "cache")
+    before = shop.project.engine_state()
+    shop.sections["networks"]["back"] = {}
+    shop.write()
+    assert "_back has other settings" in shop.project.run(RAFTCHAOS, "scan", *shop.scan_options, codes=(2,))
+    assert shop.project.engine_state() == before
+    shop.project.compose("up", "--detach", "--force-recreate")
+    shop.wait_for("ping()", "+PONG")
