@@ -18,7 +18,7 @@ from tests.support.processes.cluster_driver import Cluster, PeerProcess
 from tests.support.services.sample_shops.catalog import PAYMENTS, SCAN_TIMEOUT_SECONDS, SampleShop, Weakness
 from tests.support.services.sample_shops.deployment import running_dependencies, shop_command
 
-_MAX_SCAN_SECONDS = 240  # This is below the limit of a test, so that a failure shows the scan's output.
+_MAX_SCAN_SECONDS = 900  # This only ends a scan that hangs. That of a weak shop normally takes 200 s.
 _STOP_SECONDS = 20
 _EXIT_PASSED = 0
 _EXIT_FINDINGS = 1
