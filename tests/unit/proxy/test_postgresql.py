@@ -124,6 +124,30 @@ def test_pending_errors_are_bounded_when_the_server_never_answers() -> None:
     assert driver.sent[UPSTREAM].count(b"raftchaos_fault") == limits.MAX_PIPELINED_REQUESTS
 
 
+def test_statements_that_the_server_has_skipped_do_not_end_the_fault() -> None:
+    driver = EngineDriver()
+    driver.client(STARTUP_MESSAGE)
+    driver.service(READY_FOR_QUERY)
+    driver.set_faults(fault("postgresql_error", error="disk_full"))
+    request = (
+        postgresql_message(b"P", b"\0insert\0\0\0") + postgresql_message(b"B", bytes(8)) + postgresql_message(b"S")
+    )
+    for _ in range(limits.MAX_PIPELINED_REQUESTS + 1):
+        driver.client(request)
+        driver.service(postgresql_message(b"E", b"SERROR\0VERROR\0C42601\0Msyntax error\0\0") + READY_FOR_QUERY)
+    assert driver.sent[UPSTREAM].count(b"raftchaos_fault") == limits.MAX_PIPELINED_REQUESTS + 1
+
+
+def test_a_statement_that_is_prepared_after_a_copy_has_a_response_of_its_own() -> None:
+    driver = EngineDriver()
+    driver.client(STARTUP_MESSAGE)
+    driver.service(READY_FOR_QUERY)
+    driver.client(postgresql_message(b"Q", b"copy items from stdin\0") + postgresql_message(b"c"))
+    driver.service(READY_FOR_QUERY)
+    driver.client(postgresql_message(b"P", b"\0select 1\0\0\0") + postgresql_message(b"S"))
+    assert driver.engine._pipeline.command_timer.pending_count == 1
+
+
 def test_a_comment_longer_than_the_parsed_prefix_is_not_taken_for_sql() -> None:
     driver = EngineDriver()
     driver.client(STARTUP_MESSAGE)

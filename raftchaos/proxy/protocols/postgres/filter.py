@@ -28,6 +28,7 @@ from raftchaos.proxy.protocols.postgres import codec as postgres_codec
 from raftchaos.proxy.protocols.postgres.calls import PostgresCalls
 from raftchaos.proxy.protocols.postgres.codec import BackendReader, FrontendMessage, FrontendReader
 from raftchaos.proxy.protocols.postgres.read_only import ReadOnlyMode
+from raftchaos.proxy.protocols.postgres.responses import READY_FOR_QUERY_BYTES, ResponseTracker
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestResponseFilter
 from raftchaos.proxy.protocols.sql_names import statement_name
 
@@ -37,15 +38,7 @@ _ROLLBACK_COMPLETE: Final = b"C\0\0\0\x0dROLLBACK\0"
 _PARSE_AND_BIND_COMPLETE: Final = b"1\0\0\0\x042\0\0\0\x04"
 _APPLICATION_NAME: Final = re.compile(rb"\0application_name\0([^\0]*)")
 _READ_ONLY_SQLSTATE: Final = b"\0C25006\0"
-_READY_FOR_QUERY: Final = re.compile(rb"Z\0\0\0\x05[ITE]")
-_READY_THEN_ASYNCHRONOUS: Final = re.compile(rb"Z\0\0\0\x05[ITE](?=[ANS]\0\0)")
-"""ReadyForQuery, followed by a notification, a notice or a ParameterStatus."""
 _FATAL_SEVERITY: Final = b"\0VFATAL\0"
-_ERROR_SEVERITY: Final = b"\0VERROR\0C"
-_OVERLAP_BYTES: Final = len(_ERROR_SEVERITY) - 1
-"""The number of bytes kept from the end of each read, so that a pattern that spans two reads is still found."""
-_ERROR_SEARCH_BYTES: Final = 8 * 1024  # Only this many bytes at the end of a read are searched for errors.
-_READY_FOR_QUERY_BYTES: Final = len(postgres_codec.READY_FOR_QUERY_HEADER) + 1
 _CONNECT_OPERATION: Final = "connect"
 _EXTENDED_QUERY_MESSAGES: Final = frozenset({b"P", b"B", b"D", b"E", b"C", b"H"})
 """Parse, Bind, Describe, Execute, Close and Flush."""
@@ -66,23 +59,19 @@ class PostgresFilter(RequestResponseFilter):
     """Tracks the statements and responses of one PostgreSQL connection."""
 
     __slots__ = (
-        "_awaits_sync",
         "_backend_reader",
         "_bound_name",
         "_encryption_requested",
         "_errors_by_marker",
         "_frontend_reader",
-        "_idle_reader",
         "_marker_count",
         "_prepared_statements",
         "_read_only_mode",
         "_read_only_toxic",
         "_reported_calls",
         "_reported_standby",
-        "_response_failed",
-        "_server_tail",
+        "_responses",
         "_skipping_until_sync",
-        "_transaction_status",
         "_unasked_toxics",
     )
 
@@ -93,10 +82,7 @@ class PostgresFilter(RequestResponseFilter):
         self._frontend_reader = FrontendReader()
         super().__init__(pipeline, self._frontend_reader)
         self._backend_reader: BackendReader | None = None  # None while the server's messages are not parsed.
-        self._server_tail = b""  # The last few bytes from the server.
-        # Follows what the server sends while no ReadyForQuery is outstanding, such as notifications.
-        self._idle_reader: BackendReader | None = None
-        self._transaction_status = b"I"  # The status in the ReadyForQuery before the data of `_idle_reader`.
+        self._responses = ResponseTracker(self.command_timer)
         self._unasked_toxics: list[Toxic] = []  # The new toxics that have had no chance yet to end the session.
         self._read_only_toxic: Toxic | None = None
         self._read_only_mode: ReadOnlyMode | None = None
@@ -107,10 +93,6 @@ class PostgresFilter(RequestResponseFilter):
         # The operation name of the last Bind, which the next Sync records in the statistics. It is None after the end
         # of COPY data, because an earlier Sync has already recorded the COPY.
         self._bound_name: str | None = ""
-        # Whether the client has sent messages of the extended protocol since its last Sync. The server may answer
-        # them at once, so their replies can follow an earlier ReadyForQuery although no further request is pending.
-        self._awaits_sync = False
-        self._response_failed = False  # Whether the current response contains an error.
         # Maps each marker's number to the error that the client receives in place of the server's error.
         self._errors_by_marker: dict[int, bytes] = {}
         self._marker_count = 0
@@ -137,7 +119,7 @@ class PostgresFilter(RequestResponseFilter):
         """Replace the active toxics. If the session is idle, a new toxic can send it an error immediately."""
         previous_toxics = self.toxics
         super().set_toxics(toxics, now, out)
-        if not (self.toxics or self._errors_by_marker or self._reported_standby):
+        if not self._needs_backend_parsing:
             self._set_backend_parsing(now, out, enabled=False)
         self._unasked_toxics = [
             toxic for toxic in self.toxics if toxic not in previous_toxics or toxic in self._unasked_toxics
@@ -149,11 +131,10 @@ class PostgresFilter(RequestResponseFilter):
         """Start what has to wait for the end of a message from the server, and stop what is no longer needed."""
         toxic = self._read_only_toxic
         mode = self._read_only_mode
-        is_ready = self._server_is_ready
-        if self.toxics and (is_ready or (self._idle_reader is not None and self._idle_reader.at_message_boundary)):
+        if self.toxics and self._responses.at_message_boundary:
             self._backend_reader = self._backend_reader or BackendReader()
             if toxic is not None and mode is None:
-                mode = ReadOnlyMode(self._server_tail[-1:] if is_ready else self._transaction_status)
+                mode = ReadOnlyMode(self._responses.transaction_status)
             while self._unasked_toxics:
                 if (error := self._unasked_toxics.pop().refuse(PostgresRequest("", is_idle=True))) is not None:
                     self._send_error(error, now, out)
@@ -172,9 +153,9 @@ class PostgresFilter(RequestResponseFilter):
         self._frontend_reader.remaining_bytes -= count
 
     @property
-    def _server_is_ready(self) -> bool:
-        """Whether the server's last message was ReadyForQuery, so that its next byte starts a message."""
-        return self._server_tail[-_READY_FOR_QUERY_BYTES:-1] == postgres_codec.READY_FOR_QUERY_HEADER
+    def _needs_backend_parsing(self) -> bool:
+        """Whether a message from the server may have to be replaced, or one may have to be inserted."""
+        return bool(self.toxics or self._errors_by_marker or self._reported_standby)
 
     def unsent_bytes(self, direction: int) -> bytes:
         if direction == DOWNSTREAM:
@@ -190,7 +171,7 @@ class PostgresFilter(RequestResponseFilter):
     # ---- Calls
 
     def start_reporting_calls(self) -> None:
-        in_transaction = self._server_is_ready and not self._server_tail.endswith(b"I")
+        in_transaction = self._responses.server_is_ready and self._responses.transaction_status != b"I"
         self._reported_calls = PostgresCalls(
             self.calls, self.command_timer.pending_count, in_transaction=in_transaction
         )
@@ -217,61 +198,7 @@ class PostgresFilter(RequestResponseFilter):
             if data[:1] in (b"S", b"G"):
                 # The argument names the counter of connections that are encrypted.
                 raise ProtocolError(MissCause.TLS)
-        if not self.command_timer.pending_requests:
-            self._track_idle_data(data)
-            return
-        self._idle_reader = None
-        is_only_request = len(self.command_timer.pending_requests) == 1
-        self._track_ready_messages(data)
-        may_hide_ready = is_only_request and self.command_timer.pending_requests
-        if may_hide_ready and (ready := _READY_THEN_ASYNCHRONOUS.search(data[-_ERROR_SEARCH_BYTES:])):
-            self._on_ready_before_other_messages(ready[0], ready.string[ready.end() :])
-
-    def _on_ready_before_other_messages(self, ready: bytes, messages: bytes) -> None:
-        """Complete the last response, whose ReadyForQuery was not the end of the data."""
-        self._server_tail = ready
-        self._track_idle_data(messages)
-        if self._idle_reader is not None:
-            self._on_response_complete(failed=False)
-
-    def _track_idle_data(self, data: bytes) -> None:
-        if self._server_is_ready:
-            self._transaction_status = self._server_tail[-1:]
-            self._idle_reader = BackendReader()
-        self._server_tail = (self._server_tail + data[-_OVERLAP_BYTES:])[-_OVERLAP_BYTES:]
-        if self._idle_reader is not None:
-            try:
-                for _ in self._idle_reader.feed(data):
-                    pass
-            except ProtocolError:  # What looked like ReadyForQuery was part of a row. Wait for the next one.
-                self._idle_reader = None
-
-    def _track_ready_messages(self, data: bytes) -> None:
-        previous_tail = self._server_tail
-        self._server_tail = (previous_tail + data[-_OVERLAP_BYTES:])[-_OVERLAP_BYTES:]
-        # In a pipeline, responses can end anywhere in the data.
-        if self._awaits_sync or len(self.command_timer.pending_requests) > 1:
-            window = previous_tail + data
-            last_ready = b""
-            start = 0
-            for ready in _READY_FOR_QUERY.finditer(window):
-                if ready.end() > len(previous_tail):  # One that ended within the previous read is already counted.
-                    self._on_response_complete(failed=_ERROR_SEVERITY in window[start : ready.start()])
-                    last_ready = ready[0]
-                start = ready.end()
-            remainder = window[start:]
-            self._response_failed = self._response_failed or _ERROR_SEVERITY in remainder
-            if last_ready and remainder and not self.command_timer.pending_requests:
-                self._server_tail = last_ready
-                self._track_idle_data(remainder)
-            return
-        self._response_failed = self._response_failed or _ERROR_SEVERITY in previous_tail + data[-_ERROR_SEARCH_BYTES:]
-        if self._server_is_ready:
-            self._on_response_complete(failed=False)
-
-    def _on_response_complete(self, *, failed: bool) -> None:
-        self.command_timer.on_response(failed=failed or self._response_failed)
-        self._response_failed = False
+        self._responses.feed(data)
 
     def on_request_forwarded(self, request: FrontendMessage) -> None:
         if request.kind:
@@ -288,8 +215,10 @@ class PostgresFilter(RequestResponseFilter):
 
         Each Query and each Sync gets one response. All statements between two Syncs therefore count as one operation,
         which is named after the last of them.
+
+        Each message passes here exactly once: in `on_request_forwarded`, or else where it is replaced.
         """
-        self._awaits_sync = kind in _EXTENDED_QUERY_MESSAGES
+        self._responses.awaits_sync = kind in _EXTENDED_QUERY_MESSAGES
         if kind == b"B":  # Bind
             prepared_name = body.split(b"\0", 2)[1] if b"\0" in body else b""
             if (sql_and_name := self._prepared_statements.pop(prepared_name, None)) is not None:
@@ -301,6 +230,7 @@ class PostgresFilter(RequestResponseFilter):
                 self.command_timer.on_request(self._bound_name)
             self._bound_name = ""
         elif kind == b"P":  # Parse
+            self._bound_name = self._bound_name or ""  # A COPY by a simple query has no Sync that would reset it.
             prepared_name, _, remainder = body.partition(b"\0")
             sql = remainder.partition(b"\0")[0]
             self._prepared_statements[prepared_name] = sql, statement_name(sql)
@@ -370,8 +300,6 @@ class PostgresFilter(RequestResponseFilter):
         if (
             self._backend_reader is None
             or self._skipping_until_sync
-            # Limit the stored errors. If the server skips a statement, it never quotes that statement's marker, so the
-            # stored error is never removed.
             or len(self._errors_by_marker) >= limits.MAX_PIPELINED_REQUESTS
             or not sql
             or (error := self.injected_error(PostgresRequest(sql.decode(errors="replace")))) is None
@@ -435,17 +363,19 @@ class PostgresFilter(RequestResponseFilter):
             self.forward(DOWNSTREAM, data, now, out)
             return
         if (
-            len(data) >= _READY_FOR_QUERY_BYTES
-            and self._server_is_ready
+            len(data) >= READY_FOR_QUERY_BYTES
+            and self._responses.server_is_ready
             and self._reported_standby != self._should_report_standby()
         ):
             # Announce the change between primary and standby just before the final ReadyForQuery.
-            self._forward_replacing_errors(self._backend_reader, data[:-_READY_FOR_QUERY_BYTES], now, out)
+            self._forward_replacing_errors(self._backend_reader, data[:-READY_FOR_QUERY_BYTES], now, out)
             status_message = self._toggle_standby() if self._backend_reader.at_message_boundary else b""
             self.pipeline.emit(DOWNSTREAM, None, status_message, now, out)
-            data = data[-_READY_FOR_QUERY_BYTES:]
+            data = data[-READY_FOR_QUERY_BYTES:]
         self._forward_replacing_errors(self._backend_reader, data, now, out)
-        if not (self._errors_by_marker or self.toxics or self._reported_standby):
+        if self._responses.has_answered_everything and self._backend_reader.at_message_boundary:
+            self._errors_by_marker.clear()  # The server has skipped these statements after an error of its own.
+        if not self._needs_backend_parsing:
             self._set_backend_parsing(now, out, enabled=False)
 
     def _forward_replacing_errors(self, reader: BackendReader, data: bytes, now: float, out: list[Command]) -> None:
