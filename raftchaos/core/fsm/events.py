@@ -58,12 +58,11 @@ class EventLog:
         The subscriber is called on the thread that applies commands, so it must not block or raise.
         """
         self._subscribers.append(subscriber)
+        return lambda: self._unsubscribe(subscriber)
 
-        def cancel() -> None:
-            if subscriber in self._subscribers:
-                self._subscribers.remove(subscriber)
-
-        return cancel
+    def _unsubscribe(self, subscriber: Subscriber) -> None:
+        if subscriber in self._subscribers:
+            self._subscribers.remove(subscriber)
 
     def add(self, events: Iterable[Event]) -> list[str]:
         """Buffer and publish new events. Remove any subscribers that raise, and return their error messages."""
@@ -76,7 +75,7 @@ class EventLog:
                 try:
                     subscriber(event)
                 except Exception as error:  # noqa: BLE001 - a subscriber must never stop the state machine
-                    self._subscribers.remove(subscriber)
+                    self._unsubscribe(subscriber)
                     errors.append(f"{subscriber!r} raised {type(error).__name__}: {error}")
         return errors
 

@@ -298,14 +298,17 @@ def test_the_event_log_tracks_its_last_dropped_position() -> None:
     assert log.last_dropped_position > (9, 0)
 
 
-def test_an_exception_in_a_subscriber_is_recorded_and_does_not_affect_the_others() -> None:
+@pytest.mark.parametrize("cancels_itself", [False, True])
+def test_an_exception_in_a_subscriber_is_recorded_and_does_not_affect_the_others(cancels_itself: bool) -> None:
     driver = StateMachineDriver(1)
     received: list[Event] = []
 
     def broken(_event: Event) -> None:
+        if cancels_itself:
+            cancel_broken()
         raise KeyError("mine")
 
-    driver.machine.events.subscribe(broken)
+    cancel_broken = driver.machine.events.subscribe(broken)
     cancel = driver.machine.events.subscribe(received.append)
     entry = CommittedEntry(driver.machine.applied_index + 1, 1, "", START_MS, c.encode(c.Halt("h", "", "n1")))
     driver.machine.apply(entry)
