@@ -109,7 +109,8 @@ def _exec_without_capture(program: Sequence[str], proxies: Sequence[ProxyView], 
     from raftchaos.cli.captured_command import note
     from raftchaos.subprocesses.host_override import exec_command, exec_with_overrides
 
-    wildcard_proxies = [proxy for proxy in proxies if is_wildcard_domain(_upstream_host(proxy))]
+    proxies = [proxy for proxy in proxies if proxy.upstream]  # A spare port of a cluster has none.
+    wildcard_proxies = [proxy for proxy in proxies if is_wildcard_domain(parse_service(proxy.upstream)[0])]
     for proxy in wildcard_proxies:
         note(f"the proxy {proxy.name} is not used, because /etc/hosts cannot hold a wildcard; add one for each host")
     proxies = [proxy for proxy in proxies if proxy not in wildcard_proxies]
@@ -142,11 +143,6 @@ def _exec_without_capture(program: Sequence[str], proxies: Sequence[ProxyView], 
                 hint=f"remove the proxy {proxy.name}, and add it again at {overrides[host]} with its own port",
             )
     exec_with_overrides(program, overrides, [proxy.generated_certificate for proxy in usable_proxies], ca_files)
-
-
-def _upstream_host(proxy: ProxyView) -> str:
-    """Return the host of a proxy's upstream, or an empty string for a spare port of a cluster, which has none."""
-    return parse_service(proxy.upstream)[0] if proxy.upstream else ""
 
 
 def _can_relay_whole_host(proxy: ProxyView) -> bool:

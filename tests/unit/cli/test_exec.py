@@ -46,6 +46,7 @@ def proxy(listen: str, upstream: str, own_certificate: str = "") -> ProxyView:
         ("10.0.0.1:443", "api.pay.test:443", "", None),
         ("127.1.0.1:443", "192.0.2.1:443", "", None),
         ("127.1.0.1:443", "localhost:443", "", None),
+        ("127.1.0.1:443", "", "", None),  # A spare port of a cluster.
     ],
 )
 def test_only_hosts_with_a_suitable_proxy_are_redirected(
