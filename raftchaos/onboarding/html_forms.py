@@ -77,7 +77,7 @@ class HtmlPage(HTMLParser):
             self.hidden_values.setdefault(name, attributes.get("content", ""))
         elif tag in ("input", "button") and "disabled" not in attributes:
             control_type = attributes.get("type", "text" if tag == "input" else "submit").lower()
-            value = attributes.get("value", "on" if control_type == "checkbox" else "")
+            value = attributes.get("value", "on" if control_type in ("checkbox", "radio") else "")
             if control_type == "hidden" and name:
                 self.hidden_values.setdefault(name, value)
             # A button without a name is recorded too, because it can be the form's default button.
