@@ -1,6 +1,6 @@
 """The context that every handler receives, and helpers to read the state, await writes and build responses.
 
-The *envelope* of a response gives the Raft index of that copy, and says whether the copy may be stale.
+The *envelope* of a response gives the Raft index of this peer's state, and says whether that may be stale.
 """
 
 from __future__ import annotations

@@ -179,7 +179,7 @@ MUTANTS = (
     ),
     Mutant(
         "a one-shot fault that may have happened is not repeated",
-        "core.fsm.progress:slot_state",
+        "core.fsm.progress:_may_repeat_lost_run",
         "may_have_happened",
         "unit/core/test_core_parts.py",
     ),

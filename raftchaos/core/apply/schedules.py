@@ -91,39 +91,43 @@ def fire_schedule(transaction: Transaction, command: commands.FireSchedule) -> C
     if not (command.reason or command.orchestration):
         transaction.schedules.put(schedule.name, _rescheduled(transaction, schedule, command.next_ms))
         return results.ok(schedule=schedule.name)
-    unfinished_task_ids = [firing.task for firing in schedule.firings if firing.task in transaction.tasks]
-    freeze_refusal = admission.check_freezes(transaction.base, transaction.context.wall_ms)
-    freeze_reason = str(freeze_refusal["error"]) if freeze_refusal else ""
-    skip_reason = command.reason or _owner_problem(transaction, schedule) or freeze_reason
+    unfinished_task_ids = [firing.task for firing in schedule.firings if _is_unfinished(transaction, firing)]
+    skip_reason = command.reason or _skip_reason(transaction, schedule, unfinished_task_ids)
     if skip_reason or command.orchestration is None:
-        return _record_firing(
-            transaction,
-            schedule,
-            command,
-            Firing(command.at_ms, reason=results.clip(skip_reason, limits.MAX_REASON_LENGTH)),
-        )
-    if unfinished_task_ids and schedule.policy is ConcurrencyPolicy.FORBID:
-        return _record_firing(
-            transaction, schedule, command, Firing(command.at_ms, reason=f"{unfinished_task_ids[0]} is unfinished")
-        )
+        skipped = Firing(command.at_ms, reason=results.clip(skip_reason, limits.MAX_REASON_LENGTH))
+        return _record_firing(transaction, schedule, command, skipped)
     if unfinished_task_ids and schedule.policy is ConcurrencyPolicy.REPLACE:
-        for previous_task in (transaction.tasks[key] for key in unfinished_task_ids):
-            if previous_task.status is not TaskStatus.REVERTING:
-                explanation = Explanation.of(None, ReplacedBySchedule())
-                wind_down(
-                    transaction,
-                    previous_task,
-                    commands.CancelTask.kind,
-                    TaskStatus.CANCELLED,
-                    explanation,
-                    run_reasons.CANCELLED,
-                )
+        _cancel_replaced_tasks(transaction, unfinished_task_ids)
         # The schedule stays due until these tasks have ended.
         return results.ok(schedule=schedule.name, waiting=unfinished_task_ids)
     task_id = scheduled_task_id(schedule.name, command.at_ms)
     result = submit_task(transaction, commands.SubmitTask(task_id, command.orchestration), schedule)
     error = "" if result["ok"] else results.clip(str(result["error"]), limits.MAX_REASON_LENGTH)
     return _record_firing(transaction, schedule, command, Firing(command.at_ms, "" if error else task_id, error))
+
+
+def _is_unfinished(transaction: Transaction, firing: Firing) -> bool:
+    return firing.task in transaction.tasks  # A task leaves this table when it ends.
+
+
+def _skip_reason(transaction: Transaction, schedule: Schedule, unfinished_task_ids: Sequence[str]) -> str:
+    """Return why a due schedule may not start a task now, or an empty string."""
+    if owner_problem := _owner_problem(transaction, schedule):
+        return owner_problem
+    if freeze_refusal := admission.check_freezes(transaction.base, transaction.context.wall_ms):
+        return str(freeze_refusal["error"])
+    if unfinished_task_ids and schedule.policy is ConcurrencyPolicy.FORBID:
+        return f"{unfinished_task_ids[0]} is unfinished"
+    return ""
+
+
+def _cancel_replaced_tasks(transaction: Transaction, task_ids: Sequence[str]) -> None:
+    explanation = Explanation.of(None, ReplacedBySchedule())
+    for task in (transaction.tasks[task_id] for task_id in task_ids):
+        if task.status is not TaskStatus.REVERTING:
+            wind_down(
+                transaction, task, commands.CancelTask.kind, TaskStatus.CANCELLED, explanation, run_reasons.CANCELLED
+            )
 
 
 def _record_firing(
@@ -139,7 +143,7 @@ def _record_firing(
 
 
 def _rescheduled(transaction: Transaction, schedule: Schedule, next_ms: int, owner: Caller | None = None) -> Schedule:
-    """Return the schedule with its next due time and, if one is given, its new owner."""
+    """Return the schedule with its next due time, the time of that decision and, if one is given, its new owner."""
     if owner is not None:
         schedule = replace(schedule, saved_by=owner.name, saved_with_token=bool(owner.token), token_id=owner.token)
     return replace(schedule, next_due_ms=next_ms, planned_ms=transaction.context.wall_ms)
@@ -161,7 +165,7 @@ def _trim_firings(transaction: Transaction, firings: Sequence[Firing], count: in
     """
     retained = list(firings)
     while len(retained) > count:
-        finished_firings = (firing for firing in retained if firing.task not in transaction.tasks)
+        finished_firings = (firing for firing in retained if not _is_unfinished(transaction, firing))
         retained.remove(next(finished_firings, retained[0]))
     return tuple(retained)
 

@@ -196,7 +196,7 @@ class Progress:
         return attempts[-1].ended_ms + int(backoff_seconds * 1000 * 2 ** (failure_count - 1))
 
     def step_ended_ms(self, step: int) -> int:
-        """Return when the last run of a step ended, or 0 if none has."""
+        """Return when the last run of a step ended in any iteration, or 0 if none has."""
         return max((run.ended_ms for run in self.runs if run.id.step == step), default=0)
 
     @property
@@ -210,7 +210,7 @@ class Progress:
         task = self.task
         return (
             task.orchestration.targets_pods
-            and task.orchestration.steps[0].retarget
+            and task.orchestration.steps[0].retarget  # The setting belongs to the experiment, so all steps agree.
             and self.last_ended_ms > task.pods_refreshed_after_ms
         )
 
@@ -267,25 +267,40 @@ def slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotS
         return SlotState.SUCCEEDED
     if last_run.status is RunStatus.REVERT_FAILED:
         return SlotState.FAILED
-    attempts_without_target = sum(1 for run in attempts if run.reason == run_reasons.NO_TARGET)
-    counted_attempts = sum(1 for run in attempts if run.reason not in run_reasons.RESUMABLE) - attempts_without_target
     if last_run.status is RunStatus.FAILED:
-        may_retry = step.backoff_seconds is not None and counted_attempts <= step.retries
-        will_retry = may_retry and not any(fault.one_shot for fault in step.faults)
-        return SlotState.RETRY_PENDING if will_retry else SlotState.FAILED
+        is_repeatable = step.backoff_seconds is not None and not any(fault.one_shot for fault in step.faults)
+        return SlotState.RETRY_PENDING if is_repeatable and _has_retry_left(step, attempts) else SlotState.FAILED
+    return _state_without_result(task, step, attempts)
+
+
+def _state_without_result(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
+    """Return the state of a slot whose last run has neither succeeded nor failed, so that its reason decides.
+
+    The reasons for which a run ends on purpose come first. Any other reason means that the run was lost.
+    """
+    last_run = attempts[-1]
     if last_run.reason in _STATE_BY_REASON:
         return _STATE_BY_REASON[last_run.reason]
     if last_run.reason in run_reasons.RESUMABLE:
         return _state_after_cut_short(step, last_run)
     if last_run.status is RunStatus.SKIPPED and not _skip_counts_as_lost(task, last_run):
         return SlotState.SKIPPED
-    if last_run.reason == run_reasons.NO_TARGET:
-        return SlotState.RETRY_PENDING if attempts_without_target < len(task.targets) else SlotState.LOST
+    return SlotState.RETRY_PENDING if _may_repeat_lost_run(task, step, attempts) else SlotState.LOST
+
+
+def _may_repeat_lost_run(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> bool:
+    last_run = attempts[-1]
+    if last_run.reason == run_reasons.NO_TARGET:  # Each node gets a chance to find the target, whatever `retries` says.
+        return sum(run.reason == run_reasons.NO_TARGET for run in attempts) < len(task.targets)
     if may_have_happened(step, last_run):
-        return SlotState.LOST
-    if _may_be_reassigned(task, last_run) and counted_attempts <= step.retries:
-        return SlotState.RETRY_PENDING
-    return SlotState.LOST
+        return False
+    return _may_be_reassigned(task, last_run) and _has_retry_left(step, attempts)
+
+
+def _has_retry_left(step: ResolvedStep, attempts: Sequence[Run]) -> bool:
+    """Return whether `retries` allows another attempt. Those that were cut short or had no target do not count."""
+    uncounted_reasons = {*run_reasons.RESUMABLE, run_reasons.NO_TARGET}
+    return sum(run.reason not in uncounted_reasons for run in attempts) <= step.retries
 
 
 def _state_after_cut_short(step: ResolvedStep, run: Run) -> SlotState:

@@ -26,7 +26,11 @@ class Response:
 
 @dataclass(frozen=True)
 class Recovery:
-    """How a request fared when it was sent again and again after the faults had been reverted."""
+    """How a request fared when it was sent again and again after the faults had been reverted.
+
+    The service has exited, keeps failing, works without a dependency, or has recovered completely. The default stands
+    for a request that succeeded at once, and is also the value until the recovery has been measured.
+    """
 
     seconds: float = 0.0
     failed_requests: int = 0
@@ -57,7 +61,7 @@ class Recovery:
 
 @dataclass(frozen=True)
 class History:
-    """The events of one trial."""
+    """The events of one trial. The fields that its procedure does not fill keep their defaults."""
 
     trial: Trial
     outcome: Outcome
@@ -66,6 +70,8 @@ class History:
     """How long the request took or, without a response, how long it waited under the faults."""
     took_effect: bool
     """Whether the faults affected what they were meant for, and not only background traffic."""
+
+    # ---- Of a request that is sent alone
     calls: tuple[Call, ...] = ()
     """The request's calls, in order. It is empty if requests overlapped, because calls cannot be attributed then."""
     sent_at: float = 0.0
@@ -76,27 +82,42 @@ class History:
     """The calls that followed the trace, when the request was sent again without faults."""
     closed_connections: frozenset[int] = frozenset()
     """The connections of the trace that were closed by the end of the later calls."""
-    wrong_responses: tuple[Response, ...] | None = None
-    """The responses that were still wrong after the time to recover, or None if none could be compared."""
+
+    # ---- Of any trial
+    recovery: Recovery = Recovery()
     verification: Verification | None = None
+    """The results of `--verify` before and after the trial, or None if it did not run."""
+    has_all_calls: bool = True
+    """Whether the proxies could record every call."""
     reported_calls: tuple[Call, ...] = ()
     """The calls that the report shows if `calls` is empty. They are not attributed well enough for a judgment."""
-    bystanders: tuple[Response, ...] = ()
-    recovery: Recovery = Recovery()
-    failed_sends: int = 0
-    """The number of sends that failed, if the trial keeps sending."""
+
+    # ---- Of `Procedure.READ_BACK` and `Procedure.REFILL`
+    wrong_responses: tuple[Response, ...] | None = None
+    """The responses that were still wrong after the time to recover, or None if none could be compared."""
+
+    # ---- Of `Procedure.HOLD`, in which a call gets no reply
     has_pending_call: bool = False
     """Whether the client had neither closed the connection of a held call, nor cancelled the call, by the end."""
     late_response_seconds: float | None = None
     """When a request that was still waiting for a held call gave up, if it did so soon afterward."""
     was_repeated: bool = False
     """Whether a repetition ran at the same time, and was also still waiting at the end."""
-    has_all_calls: bool = True
-    """Whether the proxies could record every call."""
+
+    # ---- Of `Procedure.SATURATE`
+    bystanders: tuple[Response, ...] = ()
+    """The responses to other requests, which were sent while this one was waiting."""
     concurrent_sends: int = 1
     """The number of sends that were in progress at once, if the trial saturates the service."""
-    idle_aftermath: IdleAftermath | None = None
+
+    # ---- Of `Procedure.KEEP_SENDING` and `Procedure.FAIL_REPEATEDLY`
+    failed_sends: int = 0
+    """The number of sends that failed, if the trial keeps sending."""
     repeated_failures: RepeatedFailures | None = None
+
+    # ---- Of `Procedure.IDLE`
+    idle_aftermath: IdleAftermath | None = None
+    """What still differed from the normal state after the faults had been reverted."""
 
     @property
     def gap(self) -> Gap | None:
