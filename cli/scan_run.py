@@ -99,7 +99,7 @@ def _run(scan: Scan, peers: str) -> ScanResult | None:
     from raftchaos.cli.runner import cancel_on_signal
     from raftchaos.cli.views.scan import scan_display
 
-    with scan_display(scan.addresses, scan.untouched) as display:
+    with scan_display(scan.addresses, scan.untouched_destinations) as display:
 
         def on_notice(notice: ScanNotice) -> None:
             display.print_line(_describe_notice(notice))

@@ -303,7 +303,7 @@ def forecast(source: SeriesSource, horizon: float | None, peers: str, output: st
         interval_80 = f"{point.low80:.5g} to {point.high80:.5g}"
         interval_95 = f"{point.low95:.5g} to {point.high95:.5g}"
         rows.add_row(format_utc(point.at), f"{point.value:.5g}", interval_80, interval_95, f"{point.naive:.5g}")
-    failures = [f"{name} could not be fitted: {reason}" for name, reason in prediction.failures.items()]
+    failures = [f"{name} could not be fitted: {reason}" for name, reason in prediction.fit_errors.items()]
     notes = [escape(line) for line in (*prediction.notes, *failures, f"Model: {prediction.model}")]
     notes.append("The naive forecast, for comparison, repeats the last season or the last value.")
     if stride > 1:

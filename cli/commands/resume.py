@@ -27,5 +27,5 @@ def command(halts: tuple[str, ...], peers: str, output: str) -> None:
         if has_stopped_peer(peers):  # The peer of a halted scan has stopped, but its halt would refuse the next scan.
             peers = stack.enter_context(temporary_peer(peers, (), needs_proxies=True))
         response = call_peer(peers, lambda client: client.resume(list(halts) or None))
-    lifted_halt_ids = response.lifted
+    lifted_halt_ids = response.lifted_halt_ids
     show(output, response, f"lifted: {escape(', '.join(lifted_halt_ids))}" if lifted_halt_ids else "nothing was halted")

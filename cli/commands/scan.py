@@ -523,7 +523,7 @@ def _show_dry_run(scan: Scan, output: str) -> None:
     sections = {
         "Requests": scan.request_names,
         "Faults would be injected into": [f"{name} ({address})" for name, address in scan.addresses().items()],
-        "Not touched": list(describe_destinations(scan.untouched())),
+        "Not touched": list(describe_destinations(scan.untouched_destinations())),
         "Requests that would not be sent": [
             f"{entry.request}: {explain_gap(entry.reason, entry.request, scan.failing_requests)}." for entry in skipped
         ],
@@ -535,7 +535,7 @@ def _show_dry_run(scan: Scan, output: str) -> None:
     data = {
         "requests": scan.request_names,
         "targets": scan.addresses(),
-        "untouched": scan.untouched(),
+        "untouchedDestinations": scan.untouched_destinations(),
         "notTested": skipped,
     }
     show(output, data, *lines)

@@ -134,7 +134,7 @@ def task_progress(view: TaskView, now_ms: float) -> float:
     total_seconds = sum(step.duration_seconds + step.delay_before_seconds for step in view.steps)
     if not total_seconds:
         return progress
-    runs_on_all_targets = view.mode in ("parallel", "sequential")
+    runs_on_all_targets = view.coordination_mode in ("parallel", "sequential")
     for step, run in runs_of(view):
         node_count = len(view.targets) if runs_on_all_targets else len({step_run.node for step_run in step.runs})
         advance = run_progress(run, now_ms) - run_progress(run, reported_ms)

@@ -81,7 +81,7 @@ def tasks_table(tasks: Sequence[TaskRow]) -> TableContent:
     for task in tasks:
         rows.add_row(
             escape(task.id),
-            escape(task.mode),
+            escape(task.coordination_mode),
             colorize(status_label(task.status)),
             colorize(task.verdict),
             f"{task.current_step}/{task.step_count}" if task.step_count else "-",
@@ -165,7 +165,7 @@ def mode_suffix(view: TaskView | PreviewResponse) -> str:
 
     Return an empty string if the task targets a single node, because the mode then has no effect.
     """
-    return f" ({escape(view.mode)})" if len(view.targets) > 1 else ""
+    return f" ({escape(view.coordination_mode)})" if len(view.targets) > 1 else ""
 
 
 def _report_parts(report: TaskReport) -> list[RenderableType]:

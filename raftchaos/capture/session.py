@@ -59,7 +59,7 @@ class Capture:
         return () if self._router is None else tuple(self._router.dependencies.values())
 
     @property
-    def untouched(self) -> tuple[UntouchedDestination, ...]:
+    def untouched_destinations(self) -> tuple[UntouchedDestination, ...]:
         """The destinations whose connections got no proxy."""
         return () if self._router is None else self._router.untouched.destinations()
 

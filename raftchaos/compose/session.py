@@ -97,7 +97,7 @@ class ComposeCapture:
         return tuple(self.router.dependencies.values())
 
     @property
-    def untouched(self) -> tuple[UntouchedDestination, ...]:
+    def untouched_destinations(self) -> tuple[UntouchedDestination, ...]:
         """The destinations whose connections got no proxy."""
         return self.router.untouched.destinations()
 
@@ -176,7 +176,7 @@ class ComposeCapture:
             raise
 
     async def verify(self) -> None:
-        """Raise `SidecarFailed` unless all connections so far were relayed, and bring `untouched` up to date."""
+        """Raise `SidecarFailed` unless all connections were relayed, and update `untouched_destinations`."""
         await self.router.collect_untouched()
         self._sidecar.check_stall()
         self.copy.check_client()

@@ -115,7 +115,7 @@ HALTS: Final = Format("halts", 1, "move the file away, which discards any halts 
 PROXIES: Final = Format("proxies", 2, "move the file away and add the proxies again")
 CLUSTER_SERVERS: Final = Format("cluster-servers", 1, "move the file away; the servers then get new proxy ports")
 """The servers of a proxied cluster, in the order of the proxy ports that were assigned to them."""
-TASK_REPORT: Final = Format("task-report", 11, "do without this node's observations in the report")
+TASK_REPORT: Final = Format("task-report", 12, "do without this node's observations in the report")
 RECORDING: Final = Format("recording", 1, "start a new recording")
 """The metrics that this peer has recorded."""
 UNDO_JOURNAL: Final = Format("undo", 1, "revert its faults with that build and then move the file away")

@@ -187,7 +187,7 @@ def _is_refusal(failure: ProbeFailure) -> bool:
 
 
 def _main_failures(totals: PeriodTotals) -> list[ProbeFailure]:
-    return [kind.failure for kind in totals.failures if kind.count >= _MIN_KIND_SHARE * totals.failed]
+    return [kind.failure for kind in totals.most_frequent_failures if kind.count >= _MIN_KIND_SHARE * totals.failed]
 
 
 def _dependencies_without_calls(evidence: _Evidence, afterward: PeriodTotals) -> Iterator[Diagnosis]:
@@ -214,7 +214,7 @@ def _diagnose_failure(evidence: _Evidence, failure: ProbeFailure, totals: Period
             return _diagnose_wait(evidence, 1000 * timeout_seconds, was_answered=False)
         case failures.SlowResponse(elapsed_ms, limit_ms):
             # The median is the typical slow response only if most responses were slow.
-            is_typical = totals.p50 is not None and totals.p50 >= limit_ms and len(totals.failures) == 1
+            is_typical = totals.p50 is not None and totals.p50 >= limit_ms and len(totals.most_frequent_failures) == 1
             return _diagnose_wait(evidence, totals.p50 if totals.p50 and is_typical else elapsed_ms, was_answered=True)
         case failures.SequenceFailed():
             return _diagnose_sequence(evidence, failure)

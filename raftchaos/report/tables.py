@@ -61,7 +61,7 @@ def clients_table(report: TaskReport) -> Table:
     for client in report.clients:
         limit = format_latency(client.max_latency_ms) if client.max_latency_ms else ""
         for period, totals in client.periods.items():
-            failure = totals.failures[0].text if totals.failures else ""
+            failure = totals.most_frequent_failures[0].text if totals.most_frequent_failures else ""
             rows.append([_client_label(client), PHASE_LABELS[period], *_total_cells(totals), limit, failure])
     used_columns = [index for index in range(len(headers)) if not rows or any(row[index] for row in rows)]
     return Table(

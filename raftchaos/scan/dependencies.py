@@ -91,9 +91,9 @@ class DependencyProxies:
                 entries.append(DependencyProxy(name, dependency.proxy, dependency.address))
         return entries
 
-    def untouched(self) -> tuple[UntouchedDestination, ...]:
+    def untouched_destinations(self) -> tuple[UntouchedDestination, ...]:
         """Return the destinations to which the command has connected without a proxy."""
-        return () if self._command is None else self._command.capture.untouched
+        return () if self._command is None else self._command.capture.untouched_destinations
 
 
 def check_clock(call_started_at: float, scan_started_at: float) -> None:
@@ -133,5 +133,5 @@ class NamedSession:
             clients=tuple(
                 replace(client, proxy=names[client.proxy]) for client in trace.clients if client.proxy in names
             ),
-            open_connections={name: trace.open_connections.get(proxy, ()) for proxy, name in names.items()},
+            open_connection_ids={name: trace.open_connection_ids.get(proxy, ()) for proxy, name in names.items()},
         )

@@ -96,7 +96,7 @@ class Dependency(Record, frozen=True):
     protocol: Text
     client_library: Text = ""
     """The client library as the handshake revealed it, or an empty string."""
-    background_calls: Texts = ()
+    background_call_names: Texts = ()
     """The names of the calls that the service made while no request was in progress."""
 
 
@@ -173,7 +173,7 @@ class ScanResult(Record, frozen=True):
     """Whether the finding that a replay has asked for is among `findings`."""
     undisturbed_dependencies: Texts = ()
     """The dependencies in use at which no fault took effect."""
-    untouched: tuple[UntouchedDestination, ...] = ()
+    untouched_destinations: tuple[UntouchedDestination, ...] = ()
     trials: Count = 0
     duration_seconds: Finite = 0.0
     stopped_by: Gap | None = None
@@ -194,7 +194,7 @@ class ScanResult(Record, frozen=True):
     @property
     def missed_dependencies(self) -> tuple[str, ...]:
         """The names or addresses of the dependencies that were due for faults, but got none or refused one."""
-        without_proxy = [entry.address for entry in self.untouched if entry.reason in CAPTURE_FAILURES]
+        without_proxy = [entry.address for entry in self.untouched_destinations if entry.reason in CAPTURE_FAILURES]
         refused = [case.site.dependency for case in self.cases if case.reason == Gap.FAULT_REFUSED]
         return tuple(dict.fromkeys([*without_proxy, *refused, *self.undisturbed_dependencies]))
 

@@ -85,8 +85,8 @@ class Tracer:
             else:
                 self.dropped_calls += 1
         self.clients.update((client.proxy, client) for client in trace.clients)
-        self._open_connections = trace.open_connections
-        self.background.update(trace.calls, set(itertools.chain(*trace.open_connections.values())))
+        self._open_connections = trace.open_connection_ids
+        self.background.update(trace.calls, set(itertools.chain(*trace.open_connection_ids.values())))
 
     async def verify(self) -> None:
         """Raise `ScanStopped` if a failure of raftchaos itself may explain what has been observed."""

@@ -145,9 +145,9 @@ class Scan:
         """Return the address of each dependency that may get faults, by its name."""
         return {proxy.name: proxy.address for proxy in self._proxies.current()}
 
-    def untouched(self) -> tuple[UntouchedDestination, ...]:
+    def untouched_destinations(self) -> tuple[UntouchedDestination, ...]:
         """Return the destinations whose connections have passed without a proxy so far."""
-        return self._proxies.untouched()
+        return self._proxies.untouched_destinations()
 
     def _find_origins(self) -> list[str]:
         """Return the origins of all requests. Those from an OpenAPI document go to the first one."""
@@ -338,7 +338,7 @@ class Scan:
         self.result = replace(
             result,
             requests=(*result.requests, *self.failing_requests),
-            untouched=self.untouched(),
+            untouched_destinations=self.untouched_destinations(),
             skipped_checks=self._selection.skipped,
             selected_trials=() if self._plan.worker is None else self._plan.worker.settings.selection,
         )
@@ -562,7 +562,7 @@ class Scan:
                 "the peer has no proxy for a dependency, so there is nothing to inject faults into",
                 hint=f"{advice}add proxies with `raftchaos proxy add` and point your service at them",
             )
-        untouched = self.untouched()
+        untouched = self.untouched_destinations()
         message = f"{command.subject} connected to no dependency that may get faults"
         hint = "choose requests that use a database, a cache or another service"
         if self._plan.worker is not None:

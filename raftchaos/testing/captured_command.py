@@ -53,9 +53,9 @@ class CapturedCommand:
         return self._capture.proxies.owner
 
     @property
-    def untouched(self) -> tuple[UntouchedDestination, ...]:
+    def untouched_destinations(self) -> tuple[UntouchedDestination, ...]:
         """The destinations that got no proxy, each with the reason."""
-        return self._capture.untouched
+        return self._capture.untouched_destinations
 
     def proxy(self, name: str, *, timeout: float = 10.0) -> Proxy:
         """Wait until the program has connected to a server, and return the proxy in front of it.

@@ -31,11 +31,11 @@ def to_forecast(
     return Forecast(
         metric=metric,
         step_seconds=prediction.step,
-        periods=model.periods,
+        season_lengths=model.periods,
         model=wording.model_name(model.periods, model.arima.order, log_scale=model.log_scale),
         points=tuple(map(ForecastPoint, prediction.times.tolist(), *clipped)),
         notes=_notes(model.history),
-        failures={wording.order_name(order): reason for order, reason in model.failures.items()},
+        fit_errors={wording.order_name(order): reason for order, reason in model.failures.items()},
     )
 
 

@@ -3,7 +3,7 @@ import { Card, Table, TextWithCode } from "./components.jsx";
 
 const SEVERITY_TONES = { high: "bad", medium: "doubt", low: "calm" };
 
-export function Scan({ scan: { findings, matrix, trials, notTested, untouched } }) {
+export function Scan({ scan: { findings, matrix, trials, notTested, untouchedDestinations } }) {
   const newFindings = findings.filter((finding) => !finding.accepted);
   const acceptedFindings = findings.filter((finding) => finding.accepted);
   return (
@@ -13,7 +13,7 @@ export function Scan({ scan: { findings, matrix, trials, notTested, untouched } 
       {trials && <WorkerTrials trials={trials} />}
       <Findings title="Accepted findings" findings={acceptedFindings} />
       <Notes title="Not tested" texts={notTested} />
-      <Notes title="Not touched" texts={untouched} />
+      <Notes title="Not touched" texts={untouchedDestinations} />
     </>
   );
 }

@@ -329,7 +329,7 @@ const TaskDetails = ({ task }) => (
     <div>
       <dt>Nodes</dt>
       <dd>
-        {formatNames(task.targets, 6)} ({camelCaseToWords(task.mode)})
+        {formatNames(task.targets, 6)} ({camelCaseToWords(task.coordinationMode)})
       </dd>
     </div>
     {!task.isScan && (

@@ -28,7 +28,7 @@ export function Clients({ report }) {
         rows={rows}
         columns={[
           ...totalColumns("Probe or load", "Requests"),
-          ["Most frequent failure", (row) => row.failures[0]?.text ?? "–"],
+          ["Most frequent failure", (row) => row.mostFrequentFailures[0]?.text ?? "–"],
         ]}
       />
       {hasEnded(report.task) && report.task.reasons?.some((reason) => reason.probes.length) && (

@@ -378,7 +378,9 @@ def _merge_period(parts: Sequence[RecordedPeriod]) -> PeriodTotals:
         p99=rounded_quantile(latencies, 0.99),
         # A stall counts only for as long as it lasted on every node.
         stalled_seconds=min(part.stalled_seconds for part in parts),
-        failures=tuple(FailureCount(count, describe_failure(failure), failure) for failure, count in failures),
+        most_frequent_failures=tuple(
+            FailureCount(count, describe_failure(failure), failure) for failure, count in failures
+        ),
         failed_by_status_class=dict(failed_by_status_class.most_common()),
     )
 

@@ -80,7 +80,7 @@ def dry_run(state: ClusterState, orchestration: ResolvedOrchestration, now_ms: i
             RefusalView(refusal["code"], refusal["error"], refusal.get("hint", "")) for refusal in decision.refusals
         ),
         name=orchestration.name,
-        mode=orchestration.mode,
+        coordination_mode=orchestration.mode,
         deadline_seconds=orchestration.deadline_seconds,
         # The safety checks that the experiment disables.
         disabled_safeguards=tuple(orchestration.disabled_safeguards),

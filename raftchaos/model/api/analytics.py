@@ -229,15 +229,15 @@ class Forecast(ApiObject, frozen=True):
 
     metric: str
     step_seconds: float
-    periods: tuple[int, ...]
-    """The periods of the detected seasons, in steps."""
+    season_lengths: tuple[int, ...]
+    """The lengths of the detected seasons, in steps."""
     model: str
     """The name of the model, such as `STL(60) + ARIMA(1,0,1)`."""
     points: tuple[ForecastPoint, ...]
     """The forecast for each future step."""
     notes: tuple[str, ...] = ()
     """Remarks on the forecast, such as how gaps in the data were handled."""
-    failures: dict[str, str] = field(default_factory=dict)
+    fit_errors: dict[str, str] = field(default_factory=dict)
     """The candidate models that could not be fitted, each with the reason."""
     unit: str = ""
     """The unit of the values, as in `Decomposition`."""

@@ -272,7 +272,7 @@ class ResumeBody(ApiRequestBody, frozen=True):
 class ResumeResponse(ApiResponse, frozen=True):
     """The halts that were lifted."""
 
-    lifted: tuple[str, ...]
+    lifted_halt_ids: tuple[str, ...]
 
 
 class HealthCheck(ApiObject, frozen=True, omit_defaults=True):

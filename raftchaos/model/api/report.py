@@ -109,7 +109,7 @@ class PeriodTotals(ApiObject, frozen=True):
     p99: float | None
     stalled_seconds: float = 0.0
     """The total time during which requests were waiting and none got a response. Only stalls of 5 s or more count."""
-    failures: tuple[FailureCount, ...] = ()
+    most_frequent_failures: tuple[FailureCount, ...] = ()
     """The most frequent kinds of failure, in descending order. They are not known for traffic through proxies."""
     failed_by_status_class: dict[str, int] = field(default_factory=dict)
     """For observed traffic, the failures in the classes `3xx`, `4xx` and `5xx`. The last includes broken responses."""

@@ -144,7 +144,7 @@ class ScanReport(ApiObject, frozen=True, kw_only=True):
     """The trials of a worker, or null if requests were scanned."""
     not_tested: tuple[str, ...]
     """Sentences about the cases that were not tested, the largest gap first. Code is enclosed in backticks."""
-    untouched: tuple[str, ...]
+    untouched_destinations: tuple[str, ...]
     """The destinations that got no faults, each with the reason. Code is enclosed in backticks."""
     absent_findings: tuple[AcceptedFinding, ...]
     """The accepted findings that did not occur in this scan."""

@@ -332,7 +332,7 @@ class TaskRow(ApiResponse, frozen=True):
     id: str
     name: str
     description: str
-    mode: CoordinationMode
+    coordination_mode: CoordinationMode
     status: TaskStatus
     final_status: TaskStatus | None
     """The status with which the task will end. It is already known while the task reverts its faults."""
@@ -470,7 +470,7 @@ class PreviewResponse(ApiResponse, frozen=True):
     accepted: bool
     refusals: tuple[RefusalView, ...]
     name: str
-    mode: CoordinationMode
+    coordination_mode: CoordinationMode
     deadline_seconds: float
     disabled_safeguards: tuple[str, ...]
     """The safety checks that the experiment disables."""

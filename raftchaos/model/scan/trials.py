@@ -46,7 +46,7 @@ class Trace(Record, frozen=True):
     """The number of calls that are missing from `calls`, because there were too many."""
     effective_faults: tuple[str, ...] = ()
     """The faults in `affected` that have had any effect. Resetting an idle connection is one, but affects no call."""
-    open_connections: dict[str, tuple[Count, ...]] = field(default_factory=dict)
+    open_connection_ids: dict[str, tuple[Count, ...]] = field(default_factory=dict)
     """The numbers of the connections that are open now, by their proxy."""
 
 
@@ -60,5 +60,7 @@ def merge_traces(traces: Sequence[Trace]) -> Trace:
         affected={fault_id: count for trace in traces for fault_id, count in trace.affected.items()},
         dropped_calls=sum(trace.dropped_calls for trace in traces),
         effective_faults=tuple(sorted({fault_id for trace in traces for fault_id in trace.effective_faults})),
-        open_connections={proxy: numbers for trace in traces for proxy, numbers in trace.open_connections.items()},
+        open_connection_ids={
+            proxy: numbers for trace in traces for proxy, numbers in trace.open_connection_ids.items()
+        },
     )

@@ -133,7 +133,7 @@ class Scan(TrafficFault):
             max_calls -= len(recorded.calls)
             clients = () if recorded.client is None else (recorded.client,)
             traces.append(Trace(recorded.calls, clients, dropped_calls=recorded.dropped_calls))
-            traces.append(Trace(open_connections={proxy: tuple(recorder.open_connections)}))
+            traces.append(Trace(open_connection_ids={proxy: tuple(recorder.open_connections)}))
             if recorder.has_more:
                 has_more = True
             elif proxy not in proxies:

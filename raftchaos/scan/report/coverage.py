@@ -205,9 +205,9 @@ def call_rows(result: ScanResult) -> tuple[tuple[str, str, str], ...]:
             )
             rows.append((label, dependency, ", ".join(calls)))
     rows += [
-        ("In the background", dependency.name, ", ".join(dependency.background_calls))
+        ("In the background", dependency.name, ", ".join(dependency.background_call_names))
         for dependency in result.dependencies
-        if dependency.background_calls
+        if dependency.background_call_names
     ]
     return tuple(rows)
 

@@ -74,7 +74,7 @@ def build_scan_report(
         matrix=dependency_matrix(ScanResult() if result.is_replay else result),
         trials=trial_table(result),
         not_tested=describe_gaps(result),
-        untouched=describe_destinations(result.untouched),
+        untouched_destinations=describe_destinations(result.untouched_destinations),
         absent_findings=tuple(entry for entry in accepted if entry.fingerprint not in found_fingerprints),
         counts=counts,
         duration_seconds=result.duration_seconds,
@@ -151,7 +151,7 @@ def _summary(result: ScanResult, findings: Sequence[ReportedFinding]) -> str:
         sentences.append(f"The scan {_EARLY_ENDINGS.get(result.stopped_by, 'was stopped before it had finished')}.")
     elif result.missed_dependencies:
         sentences.append(f"Faults could not be injected into {format_names(result.missed_dependencies)}.")
-    if spared := [entry.address for entry in result.untouched if entry.reason in OVERRIDABLE_REASONS]:
+    if spared := [entry.address for entry in result.untouched_destinations if entry.reason in OVERRIDABLE_REASONS]:
         sentences.append(f"This does not cover {format_names(spared)}.")
     if result.selected_trials:
         sentences.append(f"This covers only the trials {format_names(result.selected_trials)}.")

@@ -407,7 +407,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         dependencies = []
         for dependency in super().dependencies():
             names = tuple(name for proxy, name in background_keys if proxy == dependency.name)
-            dependencies.append(msgspec.structs.replace(dependency, background_calls=names[:_MAX_LISTED_CALLS]))
+            dependencies.append(msgspec.structs.replace(dependency, background_call_names=names[:_MAX_LISTED_CALLS]))
         return tuple(dependencies)
 
     def complete(self, result: ScanResult) -> ScanResult:

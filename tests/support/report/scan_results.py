@@ -98,7 +98,7 @@ def _request(name: str, *criticalities: Criticality) -> results.ScannedRequest:
 
 RESULT = results.ScanResult(
     dependencies=(
-        results.Dependency("redis", "redis", "redis-py 6.1.0", background_calls=("PING",)),
+        results.Dependency("redis", "redis", "redis-py 6.1.0", background_call_names=("PING",)),
         results.Dependency("postgresql", "postgresql"),
         results.Dependency("payments", "http", "python-requests/2.32.3"),
     ),
@@ -113,7 +113,7 @@ RESULT = results.ScanResult(
         Case("timeout", Site(ORDER, "postgresql", "INSERT orders"), CaseStatus.PASSED),
         untested(Gap.CALL_NOT_HIT, "timeout", Site(ORDER, "postgresql", "COMMIT")),
     ),
-    untouched=(UntouchedDestination("api.example.com:443", "remote", 2),),
+    untouched_destinations=(UntouchedDestination("api.example.com:443", "remote", 2),),
     trials=61,
     duration_seconds=24.0,
 )

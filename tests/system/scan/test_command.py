@@ -364,7 +364,7 @@ def test_a_halt_finds_the_peer_of_a_scan_and_can_be_lifted_after_it_has_stopped(
     with waiting_scan(project):
         project.type("raftchaos halt")
     wait_until(lambda: not project.processes(), 30, "the peer has ended")
-    assert json.loads(project.type("raftchaos resume -o json"))["lifted"]
+    assert json.loads(project.type("raftchaos resume -o json"))["liftedHaltIds"]
     wait_until(lambda: not project.processes(), 30, "the peer has ended again")
 
 

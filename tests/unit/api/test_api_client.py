@@ -277,7 +277,7 @@ async def test_halt_and_resume(served: ServedPeers, document: Document) -> None:
         await served.client.submit(document)
     with pytest.raises(NotFound):
         await served.client.resume(["halt-other"])
-    assert (await served.client.resume()).lifted == (answer.id,)
+    assert (await served.client.resume()).lifted_halt_ids == (answer.id,)
     assert (await served.client.status()).halted is False
 
 

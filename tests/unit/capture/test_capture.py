@@ -114,7 +114,7 @@ async def test_the_program_itself_and_tunnels_are_untouched(chaos: Chaos, progra
         for port in (own_port, own_port, tunnel_port):
             assert await program.call("connect", "127.0.0.1", port) == "direct"
     assert capture.dependencies == ()
-    assert [(entry.address, entry.reason, entry.connections) for entry in capture.untouched] == [
+    assert [(entry.address, entry.reason, entry.connections) for entry in capture.untouched_destinations] == [
         (f"127.0.0.1:{own_port}", UntouchedReason.OWN_PROCESS, 2),
         (f"127.0.0.1:{tunnel_port}", UntouchedReason.TUNNEL, 1),
     ]
@@ -165,7 +165,7 @@ async def test_connections_go_direct_after_the_peer_has_died(
             await peer.stop(grace=0)
             assert await program.call("connect", "127.0.0.1", port) == "direct"
             assert await program.call("connect", "127.0.0.1", await server.listen()) == "direct"
-        assert {entry.reason for entry in capture.untouched} == {UntouchedReason.NO_PROXY}
+        assert {entry.reason for entry in capture.untouched_destinations} == {UntouchedReason.NO_PROXY}
     finally:
         await peer.stop()
 

@@ -136,7 +136,7 @@ async def test_only_the_named_host_at_an_address_is_decrypted(company_peer: Chao
     assert proxy.stats is not None
     assert (proxy.name, proxy.stats.requests, proxy.stats.protocol) == (f"localhost:{network.port}", 1, "http")
     assert [dependency.address for dependency in capture.dependencies] == [named_host]
-    assert [destination.address for destination in capture.untouched] == [f"127.0.0.1:{network.port}"]
+    assert [destination.address for destination in capture.untouched_destinations] == [f"127.0.0.1:{network.port}"]
 
 
 async def test_only_the_named_host_behind_a_forward_proxy_is_decrypted(company_peer: Chaos, network: Network) -> None:
@@ -144,7 +144,7 @@ async def test_only_the_named_host_behind_a_forward_proxy_is_decrypted(company_p
     async with Client([company_peer.peer]) as client, Capture(client, hosts=["api.pay.test"]) as capture:
         assert await run_client(capture, network, calls, HTTPS_PROXY=network.forward_proxy) == [200, 200]
     assert [dependency.proxy for dependency in capture.dependencies] == ["api.pay.test"]
-    assert [(entry.address, entry.reason) for entry in capture.untouched] == [
+    assert [(entry.address, entry.reason) for entry in capture.untouched_destinations] == [
         ("other.test:443", UntouchedReason.TUNNEL)
     ]
 
@@ -154,7 +154,7 @@ async def test_a_forward_proxy_gets_no_faults(company_peer: Chaos, network: Netw
     async with Client([company_peer.peer]) as client, Capture(client) as capture:
         assert await run_client(capture, network, calls, HTTPS_PROXY=network.forward_proxy) == [200]
     assert capture.dependencies == ()
-    assert [destination.reason for destination in capture.untouched] == [UntouchedReason.TUNNEL]
+    assert [destination.reason for destination in capture.untouched_destinations] == [UntouchedReason.TUNNEL]
 
 
 async def test_exec_reaches_an_added_proxy_from_a_company_network_and_keeps_a_programs_own_ca(
@@ -186,7 +186,7 @@ async def test_the_hosts_of_a_wildcard_share_one_proxy(company_peer: Chaos, netw
         (proxy,) = await client.proxies()
     assert proxy.stats is not None
     assert (proxy.name, proxy.upstream, proxy.stats.requests) == ("any.s3.test", "https://*.s3.test", 2)
-    assert [destination.address for destination in capture.untouched] == ["s3.test:443", "a.b.s3.test:443"]
+    assert [destination.address for destination in capture.untouched_destinations] == ["s3.test:443", "a.b.s3.test:443"]
 
 
 async def test_a_wildcard_proxy_connects_only_to_verified_hosts_of_its_domain(

@@ -274,7 +274,7 @@ def test_a_preview(capsys: pytest.CaptureFixture[str]) -> None:
         "accepted": False,
         "refusals": [{"code": "halted", "error": "the cluster is halted", "hint": "resume it"}],
         "name": "x",
-        "mode": "peerToPeer",
+        "coordinationMode": "peerToPeer",
         "deadlineSeconds": 3600.0,
         "targets": ["a", "b"],
         "maxConcurrentNodes": 1,
@@ -359,7 +359,7 @@ def test_the_bar_of_the_task_grows_with_its_runs() -> None:
     assert task_progress(view, 6_000) == pytest.approx(0.2 + 0.4 / 2 / 2)
     assert task_progress(view, 60_000) == pytest.approx(0.2 + 0.9 / 2 / 2)
     assert task_progress(task(run(), progress=0.7), 9_000) == 0.7  # its steps are not known
-    assert task_progress(replace(view, mode=CoordinationMode.LEADER_ASSIGNED, progress=0.9), 60_000) == 1.0
+    assert task_progress(replace(view, coordination_mode=CoordinationMode.LEADER_ASSIGNED, progress=0.9), 60_000) == 1.0
 
 
 def test_active_runs_take_precedence_when_the_screen_is_full() -> None:

@@ -138,7 +138,7 @@ def test_text_from_the_service_is_escaped_in_every_format() -> None:
             untested(Gap.CALL_NOT_HIT, "recovery", Site(HOSTILE, HOSTILE, HOSTILE)),
             Case("timeout", Site(HOSTILE, HOSTILE), CaseStatus.FINDING, fingerprints=(f"timeout:{HOSTILE}",)),
         ),
-        untouched=(UntouchedDestination(HOSTILE, "remote"),),
+        untouched_destinations=(UntouchedDestination(HOSTILE, "remote"),),
     )
     report = build_scan_report(result)
     assert "<script>x" not in render_reports(report, form="html")
@@ -152,7 +152,7 @@ def test_text_from_the_service_is_escaped_in_every_format() -> None:
 
 
 def test_the_targets_are_shown_before_the_first_fault(capsys: pytest.CaptureFixture[str]) -> None:
-    with scan_display(lambda: {"redis": "127.0.0.1:6379"}, lambda: RESULT.untouched) as display:
+    with scan_display(lambda: {"redis": "127.0.0.1:6379"}, lambda: RESULT.untouched_destinations) as display:
         display.update(progress.LearningFinished(RESULT.dependencies, RESULT.requests))
         target_text = capsys.readouterr().err
         display.update(progress.TrialStarted(TIMEOUT.site, ("timeout",), 0, 9))
@@ -164,7 +164,9 @@ def test_the_targets_are_shown_before_the_first_fault(capsys: pytest.CaptureFixt
 def test_the_random_ports_of_a_test_command_do_not_hide_a_remote_destination() -> None:
     own_ports = [UntouchedDestination(f"127.0.0.1:{port}", "own_process") for port in range(40_000, 40_020)]
     remote = UntouchedDestination("api.example.com:443", "remote")
-    first, second = build_scan_report(replace(RESULT, untouched=(*own_ports, remote))).untouched
+    first, second = build_scan_report(
+        replace(RESULT, untouched_destinations=(*own_ports, remote))
+    ).untouched_destinations
     assert first.startswith(remote.address)
     assert second.startswith(own_ports[0].address)
 
@@ -180,7 +182,7 @@ def test_the_random_ports_of_a_test_command_do_not_hide_a_remote_destination() -
 )
 def test_a_dependency_that_missed_its_faults_prevents_a_pass(untouched: str, gap: Gap, verdict: Verdict) -> None:
     result = ScanResult(
-        untouched=(UntouchedDestination("db:5432", untouched),),
+        untouched_destinations=(UntouchedDestination("db:5432", untouched),),
         cases=(*RESULT.passed, untested(gap, "isolation", TIMEOUT.site)),
     )
     assert build_scan_report(result).verdict is verdict
