@@ -61,7 +61,7 @@ def run_scan(peer: PeerProcess, *arguments: str, timeout_seconds: float | None =
     assert exit_code in (_EXIT_PASSED, _EXIT_FINDINGS, _EXIT_INCONCLUSIVE), (
         f"exit code {exit_code}\n{log_file.read_text()}"
     )
-    assert report_file.stat().st_size, log_file.read_text()
+    assert b'"result":' in report_file.read_bytes(), log_file.read_text()
     result = msgspec.json.decode(report_file.read_bytes(), type=ReportWithResult).result
     if result.stopped_by is Gap.CALL_GONE:  # A repair may replace the call of a replayed finding.
         assert exit_code == _EXIT_INCONCLUSIVE
