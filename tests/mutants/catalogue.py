@@ -410,7 +410,7 @@ MUTANTS = (
         "peer.membership:PeerReplica.on_peer_message",
         "previous_incarnation",
         "unit/peer/test_peer_membership.py",
-        "is_forgotten = False",
+        "is_unknown_start = False",
     ),
     Mutant(
         "a leader reports what was acknowledged",

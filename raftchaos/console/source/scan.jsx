@@ -39,7 +39,7 @@ const Findings = ({ title, findings }) =>
     </Card>
   );
 
-const renderNeed = ({ need, text }) => (need === "required" ? <strong>{text}</strong> : text);
+const renderCell = ({ criticality, text }) => (criticality === "required" ? <strong>{text}</strong> : text);
 
 const DependencyMatrix = ({ matrix: { dependencies, rows, notes, legend } }) => (
   <Card title="What each request needs">
@@ -49,7 +49,7 @@ const DependencyMatrix = ({ matrix: { dependencies, rows, notes, legend } }) => 
       rows={rows}
       columns={[
         ["Request", (row) => row.request],
-        ...dependencies.map((name, index) => [name, (row) => renderNeed(row.cells[index])]),
+        ...dependencies.map((name, index) => [name, (row) => renderCell(row.cells[index])]),
       ]}
     />
     <p class="soft hint">{[legend, ...notes].join(" ")}</p>

@@ -51,7 +51,7 @@ def task(*runs: RunView, **more: Any) -> TaskView:
         "id": "t",
         "name": "t",
         "description": "",
-        "mode": "parallel",
+        "coordinationMode": "parallel",
         "status": "running",
         "finalStatus": None,
         "verdict": None,

@@ -111,7 +111,7 @@ def task(name: str, probes: tuple[ResolvedProbe, ...] = STEADY_STATE) -> Task:
     """Return a task with two steps of 30 seconds on two nodes."""
     experiment = ResolvedOrchestration(
         name=name,
-        coordination_mode=CoordinationMode.PARALLEL,
+        mode=CoordinationMode.PARALLEL,
         targets=TargetRule(names=("node-1", "node-2")),
         steps=(
             ResolvedStep("slow payments", "latency", FAULTS[:1], 30.0),

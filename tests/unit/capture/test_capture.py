@@ -81,7 +81,7 @@ async def test_all_addresses_of_a_server_share_one_proxy_and_refuse_when_it_stop
         await server.listen("127.0.0.1", port)
         assert await program.call("connect", "127.0.0.1", port) == "proxied"
     assert [dependency.proxy for dependency in capture.dependencies] == [f"localhost:{port}"]
-    assert capture.untouched == ()
+    assert capture.untouched_destinations == ()
 
 
 async def test_a_unix_socket_is_captured_under_any_path(
