@@ -278,7 +278,7 @@ async def _take_project(
         return originals
     await project.check_networks()
     async with watchdog.recording_creation():
-        await project.up(project.services, "--no-start")
+        await project.up(project.services, "--no-start", "--no-build", "--pull=missing")
     containers = [container for container in await project.containers() if container.service in project.services]
     watchdog.record.started = [container.id for container in containers if not container.state.running]
     watchdog.save()

@@ -229,7 +229,7 @@ async def restore(folder: Path, *, is_late: bool = False) -> None:
         record = UndoRecord(record.engine, record.project_label, record.replacement, stopped=record.stopped)
     for remaining_attempts in reversed(range(_ATTEMPTS)):
         try:
-            await _undo(Docker(("--host", record.engine)), record)
+            await _undo(Docker(("--host", record.engine)), record, is_last_attempt=not remaining_attempts)
             break
         except DockerFailed as error:
             if not remaining_attempts:
@@ -242,7 +242,7 @@ async def restore(folder: Path, *, is_late: bool = False) -> None:
     shutil.rmtree(folder, ignore_errors=True)  # A container may have left files there that this user cannot remove.
 
 
-async def _undo(docker: Docker, record: UndoRecord) -> None:
+async def _undo(docker: Docker, record: UndoRecord, *, is_last_attempt: bool) -> None:
     own_label = f"{COMPOSE_PROJECT_LABEL}={record.replacement}"
     replacements = await docker.containers(own_label, COMPOSE_SERVICE_LABEL)
     # A service with a grace period may need it to leave the user's volumes in order.
@@ -252,10 +252,13 @@ async def _undo(docker: Docker, record: UndoRecord) -> None:
     except DockerFailed:  # Containers that have ended must not keep the originals down. They are tried again below.
         if any(container.state.running for container in await docker.containers(own_label, COMPOSE_SERVICE_LABEL)):
             raise
+    will_retry = not is_last_attempt
     try:
         await _undo_project_changes(docker, record)
-    finally:  # The lock and the placeholders were needed until now.
-        await _apply(docker, _REMOVE_CONTAINERS, await docker.labeled("container", own_label))
+        will_retry = False
+    finally:
+        if not will_retry:  # Every attempt needs the lock and the placeholders.
+            await _apply(docker, _REMOVE_CONTAINERS, await docker.labeled("container", own_label))
 
 
 async def _undo_project_changes(docker: Docker, record: UndoRecord) -> None:
