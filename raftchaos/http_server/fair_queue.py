@@ -117,7 +117,8 @@ class SlotPool:
         # Privileged callers have the higher priority. Among equals, so does the caller with fewer slots.
         claimant_is_privileged, _ = claimant
         claimant_priority = claimant_is_privileged, -(slot_counts[claimant] + 1)
-        for on_preempt in eviction_order(self._owners):
+        read_only_first = sorted(eviction_order(self._owners), key=lambda slot: self._owners[slot][0])
+        for on_preempt in read_only_first:
             owner = self._owners[on_preempt]
             owner_is_privileged, _ = owner
             owner_priority = owner_is_privileged, -slot_counts[owner]
@@ -180,11 +181,20 @@ class CpuBudget:
         ):
             if not is_privileged:
                 await self._wait_for_budget()
-            cpu_seconds, result = await asyncio.get_running_loop().run_in_executor(
-                _WORKER_THREAD, _call_with_cpu_time, function, arguments
-            )
-            self.charge(cpu_seconds)
-            return result
+            cpu_seconds = 0.0
+
+            def call() -> T:
+                nonlocal cpu_seconds
+                started_at = time.thread_time()
+                try:
+                    return function(*arguments)
+                finally:
+                    cpu_seconds = time.thread_time() - started_at
+
+            try:
+                return await asyncio.get_running_loop().run_in_executor(_WORKER_THREAD, call)
+            finally:
+                self.charge(cpu_seconds)
 
     async def _wait_for_budget(self) -> None:
         if (excess_seconds := self.charge() - self._burst_seconds) > 0:
@@ -223,12 +233,6 @@ class _MeteredAwaitable(Generic[T]):
             except BaseException as error:  # noqa: BLE001 - it is thrown into the wrapped awaitable
                 resume_value = error
                 resume = self._inner.throw
-
-
-def _call_with_cpu_time(function: Callable[..., T], arguments: tuple[Any, ...]) -> tuple[float, T]:
-    started_at = time.thread_time()
-    result = function(*arguments)
-    return time.thread_time() - started_at, result
 
 
 _WORKER_THREAD: Final = ThreadPoolExecutor(1, "callers")

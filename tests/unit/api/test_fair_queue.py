@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import functools
 import threading
 import time
 
@@ -10,7 +12,7 @@ import aiohttp
 import pytest
 
 from raftchaos import limits
-from raftchaos.http_server.fair_queue import CpuBudget, SingleFlight, eviction_order
+from raftchaos.http_server.fair_queue import CpuBudget, SingleFlight, SlotPool, eviction_order
 from raftchaos.identity.tls import client_context
 from raftchaos.network.http_client import http_session
 from tests.support.api.secured_peer import SecuredPeer, bearer_header
@@ -136,3 +138,19 @@ async def test_single_flight_shares_a_call_among_those_that_wait_before_it_start
         "a call that began before a request is too old for that request"
     )
     assert await single_flight() == 3
+
+
+def test_a_read_only_caller_loses_its_slot_before_a_privileged_one_with_more() -> None:
+    pool = SlotPool()
+    preempted: list[str] = []
+    with contextlib.ExitStack() as stack:
+        for is_privileged, name in [(True, "first"), (True, "first"), (False, "viewer"), (True, "second")]:
+            stack.enter_context(pool.acquire(3, (is_privileged, name), functools.partial(preempted.append, name)))
+    assert preempted == ["viewer"]
+
+
+async def test_a_function_that_raises_is_charged_too() -> None:
+    budget = CpuBudget(cpu_share=1e-9, burst_seconds=1.0)
+    with pytest.raises(ValueError, match="invalid literal"):
+        await budget.run_in_thread((False, "viewer"), int, "no number")
+    assert budget.charge() > 0
