@@ -75,6 +75,7 @@ class ErrorRateDetector:
     def __init__(self, metric: str) -> None:
         self.metric = metric
         self._recent: deque[tuple[float, float]] = deque(maxlen=max(WINDOW_MINUTES))
+        self._recent_times: deque[float] = deque(maxlen=max(WINDOW_MINUTES))
         # These four are exponentially weighted sums.
         self._errors = 0.0
         self._requests = 0.0
@@ -87,6 +88,7 @@ class ErrorRateDetector:
         if requests <= 0:
             return None
         self._recent.append((errors, requests))
+        self._recent_times.append(time)
         # During the warm-up there are too few requests to estimate the usual rate.
         usual_rate = self.usual_rate() if self._minutes >= WARMUP_MINUTES else MIN_USUAL_RATE
         windows = [self._test_window(minutes, usual_rate) for minutes in WINDOW_MINUTES if minutes <= len(self._recent)]
@@ -137,7 +139,7 @@ class ErrorRateDetector:
             "probability": window.p_value,
         }
         severity = max(0.0, (rate - usual_rate) / (1 - usual_rate)) ** 0.5
-        since = time - (window.minutes - 1) * MINUTE
+        since = self._recent_times[-window.minutes]
         return Signal(AnomalyType.HIGH_ERROR_RATE, self.metric, time + MINUTE, severity, evidence, since=since)
 
     def _learn(self, errors: float, requests: float, *, is_normal: bool) -> None:

@@ -270,3 +270,10 @@ def test_services_may_come_late_and_have_gaps() -> None:
     for step in range(80):
         values = {"a": float(step % 3)} if step < 40 else {"a": math.nan, "b": float(step % 5)}
         assert detector.update(10.0 * step, values) is None
+
+
+def test_the_onset_of_errors_allows_for_minutes_without_requests() -> None:
+    detector = ErrorRateDetector("error_ratio")
+    signals = [detector.update(600.0 * number, errors=1, requests=1) for number in range(1, 6)]
+    assert signals[-1] is not None
+    assert signals[-1].since == 600.0
