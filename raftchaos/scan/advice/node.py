@@ -41,6 +41,7 @@ ADVICE: Final = (
         text="In node-postgres, set both timeouts, and call `client.release(true)` after an error. "
         f"{_CLOSING_ROLLS_BACK}",
         code=snippet(
+            'const pg = require("pg");',
             _PG_TIMEOUTS,
             _PG_POOL,
             """
@@ -82,6 +83,10 @@ ADVICE: Final = (
         text="In Drizzle, set both timeouts of the driver, check out the connection for a transaction yourself, "
         f"and close it after an error. {_CLOSING_ROLLS_BACK}",
         code=snippet(
+            """
+            const { drizzle } = require("drizzle-orm/node-postgres");
+            const pg = require("pg");
+            """,
             _PG_TIMEOUTS,
             _PG_POOL,
             """
@@ -107,6 +112,7 @@ ADVICE: Final = (
         text="In Knex, set both timeouts of the driver, check out the connection for a transaction yourself, and "
         f"close it after an error. {_CLOSING_ROLLS_BACK}",
         code=snippet(
+            'const Knex = require("knex");',
             _PG_TIMEOUTS,
             """
             const knex = Knex({
@@ -151,6 +157,7 @@ ADVICE: Final = (
         text="In TypeORM, set both timeouts of the driver, check out the connection for a transaction yourself, "
         f"and close it after an error. {_CLOSING_ROLLS_BACK}",
         code=snippet(
+            'const { DataSource } = require("typeorm");',
             _PG_TIMEOUTS,
             """
             const source = new DataSource({ type: "postgres", url: DATABASE_URL, extra: timeouts });
@@ -178,6 +185,7 @@ ADVICE: Final = (
         text="In pg-promise, set both timeouts of the driver, check out the connection for a transaction yourself, "
         f"and close it after an error. {_CLOSING_ROLLS_BACK}",
         code=snippet(
+            'const pgp = require("pg-promise")();',
             _PG_TIMEOUTS,
             """
             const database = pgp({ ...DATABASE, ...timeouts });
@@ -201,6 +209,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT,),
         text="In Sequelize, pass both timeouts of the driver in `dialectOptions`, and set `pool.acquire`.",
         code=snippet(
+            'const { Sequelize } = require("sequelize");',
             _PG_TIMEOUTS,
             """
             const sequelize = new Sequelize(DATABASE_URL, {
@@ -234,6 +243,7 @@ ADVICE: Final = (
         text="In mysql2, set `connectTimeout`, pass `timeout` with every statement including BEGIN and COMMIT, and "
         "destroy the connection after an error.",
         code=snippet(
+            'const mysql = require("mysql2/promise");',
             """
             const pool = mysql.createPool({ ...MYSQL_SETTINGS, connectTimeout: TIMEOUT_MS });
 
@@ -251,7 +261,7 @@ ADVICE: Final = (
                 throw error;
               }
             }
-            """
+            """,
         ),
     ),
     Advice(
@@ -261,8 +271,9 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT, Problem.DUPLICATE_WRITE, Problem.LATE_WRITE, Problem.FAILOVER),
         text="In ioredis, set both timeouts together with `maxRetriesPerRequest: 0` and `enableOfflineQueue: "
         "false`, or a command that has failed is sent after reconnecting. Commands then fail until the "
-        "`ready` event. `reconnectOnError` leaves a replica.",
+        "`ready` event. `reconnectOnError` reconnects when the server has become read-only.",
         code=snippet(
+            'const Redis = require("ioredis");',
             """
             const redis = new Redis(REDIS_URL, {
               commandTimeout: TIMEOUT_MS,
@@ -271,9 +282,9 @@ ADVICE: Final = (
               enableOfflineQueue: false,
               reconnectOnError: (error) => error.message.startsWith("READONLY"),
             });
-            // Await this before the first command.
+            // Await this once before you listen. In a handler, it would wait as long as Redis is down.
             const ready = new Promise((resolve) => redis.once("ready", resolve));
-            """
+            """,
         ),
     ),
     Advice(
@@ -283,11 +294,12 @@ ADVICE: Final = (
         problems=(Problem.LOST_GUARD,),
         text="In ioredis, `retryStrategy: () => null` keeps a client from reconnecting.",
         code=snippet(
+            'const Redis = require("ioredis");',
             """
             function connectForTransaction() {
               return new Redis(REDIS_URL, { commandTimeout: TIMEOUT_MS, retryStrategy: () => null });
             }
-            """
+            """,
         ),
     ),
     Advice(
@@ -298,6 +310,7 @@ ADVICE: Final = (
         text="In node-redis, `commandOptions.timeout` covers only the wait to be sent. Give each command a "
         "deadline, and replace the connection when it expires.",
         code=snippet(
+            'const { createClient } = require("redis");',
             """
             function connect() {
               const client = createClient({ url: REDIS_URL });
@@ -319,7 +332,7 @@ ADVICE: Final = (
                 clearTimeout(timer);
               }
             }
-            """
+            """,
         ),
     ),
     Advice(
@@ -329,9 +342,10 @@ ADVICE: Final = (
         problems=(Problem.UNHANDLED_ERROR_EVENT,),
         text="In node-redis, every client needs an `error` listener.",
         code=snippet(
+            'const { createClient } = require("redis");',
             """
             const redis = createClient({ url: REDIS_URL }).on("error", console.error);
-            """
+            """,
         ),
     ),
     Advice(
@@ -342,11 +356,15 @@ ADVICE: Final = (
         text="Keyv, also under cache-manager, hides failed writes unless both it and its adapter have `throwOnErrors`.",
         code=snippet(
             """
+            const KeyvRedis = require("@keyv/redis").default;
+            const { Keyv } = require("keyv");
+            """,
+            """
             function createKeyv(connection) {
               const store = new KeyvRedis(connection, { throwOnErrors: true, connectionTimeout: TIMEOUT_MS });
               return new Keyv({ store, throwOnErrors: true });
             }
-            """
+            """,
         ),
     ),
     Advice(
@@ -370,9 +388,10 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT,),
         text="In axios, set `timeout`: it has no default.",
         code=snippet(
+            'const axios = require("axios");',
             """
             const client = axios.create({ timeout: TIMEOUT_MS });
-            """
+            """,
         ),
     ),
 )

@@ -69,8 +69,8 @@ _PYMYSQL_TIMEOUTS: Final = """
 """
 _REDIS_PY_TEXT: Final = (
     "In redis-py, set both socket timeouts and `retry=Retry(NoBackoff(), 0)`, since each retry waits "
-    "again and can repeat a write. `retry_on_error` then only closes the connection. With WATCH, "
-    "`transaction()` still retries without limit, and repeats a change whose reply was lost."
+    "again and can repeat a write. `retry_on_error` closes a connection whose server has become read-only. "
+    "With WATCH, `transaction()` still retries without limit, and repeats a change whose reply was lost."
 )
 
 ADVICE: Final = (

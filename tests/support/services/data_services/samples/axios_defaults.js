@@ -1,8 +1,8 @@
 // axios with its defaults.
-const axios = require("axios");
 const { CHARGES_URL, TIMEOUT_MS, serve } = require("./serving");
 
 // begin weak
+const axios = require("axios");
 const client = axios.create();
 // end weak
 

@@ -1,9 +1,9 @@
 // Drizzle with only a query timeout.
-const { drizzle } = require("drizzle-orm/node-postgres");
-const pg = require("pg");
 const { DATABASE, TIMEOUT_MS, TRANSFER, serve } = require("./serving");
 
 // begin weak
+const { drizzle } = require("drizzle-orm/node-postgres");
+const pg = require("pg");
 const pool = new pg.Pool({ ...DATABASE, query_timeout: TIMEOUT_MS });
 pool.on("error", console.error);
 pool.on("connect", (client) => client.on("error", console.error));

@@ -1,9 +1,9 @@
 // ioredis with timeouts, after which it still sends the command.
 const { randomUUID } = require("node:crypto");
-const Redis = require("ioredis");
 const { REDIS_URL, TIMEOUT_MS, redisClient, serve } = require("./serving");
 
 // begin weak
+const Redis = require("ioredis");
 const redis = redisClient({});
 // end weak
 

@@ -1,8 +1,8 @@
 // ioredis with its defaults.
-const Redis = require("ioredis");
 const { REDIS_URL, TIMEOUT_MS, serve } = require("./serving");
 
 // begin weak
+const Redis = require("ioredis");
 const redis = new Redis(REDIS_URL);
 // end weak
 

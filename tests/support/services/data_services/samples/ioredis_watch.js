@@ -1,8 +1,8 @@
 // ioredis, which drops a WATCH when it reconnects.
-const Redis = require("ioredis");
 const { REDIS_URL, TIMEOUT_MS, redisClient, serve } = require("./serving");
 
 // begin weak
+const Redis = require("ioredis");
 const connectForTransaction = () => redisClient({});
 // end weak
 

@@ -1,11 +1,11 @@
 // Keyv, alone or under cache-manager, which reports a refused write as done.
 const { randomUUID } = require("node:crypto");
-const KeyvRedis = require("@keyv/redis").default;
 const { createCache } = require("cache-manager");
-const { Keyv } = require("keyv");
 const { BACKOFF_MS, REDIS_URL, TIMEOUT_MS, log, readName, rename, serve } = require("./serving");
 
 // begin weak
+const KeyvRedis = require("@keyv/redis").default;
+const { Keyv } = require("keyv");
 function createKeyv(connection) {
   return new Keyv({ store: new KeyvRedis(connection, { connectionTimeout: TIMEOUT_MS }) });
 }

@@ -1,8 +1,8 @@
 // Knex with only a query timeout.
-const Knex = require("knex");
 const { DATABASE, TIMEOUT_MS, TRANSFER, serve } = require("./serving");
 
 // begin weak
+const Knex = require("knex");
 const knex = Knex({ client: "pg", connection: { ...DATABASE, query_timeout: TIMEOUT_MS } });
 
 async function transaction(work) {

@@ -1,8 +1,8 @@
 // The pool of mysql2 with its defaults.
-const mysql = require("mysql2/promise");
 const { MYSQL_SETTINGS, TIMEOUT_MS, TRANSFER, serve } = require("./serving");
 
 // begin weak
+const mysql = require("mysql2/promise");
 const pool = mysql.createPool(MYSQL_SETTINGS);
 
 async function transaction(work) {

@@ -1,8 +1,8 @@
 // node-redis with its defaults.
-const { createClient } = require("redis");
 const { REDIS_URL, TIMEOUT_MS, serve } = require("./serving");
 
 // begin weak
+const { createClient } = require("redis");
 const client = createClient({ url: REDIS_URL }).on("error", console.error);
 client.connect();
 const withRedis = (work) => work(client);

@@ -1,8 +1,8 @@
 // node-redis without a listener for errors.
-const { createClient } = require("redis");
 const { REDIS_URL, serve } = require("./serving");
 
 // begin weak
+const { createClient } = require("redis");
 const redis = createClient({ url: REDIS_URL });
 // end weak
 

@@ -1,8 +1,8 @@
 // node-postgres without a ROLLBACK after an error.
-const pg = require("pg");
 const { DATABASE, TIMEOUT_MS, TRANSFER, serve } = require("./serving");
 
 // begin weak
+const pg = require("pg");
 const pool = new pg.Pool({ ...DATABASE, query_timeout: TIMEOUT_MS });
 pool.on("error", console.error);
 pool.on("connect", (client) => client.on("error", console.error));

@@ -1,8 +1,8 @@
 // pg-promise with only a query timeout.
-const pgp = require("pg-promise")();
 const { DATABASE, TIMEOUT_MS, TRANSFER, serve } = require("./serving");
 
 // begin weak
+const pgp = require("pg-promise")();
 const database = pgp({ ...DATABASE, query_timeout: TIMEOUT_MS });
 
 async function transaction(work) {

@@ -1,8 +1,8 @@
 // Sequelize with its defaults.
-const { Sequelize } = require("sequelize");
 const { DATABASE_URL, TIMEOUT_MS, TRANSFER, serve } = require("./serving");
 
 // begin weak
+const { Sequelize } = require("sequelize");
 const sequelize = new Sequelize(DATABASE_URL);
 // end weak
 

@@ -1,8 +1,8 @@
 // TypeORM with only a query timeout.
-const { DataSource } = require("typeorm");
 const { DATABASE_URL, TIMEOUT_MS, TRANSFER, serve } = require("./serving");
 
 // begin weak
+const { DataSource } = require("typeorm");
 const source = new DataSource({ type: "postgres", url: DATABASE_URL, extra: { query_timeout: TIMEOUT_MS } });
 
 async function transaction(work) {
