@@ -19,7 +19,7 @@ from raftchaos.scan.settings import ScanSettings
 
 _MAY_RESUME_LATER: Final = NotTested(
     "may_resume_later",
-    "the restarted service looked at the data, but did not finish the work yet. If it waits for a lease to end, "
+    "the service used the data again, but not in a way that shows the work finished. If it waits for a lease to end, "
     "shorten that, or raise `--timeout`",
 )
 

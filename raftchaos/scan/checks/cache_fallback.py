@@ -84,8 +84,8 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     source = without_backticks(evidence.source)
     return Description(
         title=f"No fallback for the cache {name}",
-        text=f"With {name} down, {request_label(finding.site.request)} {describe_outcome(evidence.outcome)}. "
-        f"After a cache miss, it reads from {source} and succeeds.",
+        text=f"When the scan forced a cache miss, {request_label(finding.site.request)} read from {source} and "
+        f"succeeded. But with {name} down, it {describe_outcome(evidence.outcome)}.",
         fix=f"Treat an error of {name} as a miss, and ignore a failure to store the value, provided that {source} "
         "can bear the load.",
     )

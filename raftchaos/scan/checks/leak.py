@@ -30,7 +30,8 @@ _MIN_LEAKED_CONNECTIONS: Final = 32
 _DATA_KINDS: Final = (CallKind.READ, CallKind.WRITE, CallKind.UNKNOWN)
 _CARRIES_NO_DATA: Final = NotApplicable("carries_no_data", "the check fails the calls that read or write")
 TOO_FEW_FAILURES: Final = NotTested(
-    "too_few_failures", "the request is too slow, or its rate is limited, so too few calls failed to empty a large pool"
+    "too_few_failures",
+    "the request fails too slowly, or its rate is limited, so too few calls failed to empty a large pool",
 )
 
 
@@ -92,7 +93,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     else:
         title = f"Repeated errors of {name} exhaust the service"
         failure = f"did without {name}" if evidence.outcome.is_good else describe_outcome(evidence.outcome)
-        symptom = f"{request} still {failure} when {name} had worked for {format_duration(evidence.waited_seconds)}"
+        symptom = f"{request} still {failure}, {format_duration(evidence.waited_seconds)} after {name} had recovered"
     return Description(
         title=title,
         text=f"After {count_of(evidence.failed_calls, 'failure')} of {finding.site.call} at {name}, {symptom}.",
