@@ -125,4 +125,6 @@ def test_every_report_has_the_code(form) -> None:
     findings = with_advice([TIMEOUT], [Dependency(TIMEOUT.dependency, "http", "axios/1")])
     case = Case(TIMEOUT.check, TIMEOUT.site, CaseStatus.FINDING, ("hold",), (TIMEOUT.fingerprint,))
     result = replace(RESULT, findings=tuple(findings), cases=(case,))
-    assert CATALOG["axios"].code in html.unescape(form.render(with_result(build_scan_report(result), result)))
+    text = html.unescape(form.render(with_result(build_scan_report(result), result)))
+    for line in CATALOG["axios"].code.splitlines():
+        assert line in text.replace('\\"', '"')  # JSON escapes quotation marks.
