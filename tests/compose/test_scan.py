@@ -67,7 +67,9 @@ def test_a_built_image_is_scanned_and_replayed_without_linux(shop: ScriptedShop)
     assert "opensesame" not in str(project.report())
     assert "SIGUSR1" in str(findings["shutdown"])
     replay = f"--replay={findings['timeout'].replay}"
-    project.scan(*shop.scan_options, replay, codes=(1,))
+    with (project.folder / "shop.py").open("a") as source:
+        source.write("# A change that the image lacks.\n")
+    assert "docker compose build shop" in project.run(RAFTCHAOS, "scan", *shop.scan_options, replay, codes=(1,))
     shop.write(environment={"TIMEOUT": "0.5"})
     project.scan(*shop.scan_options, replay, codes=(0,))
 

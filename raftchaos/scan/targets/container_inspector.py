@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path, PurePosixPath
@@ -12,6 +13,8 @@ from raftchaos.model.api.finding_details import SourceLine
 from raftchaos.scan.evidence.stacks import Frame, Origin, Stack
 from raftchaos.scan.targets.compose_service import ComposeService
 from raftchaos.scan.targets.process_inspector import HookFolder, command_words, hook_variables, shown_path
+
+log = logging.getLogger(__name__)
 
 _HOOKS_IN_CONTAINER: Final = Path("/.raftchaos")
 
@@ -66,9 +69,29 @@ class ContainerInspector:
         docker = self._capture.project.engine.docker
         for file in self._seen_files - self._sources.keys():
             self._sources[file] = await docker.read_file(self._capture.copy.settings.id, file)
+            self._warn_if_outdated(file)
+
+    def _warn_if_outdated(self, file: str) -> None:
+        """Warn if the user has changed a file since the image was built, as they do before they replay a finding."""
+        project = self._capture.project
+        path = self._absolute_path(file)
+        if "build" not in project.definition or self._sources[file] is None or self._mounted_file(path):
+            return
+        if not path.is_relative_to(self._absolute_path(".")):  # An installed package may use the same file name.
+            return
+        local_versions = set(map(_read, self._files_in_build_context(path))) - {None}
+        if local_versions and self._sources[file] not in local_versions:
+            log.warning(
+                "%s in the image differs from your file. To scan your changes, run `docker compose build %s`.",
+                path,
+                project.options.service,
+            )
+
+    def _absolute_path(self, file: str) -> PurePosixPath:
+        return PurePosixPath("/", self._capture.copy.settings.config.working_dir, file)
 
     def source_line(self, frame: Frame) -> SourceLine | None:
-        path = PurePosixPath("/", self._capture.copy.settings.config.working_dir, frame.file)
+        path = self._absolute_path(frame.file)
         content = self._sources.get(frame.file)
         local_file = self._mounted_file(path)
         if content is not None:
