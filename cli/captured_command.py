@@ -57,6 +57,7 @@ async def run_compose_service(
     async def run() -> int:
         capture = ComposeCapture(client, await Project.load(options), hosts, ca_files, _print_event)
         async with capture.running(checks_health=True):
+            note(f"Starting {options.service}. Each dependency gets a proxy at its first connection. Ctrl-C ends this.")
             return await capture.serve()
 
     return await cancel_on_signal(run())

@@ -59,7 +59,7 @@ _GAPS: Final = {
     Gap.SIMILAR_FINDING: "it was skipped to save time, because a similar trial has a finding",
     Gap.SHARED_CALL: "the call carries no data, and was tried in two similar requests instead. Scan a request alone "
     "to try all of its calls",
-    Gap.ENOUGH_LOAD: "only a few calls to each dependency are made to fail many times. Scan a request alone",
+    Gap.ENOUGH_LOAD: "other calls have used up the time for repeated failures. If you scan many requests, try fewer",
     Gap.SERVICE_DOWN: "the service was down, and could not be restarted",
     Gap.SERVICE_EXITED: "the service exited instead of responding. Fix that first",
     Gap.REQUEST_REJECTED: "the service began to reject a request with a 4xx status. Check whether its token has "
