@@ -250,9 +250,16 @@ class LoggedCommand(LoggedProgram):
     @contextlib.asynccontextmanager
     async def frozen(self) -> AsyncIterator[None]:
         """Suspend the command and its descendants within a block, except for those that belong to another user."""
+        earlier_pids = set(psutil.pids())
         processes = self.processes()
         try:
             _signal_all(processes, SIGSTOP)
+            # A worker may fork for each job, and listing the processes takes long enough for that.
+            for pid in sorted(set(psutil.pids()) - earlier_pids):
+                with contextlib.suppress(psutil.NoSuchProcess, psutil.AccessDenied):
+                    if (new_process := psutil.Process(pid)).parent() in processes:
+                        processes.append(new_process)
+                        new_process.suspend()
             yield
         finally:
             _signal_all(processes, SIGCONT)
