@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import random
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -57,6 +57,8 @@ _TEST_JOBS: Final = 3
 """The number of jobs that test whether the worker still works. The first may be handed to a connection that is dead."""
 _MAX_RESTARTS: Final = 3
 _SIGNAL_ROUNDS: Final = 2
+_EXTRA_SIGNAL_ROUNDS: Final = 3
+"""On a busy machine, a short phase is hard to hit, and a worker may still leave it before the signal arrives."""
 _MAX_FREEZES: Final = 100
 """How often a worker is frozen in search of the middle of a job. About one attempt in three finds it."""
 
@@ -183,9 +185,9 @@ class WorkerTrialRunner:
             case WorkerFault.STOP | WorkerFault.KILL:
                 phases = await self._observe_job_phases()
                 self._missed_phases = set(phases)
-                end_worker = partial(self._end_during_job, trial.fault)
-                endings = [partial(end_worker, phase) for phase in phases] or [partial(end_worker, None)]
-                return await self._interrupt_while_working(endings * _SIGNAL_ROUNDS)
+                return await self._interrupt_while_working(
+                    partial(self._end_during_job, trial.fault, phase) for phase in self._phases_to_interrupt(phases)
+                )
             case WorkerFault.LOST_REPLY:
                 return await self._interrupt_while_working(
                     [partial(self._lose_first_replies, trial), partial(self._lose_replies, trial)]
@@ -227,11 +229,11 @@ class WorkerTrialRunner:
         """Submit a job without insisting: the fault may be in the producer's way, and must still end on time."""
         await self._worker.jobs.submit(_JOB_INTERVAL_SECONDS)
 
-    async def _interrupt_while_working(self, interruptions: Sequence[Callable[[], Awaitable[int]]]) -> int:
+    async def _interrupt_while_working(self, interruptions: Iterable[Callable[[], Awaitable[int]]]) -> int:
         """Carry out the interruptions, and make the worker busy between them. Return how many took effect."""
-        effect_count = await interruptions[0]()
-        for interrupt in interruptions[1:]:
-            if not await self._enqueue_backlog(self._speed.backlog):
+        effect_count = 0
+        for index, interrupt in enumerate(interruptions):
+            if index > 0 and not await self._enqueue_backlog(self._speed.backlog):
                 self._was_overdue = True
                 break
             effect_count += await interrupt()
@@ -257,6 +259,15 @@ class WorkerTrialRunner:
         await worker.wait_until(lambda: worker.open_count(self._first_number) <= waiting_count)
         calls = self._tracer.calls_since(started_at)
         return worker_trials.find_job_phases(calls, is_throttled=self._throttle_seconds > 0)
+
+    def _phases_to_interrupt(self, phases: Sequence[JobPhase]) -> Iterator[JobPhase | None]:
+        """Yield the phase for each signal, or None if none is known. Those that all signals have missed come again."""
+        for _ in range(_SIGNAL_ROUNDS):
+            yield from phases
+            if not phases:
+                yield None
+        for _ in range(_EXTRA_SIGNAL_ROUNDS):
+            yield from tuple(self._missed_phases)
 
     async def _end_during_job(self, fault: WorkerFault, phase: JobPhase | None) -> int:
         """Stop or kill the worker, and start it again. Even if that misses the jobs, it can reveal a weakness."""
