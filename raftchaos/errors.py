@@ -4,8 +4,6 @@ Every error that a user can encounter is a subclass of `RaftchaosError`. Its `Er
 status, an exit code for the command line, a hint on what to do next, and whether the error is *definite*. A definite
 error guarantees that the operation did not happen. After any other error the outcome is unknown, and the caller retries
 with the same request id.
-
-A *halt* is an emergency stop of all faults.
 """
 
 from __future__ import annotations

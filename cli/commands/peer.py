@@ -1,7 +1,4 @@
-"""`raftchaos peer`: run a peer on this machine.
-
-A *peer* is a raftchaos server: it takes part in the cluster, runs proxies, and injects faults.
-"""
+"""`raftchaos peer`: run a peer on this machine."""
 
 from __future__ import annotations
 

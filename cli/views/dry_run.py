@@ -1,7 +1,4 @@
-"""The output of `--dry-run`: where an experiment would inject its faults, and whether it would be accepted.
-
-A *load* is traffic that raftchaos itself sends to the service.
-"""
+"""The output of `--dry-run`: where an experiment would inject its faults, and whether it would be accepted."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
 """The formatting of tasks: their steps, runs, probe results and verdicts.
 
-A *probe* is a repeated health check of the service. The *coverage* of a fault counts the requests, bytes or other units
-that it affected or left alone.
+The *coverage* of a fault counts the requests, bytes or other units that it affected or left alone.
 
 A *part* is a line of markup or a table. A function that returns parts returns an empty list if it has nothing to show.
 """

@@ -1,6 +1,5 @@
 """Collects the timing data from which the leader learns which dependencies the probes and loads of a task use.
 
-A *probe* is a repeated check of a service, and a *load* is a stream of requests that raftchaos sends to it.
 `raftchaos.core.stats.call_log` defines the data, and `raftchaos.core.evaluation.reach` uses it.
 
 Collection begins with the last idle seconds before a task, which show the service's background traffic. It stops when a

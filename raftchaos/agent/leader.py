@@ -1,7 +1,6 @@
 """The duties of the Raft leader: renewing leases, marking silent nodes as failed, and running the planner.
 
-An *incarnation* is a number that changes whenever a peer restarts. A *lease* is a node's time-limited permission to
-keep faults active.
+An *incarnation* is a number that changes whenever a peer restarts.
 
 The *planner* computes the commands that advance the tasks. It consults the *evaluator*, which assesses the *samples*:
 the results of the service checks that the nodes perform.

@@ -1,7 +1,6 @@
 """Renews this node's lease by pinging the leader, and notifies listeners of renewals and expiry.
 
-A *lease* is a time-limited permission from the leader to keep faults active. An *epoch* identifies one uninterrupted
-lease.
+An *epoch* identifies one uninterrupted lease.
 
 An *incarnation* is a number that changes whenever a peer restarts.
 """

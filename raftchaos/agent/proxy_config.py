@@ -1,7 +1,6 @@
 """The stored configuration of a proxy, its validation, and the creation of its listening socket.
 
-The *upstream* is the service to which a proxy forwards connections. A *clustered* upstream, such as Kafka, has several
-servers and needs one extra proxy for each.
+A *clustered* upstream, such as Kafka, has several servers and needs one extra proxy for each.
 """
 
 from __future__ import annotations

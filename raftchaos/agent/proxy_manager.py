@@ -7,9 +7,8 @@ The main process owns each socket and passes a copy to the proxy process, so tha
 connections but keeps the port. If the main process restarts while the proxy process keeps running, the main process
 *inherits* the sockets from the proxy process.
 
-The *upstream* is the service to which a proxy forwards connections. In this module, a *cluster* is an upstream with
-several servers, such as Kafka. A cluster has one *primary proxy*, to which clients connect first, and one *server
-proxy* for each server.
+In this module, a *cluster* is an upstream with several servers, such as Kafka. A cluster has one *primary proxy*, to
+which clients connect first, and one *server proxy* for each server.
 
 `ProxyUsageTracker` finds the proxies that have had traffic recently. The node registry lists those proxies, so that
 other peers know which traffic a failure of this node would interrupt.

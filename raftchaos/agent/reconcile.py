@@ -7,8 +7,7 @@ counters of what its faults affected, such as requests.
 Faults may be active only while the node holds a *lease*, a time-limited permission from the leader. An *epoch*
 identifies one uninterrupted lease. A grant is valid only during the epoch in which the node first saw it.
 
-An *incarnation* is the period from one start of the peer to its exit. A *halt* is an emergency stop. The *undo journal*
-is the file that records how to revert each fault.
+An *incarnation* is the period from one start of the peer to its exit.
 
 `reconcile` is a pure function from a `View` to a `Decision`. Its caller, the agent, carries out the actions of the
 decision. The rules for runs have been verified with a model checker, and each rule is implemented exactly once in this

@@ -1,9 +1,7 @@
 """Collects samples on this node while tasks run, and delivers them reliably to the leader.
 
-A *probe* is a repeated check of a service, and a *sample* holds the results of one short interval. A *load* is a stream
-of requests that raftchaos sends at a constant rate. A *write audit* checks that the writes that the service confirmed
-to a load can still be read after the faults. An *assertion* is a condition that a task must meet in addition to its
-probes.
+A *write audit* checks that the writes that the service confirmed to a load can still be read after the faults. An
+*assertion* is a condition that a task must meet in addition to its probes.
 
 `SampleReporter` starts the probes and loads that are assigned to this node. It also samples the traffic of the node's
 proxies, which report their statistics in one-second *traffic buckets*. `AssertionSampler` adds the samples that

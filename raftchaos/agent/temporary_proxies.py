@@ -4,9 +4,8 @@ A temporary proxy is never stored. It belongs to an *owner*, an API client that 
 renewing that lease. A proxy whose lease has ended is an *orphan*. An orphan is removed once no experiment uses it.
 Until then, a new owner that asks for the same upstream adopts it, so that restarting a program does not end its faults.
 
-The *upstream* is the server to which a proxy forwards. A proxy for a TCP upstream listens on the IPv4 and IPv6 loopback
-addresses. A proxy for a Unix socket listens only in a directory that is private to the peer's OS user: the server sees
-that user's credentials, so no other user may connect.
+A proxy for a TCP upstream listens on the IPv4 and IPv6 loopback addresses. A proxy for a Unix socket listens only in a
+directory that is private to the peer's OS user: the server sees that user's credentials, so no other user may connect.
 """
 
 from __future__ import annotations

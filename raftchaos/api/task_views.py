@@ -1,7 +1,5 @@
 """Conversion of tasks from the replicated state into the views that the API returns.
 
-A *probe* is a repeated check of the service's health.
-
 The state holds an unfinished task in full (`Task`), but only a summary of a finished one (`FinishedTask`). Both types
 can be converted to a `TaskRow`, for lists, or to a `TaskView`, which adds the steps and runs. A summary has a size
 limit. Its field `omitted_details` lists the details that were dropped to meet the limit. The API calls this field

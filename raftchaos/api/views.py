@@ -1,7 +1,6 @@
 """Conversion of the peer's state into the response types of `raftchaos.model.api`, without side effects.
 
-A run is *live* while its faults may be active. A *halt* is an emergency stop. An *observer* is a node that receives the
-Raft log but does not vote.
+A run is *live* while its faults may be active. An *observer* is a node that receives the Raft log but does not vote.
 """
 
 from __future__ import annotations

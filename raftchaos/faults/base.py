@@ -1,7 +1,7 @@
 """The interface that every fault type implements.
 
-A fault injects and reverts itself on one *target*, such as a process or a proxy. An *injection* is one fault of a run
-on one target. The *effect* of an injection is a set of counters that record what it did.
+A fault injects and reverts itself on one *target*, such as a process or a proxy. The *effect* of an injection is a set
+of counters that record what it did.
 
 A fault may stay active only until the node's *lease* ends. The end of the lease is a deadline in seconds of
 CLOCK_BOOTTIME, and the cluster keeps extending it. The *executor* (`raftchaos.faults.runtime.executor`) handles leases,

@@ -2,8 +2,6 @@
 
 The results are condensed versions of the API's responses, because an assistant's context window is limited. Times are
 in seconds. Field names are part of the tools' output, so they must stay stable.
-
-A *halt* is an emergency stop of all faults.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Copies of an experiment and its parts with all secrets redacted, for API responses and reports.
 
-`raftchaos.model.schema.secrets` defines how a field is declared secret. A *load* is a stream of requests that raftchaos
-itself sends.
+`raftchaos.model.schema.secrets` defines how a field is declared secret.
 """
 
 from __future__ import annotations

@@ -1,9 +1,6 @@
 """Feeds proxy traffic, cluster events and active faults to the analyst process and to the health score.
 
-The *analyst* is the child process that records metrics and detects anomalies. Traffic arrives in *traffic buckets*,
-each of which holds the serialized statistics of one second.
-
-A *load* is a stream of requests that raftchaos sends to a service.
+Traffic arrives in *traffic buckets*, each of which holds the serialized statistics of one second.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The backend of the HTTP API: a facade that delegates each operation to a component of the peer.
 
-The cluster state records each peer as a node. A *halt* is an emergency stop. The *analyst* is the child process that
-records metrics and detects anomalies.
+The cluster state records each peer as a node.
 """
 
 from __future__ import annotations

@@ -1,10 +1,8 @@
 """Builds the components that affect other programs: the proxies, the fault executor, and the reaper.
 
-A peer's proxies run in a child process, the *proxy process*. The *reaper* is the watchdog process that reverts all
-faults if the peer's main process dies.
+A peer's proxies run in a child process, the *proxy process*.
 
-The *lease* is the peer's time-limited permission to keep faults active. Lease renewals are forwarded to the proxy
-process, which enforces the lease's expiry by itself.
+Lease renewals are forwarded to the proxy process, which enforces the lease's expiry by itself.
 
 The *agent* decides which faults should be active on this peer. *Toxics* are proxy faults that clients create through
 the toxiproxy-compatible API.

@@ -6,8 +6,6 @@ used only for metrics:
 - A *mismatch* is a fault on which the machine and the journal disagree.
 - An *orphan* is a fault that is active although it should not be. Either it has no journal record, or it belongs to a
   task and this node has no lease.
-
-The *lease* is a time-limited permission to keep faults active, which the cluster's leader grants to each node.
 """
 
 from __future__ import annotations

@@ -1,12 +1,8 @@
 """Creates all components of a peer, connects them, and starts and stops them in the right order.
 
-The *reaper* is the watchdog process that reverts all faults if the main process dies. The *analyst* is the child
-process that records metrics and detects anomalies.
-
 The *agent* decides which faults should be active on this peer. It may keep them active only while the peer holds a
 *lease*, a time-limited permission from the leader. The *data plane* groups the proxies, the fault executor and the
-reaper. *Toxics* are faults that were created through the toxiproxy-compatible API. A *load* is a stream of requests
-that raftchaos sends to a service, and a *halt* is an emergency stop.
+reaper. *Toxics* are faults that were created through the toxiproxy-compatible API.
 """
 
 from __future__ import annotations

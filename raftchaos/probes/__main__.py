@@ -1,7 +1,6 @@
 """The entry point of the child process that runs probes or sends loads. Only raftchaos's main process starts it.
 
-A *probe* is a repeated check of a service, and a *load* is a stream of requests at a constant rate. The child process
-handles untrusted input, so it runs in a sandbox (`raftchaos.subprocesses.sandbox`).
+The child process handles untrusted input, so it runs in a sandbox (`raftchaos.subprocesses.sandbox`).
 
 Before entering the sandbox, the child process forks helpers for the operations that the sandbox forbids. The privileged
 helper has the rights of the OS user that runs raftchaos. The unprivileged helper has only the rights that every user

@@ -1,7 +1,5 @@
 """The TCP and HTTP client that probes and loads use to reach a service.
 
-A *probe* is a repeated check of a service, and a *load* is a stream of requests at a constant rate.
-
 Each client has its own worker for DNS lookups, so a lookup that hangs delays no other probe. All sockets come from a
 `ProbeAccess`, which enforces the *address policy*: the rules about which addresses raftchaos may connect to. Errors are
 divided into failures of the service (`ServiceUnreachableError`) and problems of this machine (`ProbeUnavailableError`).

@@ -1,9 +1,7 @@
 """Supervises the child processes that run probes and send loads. This module runs in the main process.
 
-A *probe* is a repeated check of a service. A *load* is a stream of requests at a constant rate, and its *write audit*
-checks that confirmed writes can be read back. A *traffic bucket* holds a load's statistics for one second. Each probe
-and each load is identified by a *key*. Loads are sent only while this node holds a *lease*, a time-limited permission
-from the cluster's leader.
+A *traffic bucket* holds a load's statistics for one second. Each probe and each load is identified by a *key*. Loads
+are sent only while this node holds a *lease*, a time-limited permission from the cluster's leader.
 
 A child process is started when there is work for it, and is replaced if it dies. An *assignment* is a message that
 lists all current work of a child process.

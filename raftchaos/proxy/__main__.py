@@ -3,8 +3,8 @@
 The node's main process starts the data plane as `python -m raftchaos.proxy` and sends it requests through a control
 socket. Users do not start it themselves.
 
-The *reaper* is a watchdog process that reverts all faults if the main process dies. If `--reaper-command` and
-`--reaper-lock` are given, the data plane starts a reaper whenever faults are active and no reaper is running.
+If `--reaper-command` and `--reaper-lock` are given, the data plane starts a reaper whenever faults are active and no
+reaper is running.
 """
 
 from __future__ import annotations

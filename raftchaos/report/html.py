@@ -1,7 +1,4 @@
-"""Render the report of a task as a self-contained HTML page.
-
-The *steady state* is the set of health checks (*probes*) that the service must pass.
-"""
+"""Render the report of a task as a self-contained HTML page."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Render the reports of experiments as JUnit XML, for the test pages of GitLab, Jenkins and other CI servers.
 
-There is one test case for the verdict, and one for each assertion, step and probe. A *probe* is a health check.
+There is one test case for the verdict, and one for each assertion, step and probe.
 
 A test case contains a `failure` element if it failed, `error` if it was inconclusive, and `skipped` if it did not run.
 An experiment without a report gets a suite too, so that a CI page never shows only the experiments that ran.

@@ -1,7 +1,4 @@
-"""Render the report of a task as Markdown, for a pull request or a wiki.
-
-The *steady state* is the set of health checks (*probes*) that the service must pass.
-"""
+"""Render the report of a task as Markdown, for a pull request or a wiki."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
 """The text that all report formats share: formatted numbers and durations, phrases, and the rows of tables.
 
-A report describes a task. A *probe* is a repeated health check of the service. A *breach* is a violation of the limits
-that a probe sets. A *phase* is the period before, during or after the faults.
+A report describes a task. A *phase* is the period before, during or after the faults.
 """
 
 from __future__ import annotations

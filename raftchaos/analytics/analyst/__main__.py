@@ -1,8 +1,7 @@
 """The entry point of the analyst process, `python -m raftchaos.analytics.analyst`.
 
-The *analyst* is a child process of the peer that records and analyzes metrics. Only the peer's main process starts the
-analyst, and the two communicate over a socket. When the main process closes the socket or dies, the analyst saves its
-recorded metrics and exits.
+Only the peer's main process starts the analyst, and the two communicate over a socket. When the main process closes the
+socket or dies, the analyst saves its recorded metrics and exits.
 """
 
 from __future__ import annotations

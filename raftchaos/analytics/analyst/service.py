@@ -1,7 +1,6 @@
 """The analyst's message handling: it records incoming data, analyzes completed minutes and answers queries.
 
-The *analyst* is the child process in which a peer computes all of its statistics. This module has the analyst's logic,
-and the module `loop` connects that logic to the peer's main process.
+This module has the analyst's logic, and the module `loop` connects that logic to the peer's main process.
 
 The *recording* is the stored history of all metrics. An *insight* is a forecast for half an hour ahead. An *incident*
 is a period of anomalous values, and is represented by an `Anomaly`. An anomaly is *expected* if active faults explain

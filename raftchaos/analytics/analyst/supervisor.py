@@ -1,7 +1,4 @@
-"""Supervises the analyst from the main process: starts the analyst on first use and restarts it if it exits.
-
-The *analyst* is the child process that records and analyzes metrics.
-"""
+"""Supervises the analyst from the main process: starts the analyst on first use and restarts it if it exits."""
 
 from __future__ import annotations
 

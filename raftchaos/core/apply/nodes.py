@@ -4,8 +4,7 @@ In commands, `directory` holds the ID of the peer's data directory. An *incarnat
 start of a peer. Commands about a node's status include the incarnation, so that a late command cannot affect a peer
 that has since restarted.
 
-A run is *live* while its faults may be active. A *lease* is the time until which a peer may keep faults active without
-hearing from the leader.
+A run is *live* while its faults may be active.
 
 An *incident* is a restart, failure or degraded period of a node. Recent incidents are kept because they may explain why
 a service was unhealthy.

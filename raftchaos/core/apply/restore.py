@@ -1,7 +1,4 @@
-"""Turns a backup into the initial state of a new cluster, removing everything tied to the old cluster's nodes.
-
-A *halt* is an emergency stop of all faults.
-"""
+"""Turns a backup into the initial state of a new cluster, removing everything tied to the old cluster's nodes."""
 
 from __future__ import annotations
 

@@ -8,10 +8,7 @@ each task does next, and asks the evaluator three questions:
 - Did the service survive a fault window? (`window_outcome`)
 - What should be stored in `Task.evaluation` about the whole task? (`evaluate`)
 
-A *probe* is a repeated check of the service, and its results are the *samples*. A task lists its probes in
-`steady_state`. A request is *bad* if it failed or was too slow. A *breach* is a violation of a probe's objective, and a
-*confounder* is an event other than the faults that could explain a breach. A *load* is a stream of requests that
-raftchaos itself sends to the service.
+A task lists its probes in `steady_state`. A request is *bad* if it failed or was too slow.
 
 A *one-shot* fault, such as killing a process, is over at once but has lasting effects. A *pulsing* fault is switched on
 and off repeatedly, and each active period is a *pulse*.

@@ -1,9 +1,8 @@
 """The series of samples of one probe, and their assignment to fault windows.
 
-A *probe* is a repeated check of a service during an experiment (a task), and its results are *samples*. A *fault
-window* is the time in which one step's faults were active. An *objective* is a limit that the probe's results must
-meet, and a request is *bad* if it fails or is too slow. An `Objective` instance also accumulates the measurements that
-it evaluates, so each window has its own instances.
+A *fault window* is the time in which one step's faults were active. An *objective* is a limit that the probe's results
+must meet, and a request is *bad* if it fails or is too slow. An `Objective` instance also accumulates the measurements
+that it evaluates, so each window has its own instances.
 
 A `ProbeSeries` converts each sample into one measurement per objective. It evaluates the measurements separately for
 each fault window, and also for the *current health*, which covers the time since the task's present phase (baseline,

@@ -1,6 +1,6 @@
 """Samples: the results of probes that nodes send to the leader, and the messages that carry them.
 
-A *probe* is a repeated check of a service. The leader evaluates the samples in `raftchaos.core.evaluation.evaluator`.
+The leader evaluates the samples in `raftchaos.core.evaluation.evaluator`.
 """
 
 from __future__ import annotations

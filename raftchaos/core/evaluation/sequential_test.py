@@ -1,10 +1,10 @@
 """An anytime-valid sequential test of whether a service exceeds its allowed share of bad (failed or slow) requests.
 
 The method is *testing by betting* (Shafer, "Testing by betting", 2021). The null hypothesis is that the service meets
-its objective, such as "at most 1% of the requests fail". A *breach* is a violation of the objective. The test starts
-with a capital of 1 and repeatedly bets part of it against the null hypothesis. If the hypothesis is true, no bet has a
-positive expected return, so the capital is an *e-value*: the probability that it ever reaches 1/alpha is at most alpha
-(Ville's inequality; Ville, "Étude critique de la notion de collectif", 1939).
+its objective, such as "at most 1% of the requests fail". The test starts with a capital of 1 and repeatedly bets part
+of it against the null hypothesis. If the hypothesis is true, no bet has a positive expected return, so the capital is
+an *e-value*: the probability that it ever reaches 1/alpha is at most alpha (Ville's inequality; Ville, "Étude critique
+de la notion de collectif", 1939).
 
 The test may therefore be evaluated every second, for hours, without raising the rate of false alarms.
 `docs/explanations/performance.md` has the measured rates of false alarms and the times to detection.

@@ -1,7 +1,6 @@
 """Service level objectives (SLOs): the rules that decide whether a probe's results in a window are acceptable.
 
-A *window* is a period that is evaluated as a whole, such as the time in which a step's faults were active. The
-*baseline* is the time before the first fault. A *one-shot* fault, such as killing a process, is over at once.
+The *baseline* is the time before the first fault. A *one-shot* fault, such as killing a process, is over at once.
 
 A *measurement* is the result of one probe request or of one second of traffic. A request is *bad* if it failed or was
 too slow. A measurement in which the service served requests *covers* the time until the next measurement, up to a

@@ -2,8 +2,8 @@
 
 Each entry is decoded into a command, and repeated requests are deduplicated.
 
-A *halt* is an emergency stop of all faults. A *checkpoint* is a hash of the state at some log index. Peers compare
-checkpoints to detect whether their states have diverged.
+A *checkpoint* is a hash of the state at some log index. Peers compare checkpoints to detect whether their states have
+diverged.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Notices: notifications for receivers outside the cluster. The replicated state keeps each until it is delivered.
 
-A task ends with a *verdict*, such as passed or failed. A *halt* is an emergency stop of all faults.
+A task ends with a *verdict*, such as passed or failed.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """Task records: what each node observed during a task, and how the records are merged into a report.
 
-A *probe* is a repeated check of the service's health, and a *sample* holds the probe's results for one short interval.
 A *traffic probe* evaluates observed traffic instead of sending its own requests. An *objective* is a probe's limit on
-errors, latency or throughput, and a request is *bad* if it counts against an objective. A *load* is a stream of
-requests that raftchaos itself sends. Times are in milliseconds since the Unix epoch, on the leader's clock.
+errors, latency or throughput, and a request is *bad* if it counts against an objective. Times are in milliseconds since
+the Unix epoch, on the leader's clock.
 
 A record divides the task's time into *spans* of equal length. The spans depend only on the task, so they are the same
 on all nodes, and records can be added up span by span.

@@ -1,7 +1,6 @@
 """Limits the size of reasons before they enter the replicated state.
 
-A *reason* is a struct that explains a result, and its *code* identifies the kind of reason. A *probe* is a repeated
-check of a service's health.
+A *reason* is a struct that explains a result, and its *code* identifies the kind of reason.
 
 Names and error messages make the size of a reason unpredictable, but only a fixed number of bytes is reserved for each
 task. If a reason exceeds its limit, its strings are truncated. If the reason is still too large, it is replaced by an

@@ -2,7 +2,7 @@
 
 A dry run calls the same admission and planning functions as a real submission, so the two cannot disagree.
 
-Outside the phrase "dry run". A *load* is traffic that raftchaos generates.
+Outside the phrase "dry run".
 """
 
 from __future__ import annotations

@@ -9,9 +9,7 @@ subclasses of `RaftchaosError`.
 The module also defines the data classes that these methods exchange, and the functions that turn a refused or failed
 write into an error.
 
-A *halt* is an emergency stop of all faults. The *undo journal* is the file that records how to revert each fault. A
-*lease* is the time until which a node may keep faults active. A *clustered upstream* is a service with several servers,
-each of which needs its own proxy.
+A *clustered upstream* is a service with several servers, each of which needs its own proxy.
 """
 
 from __future__ import annotations

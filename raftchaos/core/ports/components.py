@@ -4,10 +4,7 @@ The components (api, agent, telemetry, faults, proxy, consensus) never import on
 defined here instead. `tests/support/fakes` has in-memory fakes of `ReplicatedLog` and `ProxyControl`. The fakes pass
 the same conformance suites as the real implementations.
 
-The *data plane* is the process that runs the proxies. A *lease* is the time until which faults may stay active. The
-*undo journal* is the file that records how to revert each fault, and the *reaper* is the watchdog process that reverts
-all faults if the main process dies or the lease expires. Experiments refer to a peer as a node. The *effects* of a
-fault are counters of what it did.
+Experiments refer to a peer as a node. The *effects* of a fault are counters of what it did.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Percentiles of a probe's response times before, during and after an experiment's faults.
-
-A *probe* is a repeated check of a service, such as an HTTP request.
-"""
+"""Percentiles of a probe's response times before, during and after an experiment's faults."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
 """The undo journal: a write-ahead log of the steps that revert each fault.
 
 The journal has one record for each run. A record is *open* until its faults are reverted, and *done* afterward. A done
-record stores the run's *effects*, the counters of what its faults did. The *reaper* is the watchdog process that
-reverts open records when the main process cannot.
+record stores the run's *effects*, the counters of what its faults did.
 
 The directory `undo` in the data directory contains these files:
 

@@ -2,8 +2,6 @@
 
 The data comes from polling the Kubernetes API. Polling is best effort: it never delays a fault, and a failed request is
 skipped.
-
-An *injection* is one of its faults on one target.
 """
 
 from __future__ import annotations

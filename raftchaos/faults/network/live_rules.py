@@ -1,8 +1,7 @@
 """Asks the kernel which of this peer's nftables rules are active. All functions in this module are blocking.
 
-An *injection* is one fault on one target. The names of an injection's nftables objects all start with the same prefix,
-the *injection name*. An nftables comment records the fault's type and its *key*, the ID of the fault within its
-experiment.
+The names of an injection's nftables objects all start with the same prefix, the *injection name*. An nftables comment
+records the fault's type and its *key*, the ID of the fault within its experiment.
 """
 
 from __future__ import annotations

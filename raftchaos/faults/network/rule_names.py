@@ -1,8 +1,7 @@
 """Name the nftables objects of one injection and build the `nft -f` script that creates them.
 
-An *injection* is one fault on one target. In each network namespace, a peer keeps all of its injections in
-one nftables table. An injection's sets, counters and chains are named `<injection name>.<suffix>`. Objects without a
-dot in their names are shared by all injections.
+In each network namespace, a peer keeps all of its injections in one nftables table. An injection's sets, counters and
+chains are named `<injection name>.<suffix>`. Objects without a dot in their names are shared by all injections.
 """
 
 from __future__ import annotations

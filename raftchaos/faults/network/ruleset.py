@@ -1,7 +1,6 @@
 """Generate the nftables rules of one injection as text. The module performs no I/O.
 
-An *injection* is one fault on one target. Its *key* identifies the fault within an experiment. The *lease* is the
-period during which this machine may keep faults active.
+An *injection* is one fault on one target. Its *key* identifies the fault within an experiment.
 
 A peer has one table of the inet family per network namespace. Each injection has these objects in that table:
 

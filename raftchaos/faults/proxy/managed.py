@@ -5,7 +5,7 @@ process that runs all proxies of a node. This module resolves the target proxies
 plane. For a fault on a pod, it also starts a proxy in the pod and redirects the pod's connections to that proxy.
 
 An *injection* is one fault on one proxy. It is identified by a *key*, which names the fault, and a *target*, which
-names the proxy. The *lease* is the time until which the node may keep faults active.
+names the proxy.
 """
 
 from __future__ import annotations

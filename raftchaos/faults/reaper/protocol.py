@@ -1,7 +1,6 @@
 """The reaper's control protocol, and the synchronous server for it.
 
-The *reaper* is the watchdog process that reverts all faults when the main process dies or the *lease* (the time until
-which faults may stay active) expires. The reaper is the server, and the main process is the client.
+The reaper is the server, and the main process is the client.
 
 Messages are framed by `raftchaos.records.wire`. There are four requests:
 

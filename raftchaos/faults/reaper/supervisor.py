@@ -1,7 +1,7 @@
 """Supervises the reaper, the watchdog process that reverts all faults if the main process dies or its lease expires.
 
-The *lease* is the time until which this node may keep faults active. The supervisor keeps a reaper running and sends it
-each renewal of the lease. A renewal counts only after the reaper has confirmed it.
+The supervisor keeps a reaper running and sends it each renewal of the lease. A renewal counts only after the reaper has
+confirmed it.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """Injects and reverts the runs of this node, using the undo journal as a write-ahead log.
 
-An *injection* is one of its faults on one target. The *lease* is the time until which the node may keep faults active.
-The *undo journal* is the file that records how to revert each run. A run's record is *open* until the run has been
-reverted, and is then marked *done*.
+A run's record is *open* until the run has been reverted, and is then marked *done*.
 
 To guarantee that a run can always be reverted, it is started in this order: take the journal's lock, check the lease,
 sync the undo record to disk, inject, unlock. Any process that finds an open record may revert it. A record that is

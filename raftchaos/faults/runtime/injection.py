@@ -1,7 +1,7 @@
 """Injections, and functions that inject or revert several of them concurrently.
 
-An *injection* is one fault of a run on one target. The *effect* of an injection is a set of counters that record what
-it did. The counter `affected` says how many things, such as packets or processes, the injection affected.
+The *effect* of an injection is a set of counters that record what it did. The counter `affected` says how many things,
+such as packets or processes, the injection affected.
 
 A *beat* is one active period of a fault that is switched on and off. A *one-shot* fault, such as killing a process,
 happens once and cannot be reverted. An *undo step* is a dictionary that tells another process how to revert an

@@ -1,7 +1,6 @@
 """Monitors active runs for events that end a run early.
 
-An *injection* is one of its faults on one target. A *one-shot* fault, such as killing a process, happens once and
-cannot be reverted.
+A *one-shot* fault, such as killing a process, happens once and cannot be reverted.
 
 There are three such events:
 

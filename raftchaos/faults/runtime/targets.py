@@ -1,9 +1,8 @@
 """Resolves the targets of a step on this node, and checks the permission to affect each of them.
 
-A *step* is a set of faults that are active together. To *resolve* a step is to find the *targets* of its faults, such
-as processes or proxies. A step is resolved on three occasions: during a dry run, before the cluster's leader lets the
-step start, and when its faults are injected. This module is the only caller of `Fault.resolve`, so no fault can bypass
-the permission check.
+To *resolve* a step is to find the *targets* of its faults, such as processes or proxies. A step is resolved on three
+occasions: during a dry run, before the cluster's leader lets the step start, and when its faults are injected. This
+module is the only caller of `Fault.resolve`, so no fault can bypass the permission check.
 """
 
 from __future__ import annotations

@@ -1,9 +1,6 @@
 """The API's requests and responses for faults and proxies.
 
-The *undo journal* is the file in which a peer records how to revert each of its faults.
-
-An *upstream* is the server to which a proxy forwards connections. A clustered upstream *announces* the addresses of
-further servers to its clients.
+A clustered upstream *announces* the addresses of further servers to its clients.
 """
 
 from __future__ import annotations

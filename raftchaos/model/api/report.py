@@ -4,9 +4,8 @@ Time series in a report have one value for each *interval* of `intervalMs` milli
 are given for each *phase* of the task: before, during and after the faults. In type names, *period* is a synonym for
 phase.
 
-A *probe* is a repeated check of the service's health. A *traffic probe* sends no requests of its own; it compares the
-observed requests with its *objectives*, such as a limit on errors or latency. A *load* is a stream of requests that
-raftchaos itself sends.
+A *traffic probe* sends no requests of its own; it compares the observed requests with its *objectives*, such as a limit
+on errors or latency.
 """
 
 from __future__ import annotations

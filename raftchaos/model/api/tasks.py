@@ -2,8 +2,7 @@
 
 A fault's *effect* is a set of counters of what the fault did.
 
-A *probe* is a repeated check of the *steady state*, the conditions that a healthy service meets. A *traffic probe*
-evaluates observed requests instead of sending its own. A *load* is a stream of requests that raftchaos itself sends.
+A *traffic probe* evaluates observed requests instead of sending its own.
 """
 
 from __future__ import annotations

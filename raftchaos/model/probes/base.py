@@ -1,7 +1,6 @@
 """The value types and base classes that all probe types share, and `ProbeType`, their catalog entry.
 
-A *probe* is a repeated check of a service's health. A *polled* probe runs its own check at an interval, instead of
-evaluating existing traffic.
+A *polled* probe runs its own check at an interval, instead of evaluating existing traffic.
 """
 
 from __future__ import annotations

@@ -2,8 +2,7 @@
 
 A *reason* is a record that explains part of an experiment's verdict. An *answer* is the result of one check by a probe.
 It is *good* if it meets the probe's expectation, and *bad* otherwise. A *traffic probe* counts the requests of real
-clients instead of sending its own. A *load* is traffic that raftchaos generates, and its *write audit* checks that
-confirmed writes can still be read.
+clients instead of sending its own.
 """
 
 from __future__ import annotations

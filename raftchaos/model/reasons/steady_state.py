@@ -1,9 +1,8 @@
 """Reasons that state how a service behaved during and after faults.
 
 A *reason* is a record that explains part of an experiment's verdict. An *exposure* describes the faults that were
-active. A *breach* is a violation of a probe's objective. A *confounder* is an event other than the intended faults that
-could explain a breach. A *one-shot* fault, such as killing a process, has no duration. A *pulsing* fault is switched on
-and off repeatedly.
+active. A *one-shot* fault, such as killing a process, has no duration. A *pulsing* fault is switched on and off
+repeatedly.
 """
 
 from __future__ import annotations

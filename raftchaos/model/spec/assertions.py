@@ -1,7 +1,7 @@
 """The `assertions` of an experiment: conditions that are evaluated over all recorded data when the experiment ends.
 
-A *probe* is a repeated check of the service's health. The *subject* of an assertion is the probe, proxy or load that
-it applies to. The *kind* of an assertion is the field that states its condition, such as `minSuccessRate`.
+The *subject* of an assertion is the probe, proxy or load that it applies to. The *kind* of an assertion is the field
+that states its condition, such as `minSuccessRate`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Evaluation of a step's `when` condition, which decides whether the step runs.
 
-The condition is evaluated when the step is planned, and sees the results up to that time. A *probe* is a repeated check
-of the service's health.
+The condition is evaluated when the step is planned, and sees the results up to that time.
 """
 
 from __future__ import annotations

@@ -3,8 +3,7 @@
 Validation, error messages and JSON schemas are all derived from these classes. Use `raftchaos.model.loader` to parse a
 document: it reports all problems at once, with their locations.
 
-A node's peer is the raftchaos instance that runs there. The *steady state* is the set of conditions that a healthy
-service meets.
+A node's peer is the raftchaos instance that runs there.
 """
 
 from __future__ import annotations

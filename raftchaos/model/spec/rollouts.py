@@ -1,6 +1,6 @@
 """The `rollout` of an experiment, which repeats its steps on a growing number of nodes.
 
-Each repetition is a *stage*. The *steady state* is the set of conditions that a healthy service meets.
+Each repetition is a *stage*.
 """
 
 from __future__ import annotations

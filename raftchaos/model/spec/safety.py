@@ -1,7 +1,6 @@
 """The `safety` section of an experiment: limits on its blast radius and duration, and safeguards.
 
-The *blast radius* is the set of targets that may be affected at the same time. A *safeguard* is a built-in protection
-that an experiment can disable.
+A *safeguard* is a built-in protection that an experiment can disable.
 """
 
 from __future__ import annotations

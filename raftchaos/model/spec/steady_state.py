@@ -1,7 +1,4 @@
-"""The `steadyState` of an experiment: the probes that define when the service is healthy.
-
-A *probe* is a repeated check of the service. A *load* is a stream of requests that raftchaos itself sends.
-"""
+"""The `steadyState` of an experiment: the probes that define when the service is healthy."""
 
 from __future__ import annotations
 

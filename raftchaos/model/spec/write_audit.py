@@ -1,8 +1,8 @@
 """The `audit` of a load: a write audit, which checks that confirmed writes survive the faults.
 
-A *load* is a stream of requests that raftchaos itself sends. With a write audit, each request writes a numbered
-*record* to a data store. After the faults, the records are read back. If the load has a `command`, each request
-submits a job to a queue instead, and the ledger checks that the workers do it.
+With a write audit, each request of a load writes a numbered *record* to a data store. After the faults, the records are
+read back. If the load has a `command`, each request submits a job to a queue instead, and the ledger checks that the
+workers do it.
 """
 
 from __future__ import annotations

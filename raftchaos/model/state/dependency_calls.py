@@ -1,9 +1,8 @@
 """How the requests of a probe or load use the dependencies of a service.
 
-A *dependency* is a server that the service calls through a proxy, and is identified by the name of that proxy. A *call*
-is one request, command or query to a dependency. *Background* calls are those that the service makes regardless of the
-probed requests, such as the polling of a job queue. `raftchaos.core.evaluation.baseline.call_attribution` tells the two
-apart.
+A *dependency* is a server that the service calls through a proxy, and is identified by the name of that proxy.
+*Background* calls are those that the service makes regardless of the probed requests, such as the polling of a job
+queue. `raftchaos.core.evaluation.baseline.call_attribution` tells the two apart.
 """
 
 from __future__ import annotations

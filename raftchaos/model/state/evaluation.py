@@ -1,8 +1,6 @@
 """The results of evaluating the service under test, which the cluster's leader stores in the replicated state.
 
-The *steady state* is the set of conditions that a healthy service meets, and a *breach* is a violation of these
-conditions. A *probe* is a repeated check of the steady state. A *traffic probe* evaluates observed requests instead of
-sending its own.
+A *traffic probe* evaluates observed requests instead of sending its own.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The counters that summarize a probe's results while faults were active.
 
-A *probe* is a repeated check of a service's health. A *traffic probe* evaluates observed requests instead of sending
-its own.
+A *traffic probe* evaluates observed requests instead of sending its own.
 
 The counters are not defined in `raftchaos.model.state.evaluation`, because that module imports
 `raftchaos.model.reasons`. API clients can thus use the counters without importing that package.

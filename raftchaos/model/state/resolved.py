@@ -4,9 +4,8 @@ Users write documents, but the replicated log stores a `ResolvedOrchestration`, 
 on that record. The record contains the complete parameters of each fault, so a *node* needs no other document to run
 the experiment. Values that are out of range are rejected when a record is decoded (see `raftchaos.records.record`).
 
-A *probe* is a repeated check of the *steady state*, the conditions that a healthy service meets. A *load* is a stream
-of requests that raftchaos itself sends. A *safeguard* is a built-in protection that an experiment can switch off. A
-*one-shot* fault, such as killing a process, cannot be reverted.
+A *safeguard* is a built-in protection that an experiment can switch off. A *one-shot* fault, such as killing a process,
+cannot be reverted.
 
 A *bisection* searches for the strength at which a fault breaks the service.
 """

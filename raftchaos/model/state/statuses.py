@@ -1,7 +1,5 @@
 """The modes, statuses and verdicts of tasks, with the values that the API uses.
 
-The *steady state* is the set of conditions that a healthy service meets. A *halt* is an emergency stop of all faults.
-
 This module imports only the standard library, so that clients can use it.
 """
 

@@ -10,8 +10,6 @@ that the other problems of such a document are reported too.
 A step with `bisect` or `ramp` tries a fault at several strengths, and has one *variant* per strength. Any other step
 has a single variant. A step with `bisect` is a *bisection*, and each of its variants becomes a resolved step called a
 *stage*.
-
-A *probe* is a repeated check of the service's health, and a *load* is a stream of requests that raftchaos itself sends.
 """
 
 from __future__ import annotations

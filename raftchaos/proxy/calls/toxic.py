@@ -1,9 +1,8 @@
 """Limits a fault that acts on bytes to the bytes of the calls that it selects.
 
-A *toxic* is the state and behavior of one fault on one connection. With the parameter `call`, a fault such as `latency`
-or `reset_peer` treats each selected call as if it were a connection of its own: the call gets a new toxic, which sees
-only its request and its reply. The bytes of a connection stay in order, so a call that is held also holds up the calls
-behind it.
+With the parameter `call`, a fault such as `latency` or `reset_peer` treats each selected call as if it were a
+connection of its own: the call gets a new toxic, which sees only its request and its reply. The bytes of a connection
+stay in order, so a call that is held also holds up the calls behind it.
 """
 
 from __future__ import annotations

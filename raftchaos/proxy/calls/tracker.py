@@ -8,9 +8,6 @@ While `CallTracker.is_active` is true, a protocol filter does three things:
 
 The pipeline labels all emitted data with the current call of its direction. That is all that faults need in order to
 act on one call, and all that the trace needs in order to know when a reply was delivered.
-
-A *toxic* is the state and behavior of one fault on one connection. UPSTREAM is the direction from the client to the
-server, and DOWNSTREAM the opposite.
 """
 
 from __future__ import annotations

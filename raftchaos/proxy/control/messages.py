@@ -4,8 +4,6 @@ A `ControlRequest` names an operation and gets one `ControlResponse`. The other 
 individual operations. `raftchaos/proxy/DESIGN.md` lists all operations. The decoder validates each message against its
 class, so receivers need no checks of their own.
 
-A *lease* is the time until which faults may stay active.
-
 Field names are part of the wire format, and must stay the same across releases.
 """
 

@@ -1,8 +1,7 @@
 """Makes sure that a reaper is running while faults are active. This module runs in the proxy process.
 
-The *reaper* is a separate process that reverts all faults when raftchaos's main process dies. The main process normally
-starts the reaper, which holds a lock file while it runs. If no process holds that lock, the proxy process starts a
-reaper itself.
+The main process normally starts the reaper, which holds a lock file while it runs. If no process holds that lock, the
+proxy process starts a reaper itself.
 """
 
 from __future__ import annotations

@@ -6,8 +6,8 @@ supervisor starts another and restores that state.
 
 `ProxyProcessHandle` represents the operating system process, whether it was started or adopted.
 
-A *lease* is the time until which faults may stay active. A fault's *key* is its unique ID, and its *effects* are
-counters of what it has affected. A *traffic bucket* holds the statistics for one second.
+A fault's *key* is its unique ID, and its *effects* are counters of what it has affected. A *traffic bucket* holds the
+statistics for one second.
 """
 
 from __future__ import annotations

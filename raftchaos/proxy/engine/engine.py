@@ -1,8 +1,6 @@
 """The sans-I/O state machine of one proxied connection: it receives events and returns commands.
 
-A *toxic* is the state and behavior of one fault on one connection. A toxic *shapes* data by deciding when each byte is
-sent. UPSTREAM is the direction from the client to the service, and DOWNSTREAM the opposite. An *exchange* is a request
-with its response.
+A toxic *shapes* data by deciding when each byte is sent. An *exchange* is a request with its response.
 
 The engine combines three parts. The *toxic chain* tracks which faults apply to the connection. The *HTTP filter* parses
 messages and calls the toxics that act on them, or delegates to the filter of another protocol. The *pipeline* delays

@@ -1,7 +1,6 @@
 """The byte pipeline of one connection: delays, half-closes and backpressure in both directions.
 
-A *toxic* is the state and behavior of one fault on one connection. A toxic *shapes* data by deciding when each byte is
-sent. UPSTREAM is the direction from the client to the server, and DOWNSTREAM the opposite.
+A toxic *shapes* data by deciding when each byte is sent.
 
 Each toxic that shapes a direction is a *stage* with its own delay queue. Data passes through the stages in the order of
 their faults. When a fault is reverted, the data queued in its stage moves on to the next stage. The queues of the other

@@ -1,7 +1,7 @@
 """The chain of toxics on one connection, kept in sync with the faults of the connection's proxy.
 
-A *toxic* is the state and behavior of one fault on one connection. A *real client* is any client other than the
-Kubernetes kubelet. The *tracker* parses the connection's traffic and detects its protocol.
+A *real client* is any client other than the Kubernetes kubelet. The *tracker* parses the connection's traffic and
+detects its protocol.
 
 Two kinds of fault are attached late. A fault that exempts the kubelet's health probes waits until the connection is
 known to come from a real client. A fault that applies only to certain host names waits until the client has sent its

@@ -1,7 +1,4 @@
-"""The `amqp_error` fault, which selects the connections and calls at which the AMQP filter imitates a broker's error.
-
-A *toxic* is the state and behavior of one fault on one connection.
-"""
+"""The `amqp_error` fault, which selects the connections and calls at which the proxy imitates a broker's error."""
 
 from __future__ import annotations
 

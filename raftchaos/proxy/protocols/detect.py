@@ -3,8 +3,6 @@
 If the protocol has a `ProtocolFilter`, that filter parses the connection from then on. Any other connection is
 *opaque*: its bytes are relayed without parsing. In both cases, HTTP faults cannot affect the connection. Each HTTP
 fault reports this by incrementing a *skip counter*, whose name gives the reason, such as `skipped_redis`.
-
-UPSTREAM is the direction from the client to the server, and DOWNSTREAM the opposite.
 """
 
 from __future__ import annotations

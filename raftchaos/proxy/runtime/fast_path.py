@@ -1,7 +1,6 @@
 """The fast path, which relays small messages without calling the engine for each of them.
 
-The *engine* is the state machine of one connection, which parses its traffic and applies faults. A *toxic* is the state
-and behavior of one fault on one connection.
+The *engine* is the state machine of one connection, which parses its traffic and applies faults.
 
 A *simple exchange* is a single HTTP/1.1 request that arrives complete in one read, followed by its response in one
 read. Nearly all traffic consists of these. A connection is *opaque* if its bytes are not parsed at all.

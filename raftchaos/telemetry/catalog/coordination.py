@@ -3,8 +3,7 @@
 A *drained* node gets no new work.
 
 A peer's *lease* is the time until which the peer may keep faults active without hearing from the leader. The peer
-renews its lease by sending heartbeats, called *pings*, to the leader. A *halt* is an emergency stop that reverts all
-faults.
+renews its lease by sending heartbeats, called *pings*, to the leader.
 """
 
 from __future__ import annotations

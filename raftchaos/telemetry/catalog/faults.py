@@ -2,8 +2,7 @@
 
 A peer's *lease* is the time until which the peer may keep faults active without hearing from the cluster's leader.
 
-The *undo journal* is the file that records how to revert each active fault. A periodic *drift check* compares the
-journal with the faults that are actually active on the machine.
+A periodic *drift check* compares the journal with the faults that are actually active on the machine.
 """
 
 from __future__ import annotations

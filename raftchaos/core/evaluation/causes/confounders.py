@@ -1,7 +1,6 @@
 """Find confounders: events other than the intended fault that could explain a breach of a service's objectives.
 
-A *breach* is a violation of an objective. A breach with a confounder proves nothing about the service. These events are
-confounders:
+A breach with a confounder proves nothing about the service. These events are confounders:
 
 - A node was *absent*: its raftchaos process (the peer) restarted, it was lost, drained or removed, or it never
   started its run.

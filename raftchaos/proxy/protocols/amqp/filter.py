@@ -1,7 +1,6 @@
 """The protocol filter for AMQP 0-9-1, which relays frames and lets toxics imitate the errors of a broker.
 
-A *toxic* is the state and behavior of one fault on one connection. UPSTREAM is the direction from the client to the
-broker, and DOWNSTREAM the opposite. Methods do no I/O: they append commands, such as "send these bytes", to `out`.
+Methods do no I/O: they append commands, such as "send these bytes", to `out`.
 
 An error must have its real consequences, so the filter also tells the broker: it closes the broker's side of a
 connection or channel, which requeues the unacknowledged deliveries, and it cancels a consumer there.

@@ -1,8 +1,7 @@
 """The HTTP/1.1 filter, which lets toxics reply to requests and edit messages in transit.
 
-A *toxic* is the state and behavior of one fault on one connection. An *exchange* is a request with its response, and a
-*head* is the start line and headers of a message. UPSTREAM is the direction from the client to the server, and
-DOWNSTREAM the opposite. Methods do no I/O: they append commands, such as "send these bytes", to the list `out`.
+An *exchange* is a request with its response, and a *head* is the start line and headers of a message. Methods do no
+I/O: they append commands, such as "send these bytes", to the list `out`.
 
 A *local reply* (Envoy's term) is a response that a fault sends in place of the server's. Responses to pipelined
 requests are sent in request order, including local replies (RFC 9112, 9.3.2). An incomplete head is held back only

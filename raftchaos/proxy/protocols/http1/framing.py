@@ -5,9 +5,9 @@ fragment, in order. An incomplete *head* (the start line and headers) stays in t
 complete. Once a stream turns out not to be HTTP, the rest of it is yielded as `RAW` fragments.
 
 An *exchange* is a request with its response. A *local reply* is a response that a fault sends in place of the server's.
-A *toxic* is the state and behavior of one fault on one connection. A message is *simple* if it has at most one
-Content-Length and no other header that affects framing, expectations or upgrades. Faults report the requests that they
-miss because parsing has stopped in *counters*, whose names give the reason.
+A message is *simple* if it has at most one Content-Length and no other header that affects framing, expectations or
+upgrades. Faults report the requests that they miss because parsing has stopped in *counters*, whose names give the
+reason.
 """
 
 from __future__ import annotations

@@ -4,9 +4,8 @@ The tracker pairs responses with requests, records statistics, and keeps the sta
 in the middle of a connection. Every connection starts as HTTP/1.1. If it turns out to use another protocol, the tracker
 passes its data to that protocol's filter (see `raftchaos.proxy.protocols.detect`).
 
-An *exchange* is a request with its response. A *toxic* is the state and behavior of one fault on one connection. A
-*local reply* is a response that a fault sends in place of the server's. The *engine* is the connection's state machine,
-which owns this tracker. UPSTREAM is the direction from the client to the server, and DOWNSTREAM the opposite.
+An *exchange* is a request with its response. A *local reply* is a response that a fault sends in place of the server's.
+The *engine* is the connection's state machine, which owns this tracker.
 
 A connection is *opaque* if its bytes are not parsed. The *opaque timer* then estimates response times from the traffic
 alone. Faults count the traffic that they cannot affect in named *counters*, such as `skipped_redis`.

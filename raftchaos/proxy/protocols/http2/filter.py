@@ -1,7 +1,7 @@
 """The protocol filter for HTTP/2 (RFC 9113), which tracks streams and lets toxics act on gRPC calls.
 
-A *toxic* is the state and behavior of one fault on one connection. A toxic that selects a stream gives it an *action*:
-to reply in place of the server, to truncate the stream, or to delay it.
+A toxic that selects a stream gives it an *action*: to reply in place of the server, to truncate the stream, or to delay
+it.
 
 Bytes are relayed unchanged until a fault intervenes. From then on the connection is *modified*, and the filter drops
 the frames of any stream that is open at only one of the two endpoints. Once a header block has been dropped, inserted,

@@ -3,8 +3,7 @@
 Each stream carries one request and its response, usually a gRPC call. The framing of gRPC messages is specified in
 https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md.
 
-A *toxic* is the state and behavior of one fault on one connection. The *filter* is the part of the proxy that parses an
-HTTP/2 connection and carries out the actions.
+The *filter* is the part of the proxy that parses an HTTP/2 connection and carries out the actions.
 """
 
 from __future__ import annotations

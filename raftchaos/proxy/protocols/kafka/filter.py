@@ -1,8 +1,7 @@
 """The protocol filter for Kafka, which pairs responses with requests and lets toxics change both.
 
-A *toxic* is the state and behavior of one fault on one connection. A *frame* is a request or response with its size
-prefix, and a *fragment* is a part of a frame. A *local response* comes from a fault, not from the broker. UPSTREAM is
-the direction from the client to the broker, and DOWNSTREAM the opposite.
+A *frame* is a request or response with its size prefix, and a *fragment* is a part of a frame. A *local response* comes
+from a fault, not from the broker.
 
 Brokers respond in the order of the requests (https://kafka.apache.org/protocol#protocol_network). A local response is
 therefore sent only after the responses to all earlier requests.

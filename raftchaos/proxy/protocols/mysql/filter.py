@@ -4,8 +4,7 @@ The filter recognizes the start of a command by the packet's sequence ID, which 
 responses only during the login and under a fault. It can then replace a response, and hide those to the statements that
 it has added, even if the client sends several commands without waiting.
 
-UPSTREAM is the direction from the client to the server, and DOWNSTREAM the opposite. Methods do no I/O: they append
-instructions, such as "send these bytes", to the list `out`.
+Methods do no I/O: they append instructions, such as "send these bytes", to the list `out`.
 """
 
 from __future__ import annotations

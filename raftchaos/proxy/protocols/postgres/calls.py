@@ -7,8 +7,6 @@ The server ends a Query with ReadyForQuery, and an Execute with CommandComplete.
 counts as part of the reply to the statement before it: outside a transaction, only then is the statement committed.
 After an error, the server skips all messages up to the next Sync. See
 https://www.postgresql.org/docs/current/protocol-flow.html.
-
-UPSTREAM is the direction from the client to the server, and DOWNSTREAM the opposite.
 """
 
 from __future__ import annotations

@@ -6,9 +6,8 @@ fails, the server itself aborts the transaction, skips the rest of a pipeline an
 status. See https://www.postgresql.org/docs/current/protocol-flow.html. To imitate a standby, the filter lets the
 server decide which statements write, as `raftchaos.proxy.protocols.postgres.read_only` describes.
 
-A *toxic* is the state and behavior of one fault on one connection. The *frontend* is the client, and the *backend* is
-the server. UPSTREAM is the direction from the client to the server, and DOWNSTREAM the opposite. Methods do no I/O:
-they append commands, such as "send these bytes", to the list `out`.
+The *frontend* is the client, and the *backend* is the server. Methods do no I/O: they append commands, such as "send
+these bytes", to the list `out`.
 """
 
 from __future__ import annotations

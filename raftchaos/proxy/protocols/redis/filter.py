@@ -8,9 +8,7 @@ EXECABORT.
 Before a fault judges a connection's commands, it may ask the server a *query* on that connection. The filter holds the
 client's commands until the answer has arrived.
 
-A *toxic* is the state and behavior of one fault on one connection. UPSTREAM is the direction from the client to the
-server, and DOWNSTREAM the opposite. Methods do no I/O: they append instructions, such as "send these bytes", to the
-list `out`.
+Methods do no I/O: they append instructions, such as "send these bytes", to the list `out`.
 """
 
 from __future__ import annotations

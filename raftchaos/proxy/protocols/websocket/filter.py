@@ -1,7 +1,7 @@
 """The protocol filter for WebSocket (RFC 6455), which lets toxics act on frames after the opening handshake.
 
-A *toxic* is the state and behavior of one fault on one connection. A *slice* is a sequence of consecutive bytes of one
-frame. Methods do no I/O: they append commands, such as "send these bytes", to the list `out`.
+A *slice* is a sequence of consecutive bytes of one frame. Methods do no I/O: they append commands, such as "send these
+bytes", to the list `out`.
 """
 
 from __future__ import annotations
