@@ -23,18 +23,23 @@ from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.calls.tracker import CallTracker
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.protocols.postgres.codec import BACKEND_TYPES, HEADER_BYTES, FrontendMessage, is_startup_message
+from raftchaos.proxy.protocols.postgres.message_types import BackendType, FrontendType, TransactionStatus
 from raftchaos.proxy.protocols.request_response import ProtocolError
 from raftchaos.proxy.protocols.sql_calls import describe_statement
 
 _LOGIN: Final = CallDescription(CallProtocol.POSTGRESQL, LOGIN_CALL, CallKind.HANDSHAKE, is_idempotent=True)
-_READY_FOR_QUERY: Final = re.compile(rb"Z\0\0\0\x05[ITE]")
+_READY_FOR_QUERY_PATTERN: Final = re.compile(rb"Z\0\0\0\x05[ITE]")
 _READY_FOR_QUERY_BYTES: Final = HEADER_BYTES + 1
 _KEPT_MESSAGE_BYTES: Final = 64  # This is enough for the command tag and the transaction status.
 _CHANGED_ROWS: Final = re.compile(rb"(?:INSERT \d+|UPDATE|DELETE|MERGE) (\d{1,18})\0")
-_END_OF_EXECUTE: Final = (b"C", b"I", b"s", b"E")
-"""CommandComplete, EmptyQueryResponse, PortalSuspended and ErrorResponse."""
 _MAX_EXPECTED_REPLIES: Final = 16 * limits.MAX_OPEN_CALLS
 """Parsing stops at this number of unanswered messages. Socket buffers fill up long before that."""
+_END_OF_EXECUTE: Final = (
+    BackendType.COMMAND_COMPLETE,
+    BackendType.EMPTY_QUERY,
+    BackendType.PORTAL_SUSPENDED,
+    BackendType.ERROR,
+)
 
 
 @dataclass(slots=True)
@@ -44,19 +49,60 @@ class _ExpectedReply:
     """Whether the reply ends with ReadyForQuery. Otherwise, it is the reply to an Execute without a Sync."""
 
 
+class _MessageStartReader:
+    """Finds the ends of the server's messages, and keeps only the start of each.
+
+    The reader is synchronized if it knows where a message begins. It is not if it has started in the middle of a reply
+    or has met an invalid header. It then skips all data up to the next ReadyForQuery.
+    """
+
+    __slots__ = ("_is_synchronized", "_kept_bytes", "_remaining_body_bytes")
+
+    def __init__(self, *, is_synchronized: bool) -> None:
+        self._is_synchronized = is_synchronized
+        self._kept_bytes = b""
+        self._remaining_body_bytes = 0
+
+    def read(self, data: bytes, offset: int) -> tuple[int, bytes]:
+        """Consume one message. Return the new offset, and the start of the message or b"" if it is incomplete."""
+        return self._read_message(data, offset) if self._is_synchronized else self._find_ready(data, offset)
+
+    def _find_ready(self, data: bytes, offset: int) -> tuple[int, bytes]:
+        searched_data = self._kept_bytes + data[offset:]
+        match = _READY_FOR_QUERY_PATTERN.search(searched_data)
+        if match is None:
+            self._kept_bytes = searched_data[-_READY_FOR_QUERY_BYTES:]
+            return len(data), b""
+        end = offset + match.end() - len(self._kept_bytes)
+        self._kept_bytes = b""
+        self._is_synchronized = True
+        return end, match[0]
+
+    def _read_message(self, data: bytes, offset: int) -> tuple[int, bytes]:
+        if len(self._kept_bytes) < HEADER_BYTES:
+            header_part = data[offset : offset + HEADER_BYTES - len(self._kept_bytes)]
+            self._kept_bytes += header_part
+            offset += len(header_part)
+            if len(self._kept_bytes) < HEADER_BYTES:
+                return offset, b""
+            self._remaining_body_bytes = 1 + int.from_bytes(self._kept_bytes[1:]) - HEADER_BYTES
+            if self._kept_bytes[0] not in BACKEND_TYPES or self._remaining_body_bytes < 0:
+                self._is_synchronized = False
+                return offset, b""
+        end = min(len(data), offset + self._remaining_body_bytes)
+        self._kept_bytes += data[offset : min(end, offset + _KEPT_MESSAGE_BYTES - len(self._kept_bytes))]
+        self._remaining_body_bytes -= end - offset
+        if self._remaining_body_bytes:
+            return end, b""
+        message = self._kept_bytes
+        self._kept_bytes = b""
+        return end, message
+
+
 class PostgresCalls:
     """The calls of one connection, from the moment at which a fault needs them."""
 
-    __slots__ = (
-        "_awaits_execute",
-        "_calls",
-        "_expected_replies",
-        "_has_ended_copy",
-        "_in_transaction",
-        "_is_synchronized",
-        "_message",
-        "_remaining_bytes",
-    )
+    __slots__ = ("_awaits_execute", "_calls", "_expected_replies", "_has_ended_copy", "_in_transaction", "_reader")
 
     def __init__(self, calls: CallTracker, unanswered_count: int, *, in_transaction: bool) -> None:
         """Start reporting on a connection that still awaits `unanswered_count` ReadyForQuery messages."""
@@ -65,9 +111,7 @@ class PostgresCalls:
         self._in_transaction = in_transaction
         self._awaits_execute = False  # Whether the latest Bind has no Execute yet.
         self._has_ended_copy = False  # Whether the client has just finished the data of a COPY.
-        self._is_synchronized = not unanswered_count  # Whether the boundaries of the server's messages are known.
-        self._message = b""  # The start of the server's current message. Until synchronized, its latest bytes.
-        self._remaining_bytes = 0  # The number of bytes of that message that are still to come after its header.
+        self._reader = _MessageStartReader(is_synchronized=not unanswered_count)
 
     # ---- Requests
 
@@ -90,24 +134,24 @@ class PostgresCalls:
             call = self._calls.begin(_LOGIN, now, data)
             self._expected_replies.append(_ExpectedReply(call, True))
             self._calls.current[DOWNSTREAM] = call  # A fault may reject the login before the server has replied.
-        elif kind == b"Q":
+        elif kind == FrontendType.QUERY:
             self._begin_statement(message.body.partition(b"\0")[0], data, now, ends_with_ready=True)
-        elif kind == b"B":
+        elif kind == FrontendType.BIND:
             _, _, after_portal = data[HEADER_BYTES:].partition(b"\0")
             statement, _, parameters = after_portal.partition(b"\0")
             sql = statements[statement][0] if statement in statements else None
             self._begin_statement(sql, (sql or b"") + parameters, now, ends_with_ready=False)
-        elif kind == b"E":
+        elif kind == FrontendType.EXECUTE:
             if not self._awaits_execute:  # The client fetches more rows from a portal.
                 self._expect_untracked_reply(ends_with_ready=False)
             self._awaits_execute = False
-        elif kind == b"S":
+        elif kind == FrontendType.SYNC:
             self._on_sync()
-        elif kind == b"F":  # FunctionCall
+        elif kind == FrontendType.FUNCTION_CALL:
             self._expect_untracked_reply(ends_with_ready=True)
-        elif kind in (b"P", b"C", b"X"):  # Parse, Close and Terminate belong to no call.
+        elif kind in (FrontendType.PARSE, FrontendType.CLOSE, FrontendType.TERMINATE):  # These belong to no call.
             self._calls.current[UPSTREAM] = None
-        self._has_ended_copy = kind in (b"c", b"f")  # CopyDone or CopyFail
+        self._has_ended_copy = kind in (FrontendType.COPY_DONE, FrontendType.COPY_FAIL)
 
     def _begin_statement(self, sql: bytes | None, content: bytes, now: float, *, ends_with_ready: bool) -> None:
         description = describe_statement(CallProtocol.POSTGRESQL, sql, in_transaction=self._in_transaction)
@@ -136,9 +180,7 @@ class PostgresCalls:
         start = 0
         offset = 0
         while offset < len(data):
-            offset, message = (
-                self._read_message(data, offset) if self._is_synchronized else self._find_ready(data, offset)
-            )
+            offset, message = self._reader.read(data, offset)
             if message and self._ends_reply(message):
                 self._set_current_call()
                 yield data[start:offset]
@@ -151,64 +193,33 @@ class PostgresCalls:
     def _set_current_call(self) -> None:
         self._calls.current[DOWNSTREAM] = self._expected_replies[0].call if self._expected_replies else None
 
-    def _find_ready(self, data: bytes, offset: int) -> tuple[int, bytes]:
-        """Like `_read_message`, but search for ReadyForQuery because the message boundaries are unknown."""
-        searched_data = self._message + data[offset:]
-        match = _READY_FOR_QUERY.search(searched_data)
-        if match is None:
-            self._message = searched_data[-_READY_FOR_QUERY_BYTES:]
-            return len(data), b""
-        end = offset + match.end() - len(self._message)
-        self._message = b""
-        self._is_synchronized = True
-        return end, match[0]
-
-    def _read_message(self, data: bytes, offset: int) -> tuple[int, bytes]:
-        """Consume one message. Return the new offset, and the start of the message or b"" if it is incomplete."""
-        if len(self._message) < HEADER_BYTES:
-            header_part = data[offset : offset + HEADER_BYTES - len(self._message)]
-            self._message += header_part
-            offset += len(header_part)
-            if len(self._message) < HEADER_BYTES:
-                return offset, b""
-            self._remaining_bytes = 1 + int.from_bytes(self._message[1:]) - HEADER_BYTES
-            if self._message[0] not in BACKEND_TYPES or self._remaining_bytes < 0:
-                self._is_synchronized = False
-                return offset, b""
-        end = min(len(data), offset + self._remaining_bytes)
-        self._message += data[offset : min(end, offset + _KEPT_MESSAGE_BYTES - len(self._message))]
-        self._remaining_bytes -= end - offset
-        if self._remaining_bytes:
-            return end, b""
-        message = self._message
-        self._message = b""
-        return end, message
-
     def _ends_reply(self, message: bytes) -> bool:
         """Record what a message says about the oldest call, and return whether it is the last one of that reply."""
         if not self._expected_replies:
             return False
         reply = self._expected_replies[0]
         kind = message[:1]
-        if reply.call is not None and kind == b"E":
-            reply.call.has_failed = True
-        elif reply.call is not None and kind == b"C" and (changed_rows := _CHANGED_ROWS.match(message, HEADER_BYTES)):
-            reply.call.rows_changed = int(changed_rows[1])
-        return kind == b"Z" or (kind in _END_OF_EXECUTE and not reply.ends_with_ready)
+        if reply.call is not None:
+            if kind == BackendType.ERROR:
+                reply.call.has_failed = True
+            elif kind == BackendType.COMMAND_COMPLETE and (changed_rows := _CHANGED_ROWS.match(message, HEADER_BYTES)):
+                reply.call.rows_changed = int(changed_rows[1])
+        return kind == BackendType.READY_FOR_QUERY or (kind in _END_OF_EXECUTE and not reply.ends_with_ready)
 
     def _end_reply(self, message: bytes, now: float) -> None:
         reply = self._expected_replies.popleft()
-        if message[:1] != b"Z":
+        if message[:1] != BackendType.READY_FOR_QUERY:
             self._calls.complete(reply.call, now)
-            if message[:1] == b"E":
+            if message[:1] == BackendType.ERROR:
                 self._fail_skipped_calls()
             return
+        # If ReadyForQuery comes while an Execute still awaits its reply, the server has skipped all up to the Sync.
         self._calls.complete(reply.call, now, failed=not reply.ends_with_ready)
         while not reply.ends_with_ready and self._expected_replies:
             reply = self._expected_replies.popleft()
             self._calls.complete(reply.call, now, failed=True)
         if not self._expected_replies:
-            self._in_transaction = message[-1:] != b"I"
+            self._in_transaction = message[-1:] != TransactionStatus.IDLE
 
     def _fail_skipped_calls(self) -> None:
         """Mark the calls up to the next Sync as failed, because the server skips them after an error."""

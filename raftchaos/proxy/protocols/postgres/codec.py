@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
+from raftchaos.proxy.protocols.postgres.message_types import BackendType, FrontendType
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment
 
 _MAX_PARSED_BYTES: Final = 4 * 1024
@@ -23,7 +24,8 @@ _MAX_WHOLE_QUERY_BYTES: Final = 256 * 1024
 _MAX_MESSAGE_BYTES: Final = 1 << 30
 _MAX_BUFFERED_ERROR_BYTES: Final = 64 * 1024
 _FRONTEND_TYPES: Final = b"BCDEFHPQSXcdfp"
-_TYPES_WITH_PARSED_BODY: Final = (b"", b"Q", b"P", b"B")  # Startup (no type byte), Query, Parse and Bind
+_TYPES_WITH_PARSED_BODY: Final = (b"", FrontendType.QUERY, FrontendType.PARSE, FrontendType.BIND)
+"""A startup message has no type byte."""
 _ERROR_RESPONSE_TYPE: Final = ord("E")
 _LENGTH_BYTES: Final = 4
 # A header is the type byte and the length field. The length includes the length field but not the type byte.
@@ -97,7 +99,7 @@ class FrontendReader:
                 needed_bytes = (
                     min(size, header_size + _MAX_PARSED_BYTES) if kind in _TYPES_WITH_PARSED_BODY else header_size
                 )
-                is_kept = self.keeps_whole_queries and kind == b"Q" and size <= _MAX_WHOLE_QUERY_BYTES
+                is_kept = self.keeps_whole_queries and kind == FrontendType.QUERY and size <= _MAX_WHOLE_QUERY_BYTES
                 if not size or len(data) < offset + (size if is_kept else needed_bytes):
                     break
                 whole_query = data[offset + header_size : offset + size - 1] if is_kept else None
@@ -177,17 +179,17 @@ def is_startup_message(message: FrontendMessage) -> bool:
 
 def encode_error_response(severity: str, code: str, message: str) -> bytes:
     """Return an ErrorResponse with the SQLSTATE `code`."""
-    return encode_message(b"E", f"S{severity}\0V{severity}\0C{code}\0M{message}\0\0".encode())
+    return encode_message(BackendType.ERROR, f"S{severity}\0V{severity}\0C{code}\0M{message}\0\0".encode())
 
 
 def encode_parameter_status(name: bytes, value: bytes) -> bytes:
     """Return a ParameterStatus message."""
-    return encode_message(b"S", name + b"\0" + value + b"\0")
+    return encode_message(BackendType.PARAMETER_STATUS, name + b"\0" + value + b"\0")
 
 
 def encode_parse(parameter_types: bytes, sql: bytes) -> bytes:
     """Return a Parse message for the unnamed statement. `parameter_types` must already be encoded."""
-    return encode_message(b"P", b"\0" + sql + b"\0" + parameter_types)
+    return encode_message(FrontendType.PARSE, b"\0" + sql + b"\0" + parameter_types)
 
 
 def has_complete_body(message: FrontendMessage) -> bool:
@@ -197,18 +199,18 @@ def has_complete_body(message: FrontendMessage) -> bool:
 
 def encode_query(sql: bytes) -> bytes:
     """Return a Query message."""
-    return encode_message(b"Q", sql + b"\0")
+    return encode_message(FrontendType.QUERY, sql + b"\0")
 
 
 def encode_bind(portal: bytes, statement: bytes) -> bytes:
     """Return a Bind message for a prepared statement without parameters."""
     zero_counts = bytes(6)  # No parameter formats, no parameters and no result formats
-    return encode_message(b"B", portal + b"\0" + statement + b"\0" + zero_counts)
+    return encode_message(FrontendType.BIND, portal + b"\0" + statement + b"\0" + zero_counts)
 
 
 def encode_execute(portal: bytes) -> bytes:
     """Return an Execute message that asks for all rows."""
-    return encode_message(b"E", portal + b"\0" + bytes(4))
+    return encode_message(FrontendType.EXECUTE, portal + b"\0" + bytes(4))
 
 
 def encode_named_execution(name: bytes, sql: bytes) -> bytes:
@@ -216,9 +218,9 @@ def encode_named_execution(name: bytes, sql: bytes) -> bytes:
 
     The first Close removes what an earlier execution has left if it was cancelled.
     """
-    close_statement = encode_message(b"C", b"S" + name + b"\0")
-    parse = encode_message(b"P", name + b"\0" + sql + b"\0" + bytes(2))
-    close_portal = encode_message(b"C", b"P" + name + b"\0")
+    close_statement = encode_message(FrontendType.CLOSE, b"S" + name + b"\0")
+    parse = encode_message(FrontendType.PARSE, name + b"\0" + sql + b"\0" + bytes(2))
+    close_portal = encode_message(FrontendType.CLOSE, b"P" + name + b"\0")
     return close_statement + parse + encode_bind(name, name) + encode_execute(name) + close_portal + close_statement
 
 

@@ -26,6 +26,7 @@ from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.protocols.postgres import codec as postgres_codec
 from raftchaos.proxy.protocols.postgres.calls import PostgresCalls
 from raftchaos.proxy.protocols.postgres.codec import BackendReader, FrontendMessage, FrontendReader
+from raftchaos.proxy.protocols.postgres.message_types import FrontendType, TransactionStatus
 from raftchaos.proxy.protocols.postgres.read_only import ReadOnlyMode
 from raftchaos.proxy.protocols.postgres.responses import READY_FOR_QUERY_BYTES, ResponseTracker
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestResponseFilter
@@ -39,8 +40,16 @@ _APPLICATION_NAME: Final = re.compile(rb"\0application_name\0([^\0]*)")
 _READ_ONLY_SQLSTATE: Final = b"\0C25006\0"
 _FATAL_SEVERITY: Final = b"\0VFATAL\0"
 _CONNECT_OPERATION: Final = "connect"
-_EXTENDED_QUERY_MESSAGES: Final = frozenset({b"P", b"B", b"D", b"E", b"C", b"H"})
-"""Parse, Bind, Describe, Execute, Close and Flush."""
+_EXTENDED_QUERY_MESSAGES: Final = frozenset(
+    {
+        FrontendType.PARSE,
+        FrontendType.BIND,
+        FrontendType.DESCRIBE,
+        FrontendType.EXECUTE,
+        FrontendType.CLOSE,
+        FrontendType.FLUSH,
+    }
+)
 
 
 class PostgresRequest(NamedTuple):
@@ -170,7 +179,9 @@ class PostgresFilter(RequestResponseFilter):
     # ---- Calls
 
     def start_reporting_calls(self) -> None:
-        in_transaction = self._responses.server_is_ready and self._responses.transaction_status != b"I"
+        in_transaction = (
+            self._responses.server_is_ready and self._responses.transaction_status != TransactionStatus.IDLE
+        )
         self._reported_calls = PostgresCalls(
             self.calls, self.command_timer.pending_count, in_transaction=in_transaction
         )
@@ -218,17 +229,17 @@ class PostgresFilter(RequestResponseFilter):
         Each message passes here exactly once: in `on_request_forwarded`, or else where it is replaced.
         """
         self._responses.awaits_sync = kind in _EXTENDED_QUERY_MESSAGES
-        if kind == b"B":  # Bind
+        if kind == FrontendType.BIND:
             prepared_name = body.split(b"\0", 2)[1] if b"\0" in body else b""
             if (sql_and_name := self._prepared_statements.pop(prepared_name, None)) is not None:
                 # Reinserting marks it as recently used.
                 self._prepared_statements[prepared_name] = sql_and_name
             self._bound_name = OTHER_OPERATIONS if sql_and_name is None else sql_and_name[1]
-        elif kind == b"S":  # Sync
+        elif kind == FrontendType.SYNC:
             if self._bound_name is not None:
                 self.command_timer.on_request(self._bound_name)
             self._bound_name = ""
-        elif kind == b"P":  # Parse
+        elif kind == FrontendType.PARSE:
             self._bound_name = self._bound_name or ""  # A COPY by a simple query has no Sync that would reset it.
             prepared_name, _, remainder = body.partition(b"\0")
             sql = remainder.partition(b"\0")[0]
@@ -237,7 +248,7 @@ class PostgresFilter(RequestResponseFilter):
                 del self._prepared_statements[next(iter(self._prepared_statements))]
         elif kind in b"QF":  # Query or FunctionCall
             # An empty name keeps a FunctionCall out of the statistics.
-            self.command_timer.on_request(statement_name(body) if kind == b"Q" else "")
+            self.command_timer.on_request(statement_name(body) if kind == FrontendType.QUERY else "")
             self._bound_name = ""
         elif kind in b"cf":  # CopyDone or CopyFail
             self._bound_name = None
@@ -249,19 +260,24 @@ class PostgresFilter(RequestResponseFilter):
         if mode is None:
             replacement = self._replace_request(request, now, out)
             toxic = self._read_only_toxic
-            if toxic and toxic.read_only_effect and replacement is None and request.kind in (b"Q", b"B"):
+            if (
+                toxic
+                and toxic.read_only_effect
+                and replacement is None
+                and request.kind in (FrontendType.QUERY, FrontendType.BIND)
+            ):
                 # The client has pipelined this statement behind a response that began before the fault.
                 toxic.read_only_effect.add(MissCause.POSSIBLE_WRITE)
             return replacement
         if mode.has_missed_requests:
             mode.expect_earlier_responses(self.command_timer.pending_count)
         sql = None
-        if request.kind == b"B":
+        if request.kind == FrontendType.BIND:
             prepared_name = request.body.partition(b"\0")[2].partition(b"\0")[0]
             sql, _ = self._prepared_statements.get(prepared_name, (None, ""))
         self.pipeline.emit(UPSTREAM, None, mode.before_message(request.kind, sql), now, out)
         replacement = self._replace_request(request, now, out)
-        if request.kind != b"Q":
+        if request.kind != FrontendType.QUERY:
             return replacement
         if replacement is not None:
             return postgres_codec.encode_query(mode.rewrite_query(replacement[postgres_codec.HEADER_BYTES : -1]))
@@ -274,7 +290,10 @@ class PostgresFilter(RequestResponseFilter):
     def _replace_request(self, request: FrontendMessage, now: float, out: list[Command]) -> bytes | None:
         """Return what the server receives instead of a refused request or a state query, or None."""
         portal = b""
-        self._skipping_until_sync = self._skipping_until_sync and request.kind not in (b"S", b"Q")
+        self._skipping_until_sync = self._skipping_until_sync and request.kind not in (
+            FrontendType.SYNC,
+            FrontendType.QUERY,
+        )
         if postgres_codec.is_startup_message(request):
             if (error := self.injected_error(PostgresRequest("", is_startup=True))) is not None:
                 self.command_timer.on_request(_CONNECT_OPERATION)
@@ -288,9 +307,9 @@ class PostgresFilter(RequestResponseFilter):
         if (replacement := self._rewrite_state_query(request)) is not None:
             self._track_message(request.kind, request.body)
             return replacement
-        if request.kind == b"Q":
+        if request.kind == FrontendType.QUERY:
             sql = request.body.partition(b"\0")[0]
-        elif request.kind == b"B":
+        elif request.kind == FrontendType.BIND:
             portal, _, remainder = request.body.partition(b"\0")
             prepared_name, _, _ = remainder.partition(b"\0")
             sql, _ = self._prepared_statements.get(prepared_name, (b"", ""))
@@ -304,7 +323,7 @@ class PostgresFilter(RequestResponseFilter):
             or (error := self.injected_error(PostgresRequest(sql.decode(errors="replace")))) is None
         ):
             return None
-        self._skipping_until_sync = request.kind == b"B"
+        self._skipping_until_sync = request.kind == FrontendType.BIND
         self._track_message(request.kind, request.body)
         self._marker_count += 1
         self._errors_by_marker[self._marker_count] = error
@@ -312,7 +331,9 @@ class PostgresFilter(RequestResponseFilter):
         if statement_name(sql) in ("commit", "end"):
             return _failing_commit(request.kind, portal, marker + b"_commit")
         return (
-            postgres_codec.encode_query(marker) if request.kind == b"Q" else postgres_codec.encode_bind(portal, marker)
+            postgres_codec.encode_query(marker)
+            if request.kind == FrontendType.QUERY
+            else postgres_codec.encode_bind(portal, marker)
         )
 
     def _rewrite_state_query(self, request: FrontendMessage) -> bytes | None:
@@ -321,18 +342,20 @@ class PostgresFilter(RequestResponseFilter):
         A fault replaces such a query to make the server look like a standby. A named prepared statement is never
         replaced, because it would keep returning the fake result after the fault has been reverted.
         """
-        if request.kind not in (b"Q", b"P") or not postgres_codec.has_complete_body(request):
+        if request.kind not in (FrontendType.QUERY, FrontendType.PARSE) or not postgres_codec.has_complete_body(
+            request
+        ):
             return None
-        if request.kind == b"P" and not request.body.startswith(b"\0"):
+        if request.kind == FrontendType.PARSE and not request.body.startswith(b"\0"):
             return None
         # A Parse message begins with the statement's name. The name is empty here, so only its terminator is skipped.
-        sql_start = 1 if request.kind == b"P" else 0
+        sql_start = 1 if request.kind == FrontendType.PARSE else 0
         sql, _, parameter_types = request.body[sql_start:].partition(b"\0")
         if not sql.isascii() or (replacement_sql := self.injected_state(PostgresRequest(sql.decode()))) is None:
             return None
         return (
             postgres_codec.encode_query(replacement_sql)
-            if request.kind == b"Q"
+            if request.kind == FrontendType.QUERY
             else postgres_codec.encode_parse(parameter_types, replacement_sql)
         )
 
@@ -408,7 +431,7 @@ class PostgresFilter(RequestResponseFilter):
 
 def _failing_commit(message_kind: bytes, portal: bytes, marker: bytes) -> bytes:
     """Return the replacement for the Query or Bind of a COMMIT. Like a real failed COMMIT, it ends the transaction."""
-    if message_kind == b"Q":
+    if message_kind == FrontendType.QUERY:
         return postgres_codec.encode_query(b"ROLLBACK; SELECT " + marker)
     no_parameter_types = bytes(2)
     return (

@@ -21,6 +21,7 @@ from typing import Final, NamedTuple
 from raftchaos.model.state.coverage import UNMATCHED_COUNTER, MissCause
 from raftchaos.proxy.engine.toxic import EffectCounters
 from raftchaos.proxy.protocols.postgres import codec
+from raftchaos.proxy.protocols.postgres.message_types import BackendType, FrontendType, TransactionStatus
 from raftchaos.proxy.protocols.request_response import ProtocolError
 from raftchaos.proxy.protocols.sql_statements import Statement, split_statements
 
@@ -43,8 +44,15 @@ The last ones are the commands of the replication protocol, which are not SQL.
 """
 _WRITE_TAG: Final = re.compile(rb"INSERT|UPDATE|DELETE|MERGE|TRUNCATE|CREATE|DROP|ALTER(?! SYSTEM)")
 _ERROR_POSITION: Final = re.compile(rb"(?<=\0P)\d{1,9}(?=\0)")
-_REPLY_BY_REQUEST: Final = {b"P": b"1", b"B": b"2", b"C": b"3", b"E": b"C", b"S": b"Z", b"F": b"Z"}
-_EXECUTE_REPLIES: Final = b"CIs"  # CommandComplete, EmptyQueryResponse and PortalSuspended
+_REPLY_BY_REQUEST: Final = {
+    FrontendType.PARSE: BackendType.PARSE_COMPLETE,
+    FrontendType.BIND: BackendType.BIND_COMPLETE,
+    FrontendType.CLOSE: BackendType.CLOSE_COMPLETE,
+    FrontendType.EXECUTE: BackendType.COMMAND_COMPLETE,
+    FrontendType.SYNC: BackendType.READY_FOR_QUERY,
+    FrontendType.FUNCTION_CALL: BackendType.READY_FOR_QUERY,
+}
+_EXECUTE_REPLIES: Final = (BackendType.COMMAND_COMPLETE, BackendType.EMPTY_QUERY, BackendType.PORTAL_SUSPENDED)
 _INSPECTED_REPLIES: Final = b"123CIsZE"
 _MAX_INSPECTED_BYTES: Final = 64 * 1024
 _MAX_EXPECTED_REPLIES: Final = 100_000
@@ -67,7 +75,17 @@ class _Reply(NamedTuple):
     """For a Query, the offset and the length of each added text, in characters."""
 
 
-_HIDDEN_REPLIES: Final = {kind: _Reply(kind, _Origin.PROXY) for kind in (b"1", b"2", b"3", b"C", b"D", b"T")}
+_HIDDEN_REPLIES: Final = {
+    kind: _Reply(kind, _Origin.PROXY)
+    for kind in (
+        BackendType.PARSE_COMPLETE,
+        BackendType.BIND_COMPLETE,
+        BackendType.CLOSE_COMPLETE,
+        BackendType.COMMAND_COMPLETE,
+        BackendType.DATA_ROW,
+        BackendType.ROW_DESCRIPTION,
+    )
+}
 
 
 class ReadOnlyMode:
@@ -82,8 +100,9 @@ class ReadOnlyMode:
         """Whether requests may have been sent without this object's knowledge. See `expect_earlier_responses`."""
         self._remaining_bytes = 0  # The rest of a message from the server that is relayed without inspection.
         self._replies: deque[_Reply] = deque()
-        self._in_block = transaction_status != b"I"  # The expected state after all messages that were sent.
-        self._has_failed = transaction_status == b"E"
+        # The expected state after all messages that were sent.
+        self._in_block = transaction_status != TransactionStatus.IDLE
+        self._has_failed = transaction_status == TransactionStatus.FAILED
         self._is_read_only = False  # Whether the next message of the extended protocol would run in read-only mode.
         self._executes_control = False  # Whether the next Execute belongs to a control statement.
         self._may_commit = False  # Whether a procedure, which can start another transaction, has been bound.
@@ -105,9 +124,9 @@ class ReadOnlyMode:
         if self.effect is None:
             return
         self.has_missed_requests = False
-        missed_count = count - sum(reply.kind == b"Z" for reply in self._replies)
+        missed_count = count - sum(reply.kind == BackendType.READY_FOR_QUERY for reply in self._replies)
         if missed_count > 0:
-            self._replies.extend([_Reply(b"Z", _Origin.CLIENT)] * missed_count)
+            self._replies.extend([_Reply(BackendType.READY_FOR_QUERY, _Origin.CLIENT)] * missed_count)
             self._in_block = False  # The state is unknown, and a savepoint would fail outside of a block.
             self._has_failed = True
 
@@ -118,18 +137,20 @@ class ReadOnlyMode:
             sql: For a Bind, the start of the statement's text, or None if it is unknown.
         """
         added = b""
-        if kind == b"B":
+        if kind == FrontendType.BIND:
             added = self._before_bind(sql)
-        elif kind == b"E":
+        elif kind == FrontendType.EXECUTE:
             added = b"" if self._executes_control else self._enter()
             self._executes_control = False
         elif kind in b"SHQF":  # The client may now wait for the server, and the fault may end meanwhile.
             added = self._leave()
         if self.effect is not None or self._is_read_only:
-            if kind == b"F":
+            if kind == FrontendType.FUNCTION_CALL:
                 added += self._before_unchanged_request()
             if kind in _REPLY_BY_REQUEST:
-                origin = _Origin.READ_ONLY_CLIENT if kind == b"E" and self._is_read_only else _Origin.CLIENT
+                origin = (
+                    _Origin.READ_ONLY_CLIENT if kind == FrontendType.EXECUTE and self._is_read_only else _Origin.CLIENT
+                )
                 self._replies.append(_Reply(_REPLY_BY_REQUEST[kind], origin))
         else:
             self.has_missed_requests = True
@@ -179,7 +200,15 @@ class ReadOnlyMode:
 
     def _execute(self, sql: bytes) -> bytes:
         """Return the messages that execute a statement without touching the client's unnamed statement and portal."""
-        kinds = (b"3", b"1", b"2", *([b"D"] if sql == _SHOW_READ_ONLY else []), b"C", b"3", b"3")
+        kinds = (
+            BackendType.CLOSE_COMPLETE,
+            BackendType.PARSE_COMPLETE,
+            BackendType.BIND_COMPLETE,
+            *([BackendType.DATA_ROW] if sql == _SHOW_READ_ONLY else []),
+            BackendType.COMMAND_COMPLETE,
+            BackendType.CLOSE_COMPLETE,
+            BackendType.CLOSE_COMPLETE,
+        )
         self._replies.extend(_HIDDEN_REPLIES[kind] for kind in kinds)
         return codec.encode_named_execution(_NAME, sql)
 
@@ -194,7 +223,7 @@ class ReadOnlyMode:
             return b""
         added = self._before_unchanged_request()
         # Its statements are not counted, and one of them may end the read-only transaction.
-        self._replies.append(_Reply(b"Z", _Origin.READ_ONLY_CLIENT))
+        self._replies.append(_Reply(BackendType.READY_FOR_QUERY, _Origin.READ_ONLY_CLIENT))
         return added
 
     def rewrite_query(self, sql: bytes) -> bytes:
@@ -212,9 +241,11 @@ class ReadOnlyMode:
                 for added in self._preamble(statement.text):
                     insertions.append((statement.start, added + b";"))
                     if added == _TAKE_SNAPSHOT:
-                        self._replies.append(_HIDDEN_REPLIES[b"T"])
-                    self._replies.append(_HIDDEN_REPLIES[b"C"])
-            self._replies.append(_Reply(b"C", _Origin.CLIENT if control else _Origin.READ_ONLY_CLIENT))
+                        self._replies.append(_HIDDEN_REPLIES[BackendType.ROW_DESCRIPTION])
+                    self._replies.append(_HIDDEN_REPLIES[BackendType.COMMAND_COMPLETE])
+            self._replies.append(
+                _Reply(BackendType.COMMAND_COMPLETE, _Origin.CLIENT if control else _Origin.READ_ONLY_CLIENT)
+            )
             previous = None if control else statement
             if statement.text.startswith("create") and "begin atomic" in statement.text:
                 previous = None  # The body of this routine contains semicolons. The server refuses it and stops.
@@ -228,13 +259,13 @@ class ReadOnlyMode:
             characters += len(sql[offset:position].decode(errors="replace"))
             spans.append((characters, len(added)))
             offset = position
-        self._replies.append(_Reply(b"Z", _Origin.CLIENT, spans))
+        self._replies.append(_Reply(BackendType.READY_FOR_QUERY, _Origin.CLIENT, spans))
         return b"".join(pieces) + sql[offset:]
 
     def _end_run(self, last: Statement | None, insertions: list[tuple[int, bytes]]) -> None:
         if last is not None and self._in_block:
             insertions.append((last.end, b";" + _RELEASE))
-            self._replies.append(_HIDDEN_REPLIES[b"C"])
+            self._replies.append(_HIDDEN_REPLIES[BackendType.COMMAND_COMPLETE])
 
     # ---- Replies
 
@@ -267,23 +298,25 @@ class ReadOnlyMode:
     def _on_reply(self, kind: bytes, message: bytes) -> bytes:
         """Return what the client receives of a message."""
         replies = self._replies
-        if kind == b"Z":
-            while replies and replies.popleft().kind != b"Z":
+        if kind == BackendType.READY_FOR_QUERY:
+            while replies and replies.popleft().kind != BackendType.READY_FOR_QUERY:
                 pass
             if not replies:
-                self._in_block = message[-1:] != b"I"
-                self._has_failed = message[-1:] == b"E"
+                self._in_block = message[-1:] != TransactionStatus.IDLE
+                self._has_failed = message[-1:] == TransactionStatus.FAILED
             return message
-        if kind == b"E":
+        if kind == BackendType.ERROR:
             return self._restore_position(message)
         if not replies:
             return message
-        origin = replies[0].origin if replies[0].kind == b"Z" and kind == b"C" else None
-        if replies[0].kind == (b"C" if kind in _EXECUTE_REPLIES else kind):
+        origin = None
+        if replies[0].kind == BackendType.READY_FOR_QUERY and kind == BackendType.COMMAND_COMPLETE:
+            origin = replies[0].origin
+        if replies[0].kind == (BackendType.COMMAND_COMPLETE if kind in _EXECUTE_REPLIES else kind):
             origin = replies.popleft().origin
         if self.effect is not None:
             # A temporary table can be written in read-only mode, and a procedure can leave that mode with COMMIT.
-            has_left_mode = kind == b"D" and message.endswith(b"off")
+            has_left_mode = kind == BackendType.DATA_ROW and message.endswith(b"off")
             if has_left_mode or (origin is _Origin.READ_ONLY_CLIENT and _WRITE_TAG.match(message, codec.HEADER_BYTES)):
                 self.effect.add(MissCause.POSSIBLE_WRITE)
             elif origin is _Origin.READ_ONLY_CLIENT:
@@ -296,8 +329,9 @@ class ReadOnlyMode:
         if match is None:
             return error
         position = int(match[0])
-        for offset, length in next((reply.insertions for reply in self._replies if reply.kind == b"Z"), ()):
+        insertions_by_query = (reply.insertions for reply in self._replies if reply.kind == BackendType.READY_FOR_QUERY)
+        for offset, length in next(insertions_by_query, ()):
             if position > offset:
                 position = max(offset + 1, position - length)
         body = error[codec.HEADER_BYTES : match.start()] + b"%d" % position + error[match.end() :]
-        return codec.encode_message(b"E", body)
+        return codec.encode_message(BackendType.ERROR, body)

@@ -7,6 +7,7 @@ from typing import Final
 
 from raftchaos.proxy.protocols.postgres import codec as postgres_codec
 from raftchaos.proxy.protocols.postgres.codec import BackendReader
+from raftchaos.proxy.protocols.postgres.message_types import TransactionStatus
 from raftchaos.proxy.protocols.request_response import ProtocolError
 from raftchaos.proxy.stats.command_timer import CommandTimer
 
@@ -41,7 +42,8 @@ class ResponseTracker:
         self._server_tail = b""  # The last few bytes from the server.
         # Follows what the server sends while no ReadyForQuery is outstanding, such as notifications.
         self._idle_reader: BackendReader | None = None
-        self._transaction_status = b"I"  # The status in the ReadyForQuery before the data of `_idle_reader`.
+        # The status in the ReadyForQuery before the data of `_idle_reader`.
+        self._transaction_status = TransactionStatus.IDLE
         # Whether the client has sent messages of the extended protocol since its last Sync. The server may answer
         # them at once, so their replies can follow an earlier ReadyForQuery although no further request is pending.
         self.awaits_sync = False
