@@ -2,7 +2,7 @@
 
 The function is a workload of the scan's engine. `raftchaos.scan.planning.minimal_sets` chooses the sets of faults, and
 the trace shows which proxies each call of the function has *reached*. The function is assumed to be deterministic, so
-inconsistent outcomes are an error. In results and messages, "held" means that the function passed under a set.
+inconsistent outcomes are an error.
 
 The scan must be renewed even while the function blocks, so `_Search` runs on an event loop in another thread. The
 function may depend on the test's thread or task, so `FunctionScan` calls it there whenever the search asks for that.
@@ -90,7 +90,7 @@ class WeakSpots(list[FaultSet]):
 
     def __repr__(self) -> str:
         if not self:
-            return f"<no weak spot, {len(self.passed)} held>"
+            return f"<no weak spot, {len(self.passed)} passed>"
         noun = "weak spots" if len(self) > 1 else "weak spot"
         return f"<{len(self)} {noun}: {'; '.join(map(_format_fault_set, self))}>"
 
@@ -403,7 +403,7 @@ class _Search(Workload[BaseCheck, _FaultSetTrial, _FaultSetHistory]):
         return reached_proxies
 
     async def _test_fault_set(self, faults: FaultSet) -> _Call:
-        """Call the function under a set of faults, and record the set as a weak spot, as held or as not tried."""
+        """Call the function under a set of faults, and record the set as a weak spot, as passed or as not tried."""
         call = await self._run_trial(faults)
         if call.error is not None:
             await self._confirm(faults, call.error)
@@ -428,7 +428,7 @@ class _Search(Workload[BaseCheck, _FaultSetTrial, _FaultSetHistory]):
                 continue
             contradiction = "passed under the same faults"
             if error is not None:
-                contradiction = f"failed under {_format_fault_set(fault_set)}, which had held"
+                contradiction = f"failed under {_format_fault_set(fault_set)}, where it had passed before"
             raise self._scan_error(
                 f"the function is flaky: it failed under {_format_fault_set(faults)} ({_format_error(first_error)}), "
                 f"then {contradiction}; let each call begin in the same state, or name this set in `accepted`"

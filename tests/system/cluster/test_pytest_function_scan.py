@@ -159,7 +159,7 @@ def test_explore_follows_fallbacks_up_to_the_allowed_depth(raftchaos: Chaos, web
         ({1}, "fails without any fault: AssertionError: it returned False"),
         ({3}, "is flaky: call 3 failed without any fault"),
         ({4}, r"is flaky: it failed under a\.down .*, then passed under the same"),
-        ({4, 6, 8}, "then failed under no fault, which had held"),
+        ({4, 6, 8}, "then failed under no fault, where it had passed before"),
         (range(5, 1000), r"has not recovered 0 s after a\.down was reverted: it still fails"),
     ],
 )
