@@ -6,6 +6,10 @@ revert runs, in particular the *reaper*, which is the node's watchdog. The *epoc
 
 A single thread performs all file I/O, and may hang for as long as the disk does. The event loop never blocks on that
 thread, and done marks are written once the disk responds.
+
+A write needs two locks, in this order: `_writer_lock` excludes the other asyncio tasks of this process, and the
+journal's lock, a file lock, excludes other processes. `_release` gives up both. Only `_refresh` changes the cached
+contents and epoch. It runs on the I/O thread, and the event loop only reads them.
 """
 
 from __future__ import annotations
@@ -81,10 +85,13 @@ class AsyncUndoJournal:
 
     def _refresh(self) -> bool:
         """Read the journal and its epoch, and return whether either has changed."""
-        old_contents = self._contents
-        old_epoch = self._epoch
-        self._contents, self._epoch = self._file.scan(), self._file.epoch
-        return self._contents is not old_contents or self._epoch != old_epoch
+        # Either read can fail, and then neither cached value may change.
+        contents = self._file.scan()
+        epoch = self._file.epoch
+        has_changed = contents is not self._contents or epoch != self._epoch
+        self._contents = contents
+        self._epoch = epoch
+        return has_changed
 
     def _on_refreshed(self, refresh: asyncio.Future[bool]) -> None:
         self._current_refresh = None
@@ -165,7 +172,7 @@ class AsyncUndoJournal:
         """
 
         def save() -> None:
-            with contextlib.suppress(RaftchaosError):
+            with contextlib.suppress(RaftchaosError):  # The next write reports that the journal is unreadable.
                 if run in self._file.scan().unfinished:
                     self._file.save_past_effects(run, effects)
 
@@ -215,6 +222,7 @@ class AsyncUndoJournal:
             await asyncio.sleep(_LOCK_POLL_SECONDS)
 
     def _try_write(self, write: Callable[[], object]) -> bool:
+        """Call `write` on the I/O thread, or return False if another process has the journal's lock."""
         if not self._file.is_locked and not self._file.try_lock():
             return False
         try:

@@ -5,6 +5,8 @@ A toxic *shapes* data by deciding when each byte is sent.
 Each toxic that shapes a direction is a *stage* with its own delay queue. Data passes through the stages in the order of
 their faults. When a fault is reverted, the data queued in its stage moves on to the next stage. The queues of the other
 stages are not flushed. The end of a stream (EOF) travels through the same stages after the data, as an empty chunk.
+The caller sets `input_ended`, the next `advance` feeds the EOF into the first stage, and `eof_sent` is set when it has
+left the last one. `cut` instead inserts an EOF behind the stage of one toxic.
 
 While a fault needs to know the *calls* of the connection, data is labeled with its call as it enters the pipeline.
 
@@ -82,7 +84,10 @@ class Pipeline:
         self.close_mode: CloseMode | None = None
         """The way to close the connection. It is set when the EOF that `cut` inserted has left the pipeline."""
         self.preshaped_chunks: TimedChunks | None = None
-        """The chunks that the next `emit` sends in place of its data, because the fast path has already shaped it."""
+        """The unsent part of a message that the fast path has already shaped, while the engine parses that message.
+
+        `emit` then sends these chunks, once, and ignores its own data. At all other times, this is None.
+        """
         self.opaque_timer: OpaqueExchangeTimer | None = None
         """The timer that estimates response times if the protocol is not parsed, or None if it is not in use."""
         self.command_timer: CommandTimer | None = None
@@ -137,6 +142,7 @@ class Pipeline:
             ]
             self._stages[direction] = stages
             self.has_stages = any(self._stages)
+            # Later stages hold older data, so they are flushed first.
             for old_index, stage in reversed(list(enumerate(old_stages))):
                 if stage not in stages:
                     preceding_stage = next(

@@ -1,4 +1,12 @@
-"""The workload of a worker: measure it, give each trial jobs of its own, and keep counting them until the end."""
+"""The workload of a worker: measure it, give each trial jobs of its own, and keep counting them until the end.
+
+Jobs are numbered from 1, and each trial owns a range of numbers. The result of a finished trial can still change:
+
+- Its jobs may be done late, or a second time. `_results` therefore counts them anew at each call.
+- The worker may exit or stall only afterwards. `_blame_previous_trial` then replaces the stored result.
+
+The engine learns of both changes from `take_revisions`.
+"""
 
 from __future__ import annotations
 
@@ -43,14 +51,13 @@ from raftchaos.scan.workloads.base import Workload
 
 _ACKNOWLEDGMENT_SECONDS: Final = 0.25
 """The time after a job is done in which the calls of the worker may still belong to it."""
-_LAST_LOOK_SECONDS: Final = 1.0
+_FINAL_COUNT_SECONDS: Final = 1.0
 """How long the scan keeps counting after its last trial, for jobs that are running a second time."""
 
 
 class _FinishedTrial(NamedTuple):
     result: WorkerTrialResult
-    numbers: range
-    """The numbers of the trial's jobs."""
+    job_numbers: range
 
 
 class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
@@ -157,7 +164,7 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
     async def look_for_late_damage(self, upcoming: Sequence[WorkerTrial]) -> None:
         if not upcoming:
             with self._counting_jobs():
-                await self._take_last_look()
+                await self._count_after_last_trial()
 
     def take_revisions(self) -> Sequence[WorkerTrialResult]:
         """Return all results, since a job of any trial may have been done meanwhile."""
@@ -230,10 +237,10 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
         self._finished[-1] = _FinishedTrial(result, numbers)
         await self._replace_worker()
 
-    async def _take_last_look(self) -> None:
+    async def _count_after_last_trial(self) -> None:
         """Keep counting for a while. A job that was done but not acknowledged comes back only when its lease ends."""
         worker = self._worker
-        end = now() + (self._settings.recovery_seconds if self._settings.forbids_duplicates else _LAST_LOOK_SECONDS)
+        end = now() + (self._settings.recovery_seconds if self._settings.forbids_duplicates else _FINAL_COUNT_SECONDS)
         while now() < end and worker.command.exit_code() is None:
             await worker.poll()
         if self._settings.forbids_duplicates:
@@ -261,7 +268,7 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
         worker = self._worker
         if worker.jobs.reader.has_gaps:
             return 0
-        boundaries = [*(finished.numbers.start for finished in self._finished), worker.next_number]
+        boundaries = [*(finished.job_numbers.start for finished in self._finished), worker.next_number]
         if self._settings.forbids_duplicates:  # Then `prepare` has made sure that no job was repeated without a fault.
             boundaries[0] = 1
         numbers = range(boundaries[trial_index], boundaries[trial_index + 1])
