@@ -61,8 +61,12 @@ def run_peer(settings: PeerSettings, *, eager: bool = False, usage_lock: UsageLo
             raise
         try:
             # The undo journal records how to revert each fault. Restore it in case the data directory was emptied.
-            with contextlib.suppress(OSError, RaftchaosError):
+            try:
                 restore_journal(directory.path)
+            except UnsupportedFormat:
+                raise  # A fault may be active that only another build can revert.
+            except (OSError, RaftchaosError) as error:
+                LOGGER.warning("could not check the undo journal against its copy: %s", error)
             with contextlib.suppress(OSError):  # If this fails, the peer retries later and reports any error.
                 # The reaper immediately reverts the faults that a killed peer left behind.
                 start_reaper(directory.path)

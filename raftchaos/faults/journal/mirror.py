@@ -10,16 +10,13 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import logging
 from functools import cached_property
 from pathlib import Path
 
-from raftchaos.errors import HostEnvironmentError, UnsupportedFormat
+from raftchaos.errors import HostEnvironmentError
 from raftchaos.faults.journal.records import MAGIC, UndoRecord, encode_open_entry, parse_journal
 from raftchaos.identity.unix_socket import runtime_directory
 from raftchaos.system.files import directory_id
-
-log = logging.getLogger(__name__)
 
 
 class JournalMirror:
@@ -54,16 +51,20 @@ class JournalMirror:
             self._directory.rmdir()
 
     def open_records(self) -> list[UndoRecord]:
-        """Return all mirrored records."""
+        """Return all mirrored records.
+
+        Raises:
+            UnsupportedFormat: A record has another format version, so this build cannot revert its fault.
+        """
+        try:
+            files = sorted(self._directory.iterdir())
+        except (OSError, HostEnvironmentError):
+            return []  # The directory exists only while a record is open.
         records: list[UndoRecord] = []
-        with contextlib.suppress(OSError, HostEnvironmentError):
-            for file in sorted(self._directory.iterdir()):
-                try:
-                    records += parse_journal(file.read_bytes(), str(file)).unfinished.values()
-                except ValueError:
-                    continue  # The peer was killed while it was writing this file.
-                except UnsupportedFormat as error:
-                    log.error("a fault may still be active: %s; %s", error, error.hint)
+        for file in files:
+            # The run may have been reverted meanwhile, or the peer was killed while it was writing this file.
+            with contextlib.suppress(OSError, ValueError):
+                records += parse_journal(file.read_bytes(), str(file)).unfinished.values()
         return records
 
     def _path_for(self, run: str) -> Path:

@@ -68,6 +68,7 @@ def revert_all(data_dir: Path) -> OfflineRevertResult:
     Raises:
         NotFound: If the directory has no undo journal.
         DataCorrupt: If the journal is damaged.
+        UnsupportedFormat: If the journal or its mirror has another format version.
         HostEnvironmentError: If the journal cannot be read.
     """
     arguments = ("--data-dir", str(data_dir.absolute()), "--retry-timeout", str(RETRY_TIMEOUT_SECONDS))

@@ -7,16 +7,20 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from raftchaos.agent.data_directory import DataDirectory
-from raftchaos.errors import HostEnvironmentError, NotFound
+from raftchaos.errors import HostEnvironmentError, NotFound, UnsupportedFormat
+from raftchaos.faults.journal import mirror
 from raftchaos.faults.journal.offline_revert import revert_all
+from raftchaos.faults.journal.records import UndoRecord
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.process.procfs import read_process
 from raftchaos.faults.reaper.supervisor import reaper_command
+from raftchaos.records.formats import UNDO_JOURNAL
 
 _STARTUP_SCRIPT = """
 import sys, time, types
@@ -115,4 +119,22 @@ def test_leftover_faults_are_reverted_even_if_the_data_directory_was_deleted(tmp
         victim.kill()
     shutil.rmtree(folder)
     with pytest.raises(NotFound):
+        revert_all(folder)
+
+
+def test_a_leftover_fault_of_a_later_build_is_reported_even_if_the_data_directory_was_deleted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+) -> None:
+    folder = tmp_path / "data"
+    record = UndoRecord("t/1/0/a/1", 0, "continuous", ())
+    monkeypatch.setattr(mirror, "MAGIC", replace(UNDO_JOURNAL, version=UNDO_JOURNAL.version + 1).header)
+    later_mirror = mirror.JournalMirror(folder)
+    later_mirror.add(record)
+    request.addfinalizer(lambda: later_mirror.remove(record.run))
+
+    refused = start(folder)
+
+    assert refused.returncode != 0
+    assert "written by a later build" in refused.stderr
+    with pytest.raises(UnsupportedFormat):
         revert_all(folder)
