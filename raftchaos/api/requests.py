@@ -28,6 +28,11 @@ async def parse_body(request: web.Request, body_type: type[B], max_bytes: int = 
         UsageError: The body is not valid JSON for that type.
         RaftchaosError: The body could not be read, for example because it is too large.
     """
+    return decode_body(await read_json_body(request, max_bytes), body_type)
+
+
+async def read_json_body(request: web.Request, max_bytes: int = limits.MAX_HTTP_BODY_BYTES) -> bytes:
+    """Return the bytes of a body that is declared as JSON, or `{}` if it is empty. Raises as `parse_body`."""
     data = await read_body(request, limits.MAX_ANONYMOUS_BODY_BYTES if CALLER.get() is None else max_bytes)
     # `request.content_type` parses the header, which is slow, so try an exact match of the raw header first.
     if data and request.headers.get("Content-Type") != JSON_MEDIA_TYPE and request.content_type != JSON_MEDIA_TYPE:
@@ -35,10 +40,15 @@ async def parse_body(request: web.Request, body_type: type[B], max_bytes: int = 
             f"found a body of type {request.content_type!r}, expected {JSON_MEDIA_TYPE}",
             hint=f"send the header Content-Type: {JSON_MEDIA_TYPE}",
         )
+    return data or b"{}"
+
+
+def decode_body(data: bytes, body_type: type[B]) -> B:
+    """Decode the result of `read_json_body`. Raises UsageError if it is not valid JSON for `body_type`."""
     try:
-        return msgspec.json.decode(data or b"{}", type=body_type)
+        return msgspec.json.decode(data, type=body_type)
     except msgspec.ValidationError as error:
-        raise _invalid_body_error(data or b"{}", body_type, error) from None
+        raise _invalid_body_error(data, body_type, error) from None
     except (msgspec.DecodeError, RecursionError) as error:
         raise _invalid_json_error(error) from None
 
@@ -88,7 +98,7 @@ def _invalid_body_error(
         return UsageError("the body is not a JSON object")
     fields = {field.encode_name: field for field in msgspec.structs.fields(body_type)}
     for key in body:
-        if key not in fields:
+        if key not in fields and body_type.__struct_config__.forbid_unknown_fields:
             return UsageError(f"the body has the unknown field {key[:60]!r}", hint=spelling_hint(key, fields))
     for key, field in fields.items():
         if key not in body:

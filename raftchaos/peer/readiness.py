@@ -183,6 +183,8 @@ class ReadinessMonitor:
             reasons.insert(0, f"the Raft replica has stopped: {self._replica.failure}")
         elif status.leader is None:
             reasons.insert(0, "the peer knows no leader")
+            refusals = self._replica.network.refused_by
+            reasons += [f"cannot connect to {name}: {refusal.reason}" for name, refusal in refusals.items()]
         elif not status.ready:
             reasons.insert(0, "the peer has not caught up with the log yet")
         elif not self._registration.registered:

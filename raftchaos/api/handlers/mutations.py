@@ -16,10 +16,9 @@ from typing import Final
 from aiohttp import web
 from msgspec.structs import replace
 
-from raftchaos._version import VERSION
 from raftchaos.api.context import Context, await_write, json_response
 from raftchaos.api.handlers.queries import node_not_found
-from raftchaos.api.requests import parse_body, validate_task_id
+from raftchaos.api.requests import decode_body, parse_body, read_json_body, validate_task_id
 from raftchaos.api.task_views import find_task
 from raftchaos.api.views import node_view, proxy_view
 from raftchaos.core.fsm.callers import CALLER, Caller, caller_key
@@ -31,7 +30,7 @@ from raftchaos.errors import Conflict, Forbidden, Refused, Unauthenticated, Usag
 from raftchaos.hints import RunCommand
 from raftchaos.identity.tokens import verify_join_proof
 from raftchaos.model.api.base import EmptyBody
-from raftchaos.model.api.cluster import HaltBody, JoinBody, RemovalResponse, ResumeBody, ResumeResponse
+from raftchaos.model.api.cluster import HaltBody, JoinBody, JoiningRelease, RemovalResponse, ResumeBody, ResumeResponse
 from raftchaos.model.api.faults import ProxyBody
 from raftchaos.model.api.tasks import CancelBody, PreviewBody, PreviewResponse, RefusalView, RerunBody, TaskBody
 from raftchaos.model.state.resolved import MAX_SEED, ResolvedOrchestration
@@ -162,19 +161,25 @@ async def promote(context: Context, request: web.Request) -> web.StreamResponse:
 
 async def join(context: Context, request: web.Request) -> web.StreamResponse:
     """Add a new peer to the cluster, using a join token."""
-    body = await parse_body(request, JoinBody)
+    data = await read_json_body(request)
+    _check_protocol(decode_body(data, JoiningRelease))
+    body = decode_body(data, JoinBody)
     _check_may_join(context, body)
-    if body.protocol not in (None, PEER_PROTOCOL):
-        raise Refused(
-            f"{body.name} runs an incompatible release: found raftchaos {body.version} with protocol {body.protocol}, "
-            f"expected protocol {PEER_PROTOCOL}",
-            hint=f"install raftchaos {VERSION} on {body.name}, and let it join again",
-        )
     if body.token:
         # Attribute the write to the joining peer, and record which join token it used.
         CALLER.set(Caller(body.name, Role.VIEWER, request.remote or "", f"join-token {body.token}"))
     join_answer = await await_write(context, context.services.join(body))
     return json_response(replace(join_answer, **context.envelope_after_write))
+
+
+def _check_protocol(release: JoiningRelease) -> None:
+    """Raise Refused for another protocol. The caller is not authenticated yet, so our own version is not named."""
+    if release.protocol not in (None, PEER_PROTOCOL):
+        raise Refused(
+            f"the joining peer runs an incompatible release: found raftchaos {release.version} "
+            f"with protocol {release.protocol}, expected protocol {PEER_PROTOCOL}",
+            hint="install the release that `raftchaos --version` shows on the cluster's peers, and join again",
+        )
 
 
 def _check_may_join(context: Context, body: JoinBody) -> None:

@@ -42,6 +42,12 @@ class PeerIdentity(Struct, frozen=True):
     address: _NonEmpty
 
 
+class _ProtocolField(Struct, frozen=True):
+    """The part of a hello that no release may change. It is checked first, because the rest may not be readable."""
+
+    protocol: int = PEER_PROTOCOL
+
+
 class Hello(Struct, frozen=True, tag="hello"):
     """The greeting with which each side identifies itself."""
 
@@ -83,9 +89,15 @@ def parse_hello(body: bytes) -> Hello:
     """Parse the body of a connection's first frame.
 
     Raises:
-        HandshakeRefused: The frame holds a refusal.
+        HandshakeRefused: The frame holds a refusal, or a hello of another protocol.
         ValueError: The frame holds neither a hello nor a refusal.
     """
+    protocol = unpack(body, _ProtocolField).protocol
+    if protocol != PEER_PROTOCOL:
+        raise HandshakeRefused(
+            f"incompatible releases: found protocol {protocol}, expected {PEER_PROTOCOL}; "
+            "run the same release of raftchaos on both peers"
+        )
     greeting: Hello | Refusal = unpack(body, Hello | Refusal)  # type: ignore[arg-type]  # msgspec accepts unions.
     if isinstance(greeting, Refusal):
         raise HandshakeRefused(replace(greeting, reason=greeting.reason[:_MAX_REASON_LENGTH]))
@@ -97,12 +109,7 @@ def parse_hello(body: bytes) -> Hello:
 
 
 def check_compatible(hello: Hello, own_identity: PeerIdentity) -> None:
-    """Raise HandshakeRefused unless the sender is another peer of this cluster and speaks this protocol."""
-    if hello.protocol != PEER_PROTOCOL:
-        raise HandshakeRefused(
-            f"incompatible releases: found protocol {hello.protocol}, expected {PEER_PROTOCOL}; "
-            "run the same release of raftchaos on both peers"
-        )
+    """Raise HandshakeRefused unless the sender is another peer of this cluster."""
     if hello.identity.cluster_id != own_identity.cluster_id:
         raise HandshakeRefused("the cluster ids differ")
     if hello.to not in (None, own_identity.name):

@@ -180,6 +180,18 @@ class RemovalResponse(ApiResponse, frozen=True):
     """The name or ID of what was removed."""
 
 
+_PeerProtocol = Annotated[
+    Annotated[int, Meta(ge=0, le=1_000_000)] | None, Meta(description="the version of the protocol between peers")
+]
+
+
+class JoiningRelease(ApiRequestBody, frozen=True, forbid_unknown_fields=False):
+    """The part of `JoinBody` that no release may change. It is checked first, because the rest may not be readable."""
+
+    version: ShortText = ""
+    protocol: _PeerProtocol = None
+
+
 class JoinBody(ApiRequestBody, frozen=True):
     """A new peer's request to join the cluster."""
 
@@ -203,9 +215,7 @@ class JoinBody(ApiRequestBody, frozen=True):
     proof: Annotated[
         str, Meta(max_length=2 * limits.MAX_NAME_LENGTH, description="a base64 signature made with the join token")
     ] = ""
-    protocol: Annotated[
-        Annotated[int, Meta(ge=0, le=1_000_000)] | None, Meta(description="the version of the protocol between peers")
-    ] = None
+    protocol: _PeerProtocol = None
     """If it is omitted, an incompatible peer is refused only when it connects to the Raft port."""
 
     def __post_init__(self) -> None:

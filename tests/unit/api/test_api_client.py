@@ -319,8 +319,15 @@ async def test_join(served: ServedPeers) -> None:
         await served.client.join(join_request("node-1"))
 
 
-async def test_a_peer_with_another_protocol_is_refused_before_it_becomes_a_member(served: ServedPeers) -> None:
-    body = JoinBody("node-9", "e" * 32, "127.0.0.1:8001", "127.0.0.1:8000", version="9.0.0", protocol=99)
+class LaterJoinBody(JoinBody, frozen=True, omit_defaults=False):
+    zone: str = "a field that this release does not know"
+
+
+@pytest.mark.parametrize("body_type", [JoinBody, LaterJoinBody])
+async def test_a_peer_with_another_protocol_is_refused_before_it_becomes_a_member(
+    served: ServedPeers, body_type: type[JoinBody]
+) -> None:
+    body = body_type("node-9", "e" * 32, "127.0.0.1:8001", "127.0.0.1:8000", version="9.0.0", protocol=99)
     with pytest.raises(Refused, match=r"incompatible release: found raftchaos 9\.0\.0 with protocol 99"):
         await served.client.join(body)
     with pytest.raises(NotFound):

@@ -114,6 +114,7 @@ async def test_a_hostile_client_changes_nothing_and_is_logged_once(
     [
         ({"cluster_id": "another"}, "cluster ids differ"),
         ({"protocol": 99}, "protocol 99"),
+        ({"protocol": 99, "identity": {"renamed_field": "b"}}, "protocol 99"),
         ({"name": "mallory"}, "not a member"),
         ({"name": "a"}, "another peer already has the name"),
         ({"to": "c"}, "this is a, not c"),
