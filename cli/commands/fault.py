@@ -131,7 +131,7 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     "--disable-safeguard",
     "disabled_safeguards",
     multiple=True,
-    metavar="NET",
+    metavar="NAME",
     help="A safeguard to switch off, as in `safety: {disableSafeguards: [selfHarm]}`; repeatable.",
 )
 @click.option("--environment", metavar="NAME", help="The environment of the nodes, if their peers have one.")
