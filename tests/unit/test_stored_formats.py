@@ -144,8 +144,14 @@ def test_every_recording_of_another_version_is_kept(tmp_path: Path, caplog: pyte
         write_record(tmp_path / storage.FILE_NAME, later(formats.RECORDING), number)
         storage.save(storage.load(tmp_path), tmp_path)
     for number in (1, 2):
-        assert read_record(tmp_path / f"recording.unsupported-{number}", later(formats.RECORDING), int) == number
+        assert read_record(tmp_path / f"recording.unreadable-{number}", later(formats.RECORDING), int) == number
     assert [record.levelname for record in caplog.records] == ["WARNING", "WARNING"]
+
+
+def test_a_recording_that_cannot_be_opened_is_kept(tmp_path: Path) -> None:
+    (tmp_path / storage.FILE_NAME).mkdir()  # Unlike missing permissions, this also stops root.
+    storage.save(storage.load(tmp_path), tmp_path)
+    assert (tmp_path / "recording.unreadable-1").is_dir()
 
 
 async def test_the_servers_of_a_proxied_cluster_in_another_version_are_not_overwritten(tmp_path: Path) -> None:

@@ -32,9 +32,8 @@ def save(analytics: ChaosAnalytics, folder: Path) -> None:
 def load(folder: Path, clock: Clock | None = None) -> ChaosAnalytics:
     """Load the recording in `folder`, or return an empty one if there is none.
 
-    A file that cannot be used never stops the peer: it is renamed, and an empty recording is returned. A damaged file
-    becomes `recording.damaged`, replacing any earlier file of that name. A file of another format version becomes
-    `recording.unsupported-N`, with the first free number.
+    A file that cannot be used never stops the peer. It is renamed to `recording.unreadable-N`, with the first free
+    number, and an empty recording is returned.
 
     Raises:
         HostEnvironmentError: The folder cannot be read or written.
@@ -44,21 +43,19 @@ def load(folder: Path, clock: Clock | None = None) -> ChaosAnalytics:
         _check_size(path)
         data = read_record(path, formats.RECORDING, dict)
         return ChaosAnalytics(clock) if data is None else ChaosAnalytics.from_snapshot(data, clock)
-    except DataCorrupt as error:
-        _set_aside(path, folder / f"{FILE_NAME}.damaged", error, logging.ERROR)
-    except UnsupportedFormat as error:
-        candidates = (folder / f"{FILE_NAME}.unsupported-{number}" for number in itertools.count(1))
-        free_path = next(candidate for candidate in candidates if not candidate.exists())
-        _set_aside(path, free_path, error, logging.WARNING)
+    except (DataCorrupt, UnsupportedFormat, HostEnvironmentError) as error:
+        _set_aside(path, error)
     return ChaosAnalytics(clock)
 
 
-def _set_aside(path: Path, new_path: Path, cause: Exception, log_level: int) -> None:
+def _set_aside(path: Path, cause: Exception) -> None:
+    candidates = (path.with_suffix(f".unreadable-{number}") for number in itertools.count(1))
     try:
+        new_path = next(candidate for candidate in candidates if not candidate.exists())
         path.replace(new_path)
     except OSError as error:
         raise HostEnvironmentError(f"{cause}; the file cannot be moved aside: {error.strerror}") from error
-    log.log(log_level, "%s; the file was set aside as %s, and a new recording was started", cause, new_path)
+    log.warning("%s; the file was set aside as %s, and a new recording was started", cause, new_path)
 
 
 def _check_size(path: Path) -> None:

@@ -63,7 +63,8 @@ _PAGE_HEADERS: Final = {  # The rest of the content security policy is in the HT
     "Cache-Control": "no-store",
 }
 _NO_RECORD_REASON: Final = (
-    "the node has no record of this task: it was absent when the task ended, or the task ended long ago"
+    "the node has no record of this task: it was absent when the task ended, the task ended long ago, "
+    "or the record is unreadable, which the node's log then says"
 )
 
 

@@ -4,6 +4,7 @@ Run it like `raftchaos`, with an extra first argument that selects a variant:
 
 - `hasty` proposes commands without checking that all nodes know them.
 - `snapshot` writes snapshots early, in a newer format version.
+- `protocol` has a newer protocol between peers.
 - An empty argument changes nothing else.
 """
 
@@ -15,12 +16,15 @@ from typing import ClassVar
 from msgspec.structs import replace
 
 from raftchaos import _version, limits
+from raftchaos.records import formats
 
 VERSION = "0.2.0"
 _version.VERSION = VERSION
 VARIANT = sys.argv[1]
 if VARIANT == "snapshot":
     limits.LOG_ENTRIES_BEFORE_SNAPSHOT = 4  # type: ignore[misc]
+if VARIANT == "protocol":
+    formats.PEER_PROTOCOL += 1  # type: ignore[misc]
 
 from raftchaos.agent.context import PeerContext  # noqa: E402 - after the version and the limits
 from raftchaos.cli.main import main  # noqa: E402

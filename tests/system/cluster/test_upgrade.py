@@ -90,7 +90,7 @@ def test_a_peer_skips_and_keeps_a_report_and_a_recording_that_it_cannot_read(clu
     wait_until(peer.ready, 60, "the peer is ready")
     assert [node["name"] for node in peer.get("/api/v1/tasks/done/report")["missingNodes"]] == ["node-1"]
     wait_until(lambda: "done.msgpack was written by an earlier build" in peer.output(), 30, "the peer warns")
-    wait_until((peer.data / "recording.unsupported-1").exists, 120, "the recording is set aside")
+    wait_until((peer.data / "recording.unreadable-1").exists, 120, "the recording is set aside")
     assert report.read_bytes() == b"raftchaos task-report 0\n"
 
 
@@ -248,3 +248,16 @@ def _append(peer: PeerProcess, command: bytes) -> Path:
     journal.add(Call(APPLY_COMMAND, "later:1:1", 0, command).encode(), journal.last_index + 1, journal.term)
     journal.close()
     return journal.path
+
+
+def test_the_status_says_that_a_restarted_peer_has_another_protocol(cluster: Cluster) -> None:
+    start_mixed_peer(cluster, 1, None)
+    upgraded = start_mixed_peer(cluster, 2, None)
+    cluster.wait_ready()
+    assert upgraded.stop() == 0
+
+    upgraded.variant = "protocol"
+    upgraded.start()
+
+    note = "cannot connect to node-1: incompatible releases"
+    wait_until(lambda: note in upgraded.cli("status").stdout, 60, "the status gives the reason")

@@ -324,11 +324,11 @@ def test_a_recording_survives_a_restart_and_a_damaged_file_is_set_aside(
     assert np.isnan(restored.series("requests", T0 + 520, T0 + 690, 1).values).all()
     contents = (tmp_path / storage.FILE_NAME).read_bytes()
     (tmp_path / storage.FILE_NAME).write_bytes(contents[:100] + b"x" + contents[101:])
-    with caplog.at_level(logging.ERROR):
+    with caplog.at_level(logging.WARNING):
         empty = storage.load(tmp_path)
     assert "set aside" in caplog.text
     assert empty.counts(T0, T0 + 500, 60) == {}
-    assert (tmp_path / "recording.damaged").exists()
+    assert (tmp_path / "recording.unreadable-1").exists()
 
 
 @pytest.mark.parametrize("path", [("version",), ("names", "endpoint"), ("rings",), ("rings", 0, "counts"), ("spans",)])
