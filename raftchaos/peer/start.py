@@ -16,6 +16,7 @@ from typing import Final
 from raftchaos.agent.data_directory import DataDirectory
 from raftchaos.config import TOXIPROXY_TOKEN_VARIABLE, PeerSettings
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, UnsupportedFormat
+from raftchaos.faults.journal.mirror import JournalMirror
 from raftchaos.faults.reaper.supervisor import restore_journal, start_reaper, start_reaper_for_dead_main
 from raftchaos.hints import RunCommand
 from raftchaos.identity.unix_socket import find_peer_pid
@@ -63,13 +64,12 @@ def run_peer(settings: PeerSettings, *, eager: bool = False, usage_lock: UsageLo
             # The undo journal records how to revert each fault. Restore it in case the data directory was emptied.
             try:
                 restore_journal(directory.path)
-            except UnsupportedFormat:
-                raise  # A fault may be active that only another build can revert.
             except (OSError, RaftchaosError) as error:
                 LOGGER.warning("could not check the undo journal against its copy: %s", error)
             with contextlib.suppress(OSError):  # If this fails, the peer retries later and reports any error.
                 # The reaper immediately reverts the faults that a killed peer left behind.
                 start_reaper(directory.path)
+            JournalMirror(directory.path).check_versions()
             # Imports create only long-lived objects, so garbage collection would gain little. Pausing it saves a
             # seventh of the import time.
             gc.disable()

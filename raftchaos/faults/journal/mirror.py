@@ -13,9 +13,10 @@ import hashlib
 from functools import cached_property
 from pathlib import Path
 
-from raftchaos.errors import HostEnvironmentError
+from raftchaos.errors import HostEnvironmentError, UnsupportedFormat
 from raftchaos.faults.journal.records import MAGIC, UndoRecord, encode_open_entry, parse_journal
 from raftchaos.identity.unix_socket import runtime_directory
+from raftchaos.records.formats import UNDO_JOURNAL
 from raftchaos.system.files import directory_id
 
 
@@ -51,21 +52,29 @@ class JournalMirror:
             self._directory.rmdir()
 
     def open_records(self) -> list[UndoRecord]:
-        """Return all mirrored records.
-
-        Raises:
-            UnsupportedFormat: A record has another format version, so this build cannot revert its fault.
-        """
-        try:
-            files = sorted(self._directory.iterdir())
-        except (OSError, HostEnvironmentError):
-            return []  # The directory exists only while a record is open.
+        """Return the mirrored records that this build can read. `check_versions` reports those of other builds."""
         records: list[UndoRecord] = []
-        for file in files:
-            # The run may have been reverted meanwhile, or the peer was killed while it was writing this file.
-            with contextlib.suppress(OSError, ValueError):
-                records += parse_journal(file.read_bytes(), str(file)).unfinished.values()
+        for file, data in self._read_files().items():
+            # A file is damaged if the peer was killed while it was writing it.
+            with contextlib.suppress(ValueError, UnsupportedFormat):
+                records += parse_journal(data, str(file)).unfinished.values()
         return records
+
+    def check_versions(self) -> None:
+        """Raise `UnsupportedFormat` if a fault may be active that only another build can revert.
+
+        Call this last, so that the error does not keep other faults from being reverted.
+        """
+        for file, data in self._read_files().items():
+            UNDO_JOURNAL.check_version(data, file)
+
+    def _read_files(self) -> dict[Path, bytes]:
+        contents = {}
+        with contextlib.suppress(OSError, HostEnvironmentError):  # The directory exists only while a record is open.
+            for file in sorted(self._directory.iterdir()):
+                with contextlib.suppress(FileNotFoundError):  # The run has been reverted meanwhile.
+                    contents[file] = file.read_bytes()
+        return contents
 
     def _path_for(self, run: str) -> Path:
         return self._directory / hashlib.sha256(run.encode()).hexdigest()[:24]

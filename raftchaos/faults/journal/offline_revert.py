@@ -142,7 +142,9 @@ def _send_report(next_report_seconds: float, **fields: Any) -> None:
 
 def _run_worker(data_dir: Path, timeout: float) -> None:
     _send_report(_DISK_TIMEOUT_SECONDS)
-    if not (data_dir / "undo").is_dir() and not JournalMirror(data_dir).open_records():
+    mirror = JournalMirror(data_dir)
+    if not (data_dir / "undo").is_dir() and not mirror.open_records():
+        mirror.check_versions()
         hint = "pass the --data-dir of the peer that you want to clean up"
         raise NotFound(f"there is no undo journal in {data_dir}", hint=hint)
     journal = UndoJournal(data_dir)
@@ -181,8 +183,9 @@ def _run_worker(data_dir: Path, timeout: float) -> None:
             problem_by_run=problems,
         )
         if (has_lock and not still_active) or not lock_attempts_left or time.monotonic() >= deadline:
-            return
+            break
         time.sleep(_RETRY_DELAY_SECONDS)
+    mirror.check_versions()
 
 
 def _mark_done_and_unlock(journal: UndoJournal, reverter: Reverter) -> dict[str, str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import shutil
 import signal
 import subprocess
@@ -122,19 +123,30 @@ def test_leftover_faults_are_reverted_even_if_the_data_directory_was_deleted(tmp
         revert_all(folder)
 
 
-def test_a_leftover_fault_of_a_later_build_is_reported_even_if_the_data_directory_was_deleted(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
-) -> None:
-    folder = tmp_path / "data"
-    record = UndoRecord("t/1/0/a/1", 0, "continuous", ())
-    monkeypatch.setattr(mirror, "MAGIC", replace(UNDO_JOURNAL, version=UNDO_JOURNAL.version + 1).header)
+@contextlib.contextmanager
+def mirrored_record_of_a_later_build(folder: Path) -> Iterator[None]:
+    record = UndoRecord("later/1/0/a/1", 0, "continuous", ())
     later_mirror = mirror.JournalMirror(folder)
-    later_mirror.add(record)
-    request.addfinalizer(lambda: later_mirror.remove(record.run))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(mirror, "MAGIC", replace(UNDO_JOURNAL, version=UNDO_JOURNAL.version + 1).header)
+        later_mirror.add(record)
+    try:
+        yield
+    finally:
+        later_mirror.remove(record.run)
 
-    refused = start(folder)
 
+def test_a_fault_of_a_later_build_is_reported_even_if_the_data_directory_was_deleted(tmp_path: Path) -> None:
+    folder = tmp_path / "data"
+    with mirrored_record_of_a_later_build(folder):
+        with pytest.raises(UnsupportedFormat):
+            revert_all(folder)
+        refused = start(folder)
     assert refused.returncode != 0
     assert "written by a later build" in refused.stderr
-    with pytest.raises(UnsupportedFormat):
-        revert_all(folder)
+
+
+def test_a_fault_of_a_later_build_does_not_keep_others_active(tmp_path: Path, journal: UndoJournal) -> None:
+    with mirrored_record_of_a_later_build(tmp_path), pytest.raises(UnsupportedFormat):
+        revert_all(tmp_path)
+    assert not journal.open_records()
