@@ -5,6 +5,7 @@ Saving is atomic. Loading verifies the file, and renames it if it cannot be used
 
 from __future__ import annotations
 
+import errno
 import itertools
 import logging
 from pathlib import Path
@@ -17,6 +18,7 @@ from raftchaos.records.files import read_record, write_record
 from raftchaos.system.clock import Clock
 
 _MAX_FILE_BYTES: Final = 96 * 1024 * 1024  # About ten times the usual size of a compressed recording.
+_RESOURCE_ERRORS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 
 log = logging.getLogger("raftchaos.analytics")
 
@@ -36,7 +38,7 @@ def load(folder: Path, clock: Clock | None = None) -> ChaosAnalytics:
     number, and an empty recording is returned.
 
     Raises:
-        HostEnvironmentError: The folder cannot be read or written.
+        HostEnvironmentError: The folder cannot be read or written, or the process lacks memory or descriptors.
     """
     path = folder / FILE_NAME
     try:
@@ -44,6 +46,8 @@ def load(folder: Path, clock: Clock | None = None) -> ChaosAnalytics:
         data = read_record(path, formats.RECORDING, dict)
         return ChaosAnalytics(clock) if data is None else ChaosAnalytics.from_snapshot(data, clock)
     except (DataCorrupt, UnsupportedFormat, HostEnvironmentError) as error:
+        if isinstance(error.__cause__, OSError) and error.__cause__.errno in _RESOURCE_ERRORS:
+            raise  # The file may be intact, so the analyst's next start tries again.
         _set_aside(path, error)
     return ChaosAnalytics(clock)
 
