@@ -184,7 +184,9 @@ class ReadinessMonitor:
         elif status.leader is None:
             reasons.insert(0, "the peer knows no leader")
             refusals = self._replica.network.refused_by
-            reasons += [f"cannot connect to {name}: {refusal.reason}" for name, refusal in refusals.items()]
+            reasons += [
+                f"the last handshake with {name} failed: {refusal.reason}" for name, refusal in refusals.items()
+            ]
         elif not status.ready:
             reasons.insert(0, "the peer has not caught up with the log yet")
         elif not self._registration.registered:

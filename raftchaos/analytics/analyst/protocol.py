@@ -1,7 +1,7 @@
 """The messages between the main process and the analyst.
 
-The main process sends it updates and queries. The analyst replies only to the queries, and also sends a periodic
-`AnalystReport`.
+The main process sends the analyst updates and queries. The analyst replies only to the queries, and also sends a
+periodic `AnalystReport`.
 """
 
 from __future__ import annotations

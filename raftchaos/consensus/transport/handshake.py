@@ -95,7 +95,7 @@ def parse_hello(body: bytes) -> Hello:
     protocol = unpack(body, _ProtocolField).protocol
     if protocol != PEER_PROTOCOL:
         raise HandshakeRefused(
-            f"incompatible releases: found protocol {protocol}, expected {PEER_PROTOCOL}; "
+            f"incompatible releases: one peer has protocol {protocol}, and the other {PEER_PROTOCOL}; "
             "run the same release of raftchaos on both peers"
         )
     greeting: Hello | Refusal = unpack(body, Hello | Refusal)  # type: ignore[arg-type]  # msgspec accepts unions.

@@ -1,8 +1,6 @@
 """Dry runs: what submitting an experiment would do now, as shown by `--dry-run`.
 
 A dry run calls the same admission and planning functions as a real submission, so the two cannot disagree.
-
-Outside the phrase "dry run".
 """
 
 from __future__ import annotations

@@ -259,5 +259,5 @@ def test_the_status_says_that_a_restarted_peer_has_another_protocol(cluster: Clu
     upgraded.variant = "protocol"
     upgraded.start()
 
-    note = "cannot connect to node-1: incompatible releases"
+    note = "the last handshake with node-1 failed: incompatible releases"
     wait_until(lambda: note in upgraded.cli("status").stdout, 60, "the status gives the reason")
