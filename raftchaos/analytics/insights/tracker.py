@@ -215,8 +215,10 @@ def _lookback_start(history: History, seconds: float) -> float:
 def _read(history: History, metric: str, seconds: float) -> Series | NoInsightReason:
     """Return the last `seconds` of a metric, or the reason why they are not enough for an insight."""
     present = history.recording.present
+    # If the clock was set back before the recording's start, the lookback starts at a later reading of the clock.
+    start = min(present, _lookback_start(history, seconds))
     try:
-        series = history.prepare(metric, _lookback_start(history, seconds), present, min_step=MIN_FORECAST_STEP)
+        series = history.prepare(metric, start, present, min_step=MIN_FORECAST_STEP)
     except NotFound:
         return NoInsightReason.UNKNOWN_ENDPOINT
     has_no_traffic = base_name(metric) == "requests" and not series.readings.any()

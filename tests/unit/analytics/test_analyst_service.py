@@ -8,6 +8,7 @@ from contextlib import closing
 from pathlib import Path
 
 import numpy as np
+import pytest
 
 from raftchaos.analytics.analyst.protocol import FaultUpdate
 from raftchaos.analytics.analyst.service import AnalystService
@@ -104,3 +105,22 @@ def test_an_anomaly_first_detected_by_a_query_is_also_counted(tmp_path: Path) ->
     for _ in range(2):
         assert sum(count for *_, count in analyst.desk.tick().anomalies) == len(anomalies)
     analyst.desk.close()
+
+
+class RunningClock(FakeClock):
+    """A clock that has advanced at each reading, like a real one."""
+
+    def wall(self) -> float:
+        self.now += 1e-6
+        return super().wall()
+
+
+def test_a_clock_that_is_set_back_before_the_recording_causes_no_error(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    clock = RunningClock(traffic.START + 6 * 60)
+    with closing(AnalystService(tmp_path, "node-1", clock)) as service:
+        record_traffic(service._recording, 0, 6)
+        clock.now -= 86_400
+        service.tick()
+    assert not [record for record in caplog.records if record.exc_info]
