@@ -33,6 +33,9 @@ _NO_DEMOTION: Final = NotApplicable("no_demotion", "the protocol has no replicas
 STILL_REPLACING: Final = NotTested(
     "still_replacing", "writes were still failing when the time was up, but no connection was seen to stay in use"
 )
+OLD_CONNECTION_OPEN: Final = NotTested(
+    "old_connection_open", "requests succeeded, but the service kept a read-only connection that it may use later"
+)
 WRITE_IS_OPTIONAL: Final = NotTested(
     "write_is_optional", "the request succeeded although the replica refused its write"
 )
@@ -71,6 +74,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return None
     if history.recovery.exit_code is not None:
         return SERVICE_EXITED
+    if history.keeps_old_connection:
+        return OLD_CONNECTION_OPEN
     calls = [call for call in history.calls if call.proxy == history.trial.dependency]
     if history.outcome.is_good:
         writes = list(filter(may_write, calls))

@@ -113,6 +113,8 @@ class History:
     # ---- Of `Procedure.KEEP_SENDING` and `Procedure.FAIL_REPEATEDLY`
     failed_sends: int = 0
     """The number of sends that failed, if the trial keeps sending."""
+    keeps_old_connection: bool = False
+    """Whether the last sends succeeded, although a connection that the fault affects was still open."""
     repeated_failures: RepeatedFailures | None = None
 
     # ---- Of `Procedure.IDLE`

@@ -8,10 +8,14 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from raftchaos.model.calls import CallOutcome
+from msgspec import structs
+
+from raftchaos.model.calls import Call, CallOutcome
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.scan.cases import Gap, ScanStopped
+from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History, Recovery, Response
+from raftchaos.scan.history.writes import may_write
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS, brief_delay, outage
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import RequestProfile
@@ -38,6 +42,8 @@ _NORMAL_TIME_FACTOR: Final = 5.0
 """The multiple of its normal time that a bystander may take in addition, since bystanders compete for processors."""
 _MAX_RECONNECT_SENDS: Final = CONCURRENT_REQUESTS + 3
 """Each send may use up one broken connection of a pool that the scan has filled."""
+_MAX_BURSTS: Final = 5
+"""The attempts to occupy a whole pool. On a busy machine, the requests of one burst may not overlap."""
 _QUEUEING_SECONDS: Final = 0.15
 """The time that concurrent requests get to occupy the service's workers before the bystanders are sent."""
 
@@ -139,14 +145,15 @@ class TrialRunner:
         self._health.note_faults(trial)
         self._filled_pools.add(trial.dependency)
 
-    async def send_burst(self, profile: RequestProfile, dependency: str) -> None:
-        """Send a request many times at once, so that its calls to a dependency overlap."""
+    async def send_burst(self, profile: RequestProfile, dependency: str) -> Outcome:
+        """Send a request many times at once, so that its calls to a dependency overlap. Return the worst outcome."""
         timeout = self._knowledge.settings.timeout_seconds + CONCURRENT_REQUESTS * profile.seconds
-        await self._tracer.inject([brief_delay(dependency, CONCURRENT_REQUESTS)])
+        delays = await self._tracer.inject([brief_delay(dependency, CONCURRENT_REQUESTS)])
         async with Sends(self._tracer) as sends:
             burst = [sends.start(self._requests[profile.name], timeout) for _ in range(CONCURRENT_REQUESTS)]
             await sends.wait(burst, math.inf)
-        await self._tracer.revert_all()
+        await self._tracer.revert(delays)
+        return min((send.response().outcome for send in burst), key=lambda outcome: outcome.is_good)
 
     async def _recover(self, history: History) -> Recovery:
         trial = history.trial
@@ -238,18 +245,18 @@ class TrialRunner:
         await self._reopen_pool(trial)
         faults = await self._tracer.inject(trial.faults)
         started_at = now()
+        spares_new_connections = any(fault.spares_new_connections for fault in faults)
+        keeps_old_connection = False
         failed_sends = 0
         async with Sends(self._tracer) as sends:
             while True:
                 send = sends.start(self._requests[trial.request], settings.timeout_seconds + profile.seconds)
                 await sends.wait([send], math.inf)
                 outcome = send.response().outcome
-                if outcome.is_good and failed_sends and await self._keeps_affected_connection(faults):
-                    # A pool may prefer its newest connection, and use the old ones only under load.
-                    timeout = settings.timeout_seconds + CONCURRENT_REQUESTS * profile.seconds
-                    burst = [sends.start(self._requests[trial.request], timeout) for _ in range(CONCURRENT_REQUESTS)]
-                    await sends.wait(burst, math.inf)
-                    outcome = min((send.response().outcome for send in burst), key=lambda outcome: outcome.is_good)
+                if outcome.is_good and spares_new_connections:
+                    outcome_on_old = await self._try_old_connections(profile, faults[0], started_at, send)
+                    keeps_old_connection = outcome_on_old is None
+                    outcome = outcome_on_old or outcome
                 if outcome.is_good:
                     break
                 failed_sends += 1
@@ -260,9 +267,18 @@ class TrialRunner:
         await self._tracer.revert_all()
         calls = profile.own_calls(self._tracer.calls_since(started_at), self._knowledge.background)
         took_effect = self._took_effect(trial, faults, started_at)
-        if any(fault.spares_new_connections for fault in faults):  # Avoiding the fault is the correct reaction.
+        if spares_new_connections:  # Avoiding the fault is the correct reaction.
             took_effect = any(call.proxy == trial.dependency for call in calls)
-        return History(trial, outcome, seconds, took_effect, calls, failed_sends=failed_sends)
+            calls = tuple(_with_only_fault(call, faults[0]) for call in calls)
+        return History(
+            trial,
+            outcome,
+            seconds,
+            took_effect,
+            calls,
+            failed_sends=failed_sends,
+            keeps_old_connection=keeps_old_connection,
+        )
 
     async def _reopen_pool(self, trial: Trial) -> None:
         """Send the request several times, ahead of a fault that affects only open connections.
@@ -278,15 +294,45 @@ class TrialRunner:
                 break
         await self._tracer.watch(2 * profile.linger_seconds)
 
-    async def _keeps_affected_connection(self, faults: Sequence[TrialFault]) -> bool:
-        """Return whether a connection is still open on which a call has met a fault that spares new connections."""
+    async def _try_old_connections(
+        self, profile: RequestProfile, fault: TrialFault, injected_at: float, good_send: Send
+    ) -> Outcome | None:
+        """Find out whether a send has only succeeded because a fault spares new connections.
+
+        A pool may prefer its newest connections, and use the old ones only under load.
+
+        Returns:
+            The failure of a burst that has met the fault, or the outcome of a single send once the old connections are
+            closed. None if one stays open although no request fails on it.
+        """
+
+        def own_calls() -> list[Call]:
+            calls = profile.own_calls(self._tracer.calls_since(0.0), self._knowledge.background)
+            return [call for call in calls if call.proxy == fault.proxy]
+
+        def refused_since(start: float) -> list[Call]:
+            return [call for call in own_calls() if call.started_at >= start and fault.id in call.fault_ids]
+
         await self._tracer.refresh()
-        return any(
-            call.connection in self._tracer.open_connections(call.proxy)
-            for fault in faults
-            if fault.spares_new_connections
-            for call in self._tracer.calls_affected_by(fault)
-        )
+        writes = list(filter(may_write, own_calls()))
+
+        def are_old_connections_closed() -> bool:
+            # A pool that has closed each refusing connection will do the same with its other old ones.
+            old_calls = refused_since(injected_at) or [call for call in writes if call.started_at < injected_at]
+            return {call.connection for call in old_calls}.isdisjoint(self._tracer.open_connections(fault.proxy))
+
+        is_write_optional = not writes or fault.id in writes[-1].fault_ids
+        if is_write_optional or are_old_connections_closed():
+            return good_send.response().outcome
+        for _ in range(_MAX_BURSTS):
+            sent_at = now()
+            outcome = await self.send_burst(profile, fault.proxy)
+            if are_old_connections_closed():
+                timeout = self._knowledge.settings.timeout_seconds + profile.seconds
+                return (await send_once(self._tracer, self._requests[profile.name], timeout)).outcome
+            if not outcome.is_good and refused_since(sent_at):
+                return outcome
+        return None
 
     async def _saturate(self, trial: Trial) -> History:
         profile = self._knowledge.profiles[trial.request]
@@ -327,6 +373,11 @@ class TrialRunner:
         ]
         await sends.wait(bystanders, math.inf)
         return tuple(send.response() for send in bystanders)
+
+
+def _with_only_fault(call: Call, fault: TrialFault) -> Call:
+    """Return a call without the delay of a burst, which a timeline would show in place of the trial's fault."""
+    return structs.replace(call, fault_ids=(fault.id,) if fault.id in call.fault_ids else ())
 
 
 def _bystander_timeout(profile: RequestProfile, knowledge: Knowledge) -> float:

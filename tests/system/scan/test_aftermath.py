@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from raftchaos.scan.checks.failover import OLD_CONNECTION_OPEN
 from raftchaos.scan.results import ScanResult
 from tests.support.services.sample_shops.deployment import SOURCES, running_dependencies, shop_command
 from tests.support.services.sample_shops.scans import run_scan, running_peer
@@ -18,6 +19,7 @@ from tests.support.services.sample_shops.scans import run_scan, running_peer
     [
         ("cache_fallback", "GET /cached", "cache_required"),
         ("failover", "POST /sql_write", "stays_on_replica"),
+        ("failover", "POST /rarely_pooled_write", "stays_on_replica"),
         ("failover", "POST /redis_write", "stays_on_replica"),
         ("empty_result", "GET /empty_list", "empty_success"),
         ("empty_result", "GET /empty_reply", "empty_success"),
@@ -46,3 +48,17 @@ def test_a_weakness_replays_until_it_is_repaired(tmp_path: Path, check: str, wor
 
     assert repaired.passed
     assert not repaired.findings
+
+
+@pytest.mark.servers
+@pytest.mark.timeout(300)
+def test_a_read_only_connection_that_stays_open_and_unused_is_not_a_passed_failover(tmp_path: Path) -> None:
+    with running_dependencies(tmp_path) as ports, running_peer(tmp_path) as peer:
+        shop = shop_command("python", ports, repaired=False)
+        command = [*shop.arguments[:-1], str(SOURCES / "aftermath_shop.py")]
+        urls = shop.url_options(["POST /once_pooled_write"])
+        result = run_scan(peer, "--check=failover", *urls, "--", *command, is_inconclusive=True)
+
+    assert not result.findings
+    assert not result.passed
+    assert OLD_CONNECTION_OPEN.code in {case.reason for case in result.cases}

@@ -47,6 +47,7 @@ class Shop:
         self.rate_slots = asyncio.Semaphore(MAX_RATE_CALLS)
         self.connections: list[asyncpg.Connection] = []
         self.state = {"rates": "live"}
+        self.writes_without_pool = 0
 
     async def status(self) -> Any:
         async with contextlib.nullcontext() if REPAIRED else self.slots:
@@ -74,6 +75,22 @@ class Shop:
                 if REPAIRED:
                     await connection.close()
                 raise
+
+    async def rarely_pooled_write(self, writes_without_pool: int = 30) -> None:
+        """After a refusal, use new connections for more writes than a scan sends at once."""
+        if self.writes_without_pool:
+            self.writes_without_pool -= 1
+            async with asyncpg.create_pool(DATABASE_URL, min_size=1, max_size=1) as new_pool:
+                await new_pool.execute("INSERT INTO reviews VALUES (5)")
+            return
+        try:
+            await self.sql_write()
+        except asyncpg.ReadOnlySQLTransactionError:
+            self.writes_without_pool = writes_without_pool
+            raise
+
+    async def once_pooled_write(self) -> None:
+        await self.rarely_pooled_write(sys.maxsize)
 
     async def redis_write(self) -> None:
         try:

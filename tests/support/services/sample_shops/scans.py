@@ -36,13 +36,19 @@ def running_peer(folder: Path, proxies: Sequence[dict[str, str]] = ()) -> Iterat
         cluster.end()
 
 
-def run_scan(peer: PeerProcess, *arguments: str, timeout_seconds: float | None = SCAN_TIMEOUT_SECONDS) -> ScanResult:
+def run_scan(
+    peer: PeerProcess,
+    *arguments: str,
+    timeout_seconds: float | None = SCAN_TIMEOUT_SECONDS,
+    is_inconclusive: bool = False,
+) -> ScanResult:
     """Run `raftchaos scan` in the peer's folder, and assert that it completes with the exit code of its findings.
 
     Args:
         peer: The peer that injects the faults.
         arguments: The options, optionally followed by `--` and a command.
         timeout_seconds: The scan's `--timeout`, or None for its default.
+        is_inconclusive: Whether the scan must end without a verdict instead.
     """
     command = [sys.executable, "-m", "raftchaos.cli.main", "scan", f"--peer=127.0.0.1:{peer.api}", "--output=json"]
     if timeout_seconds is not None:
@@ -63,7 +69,7 @@ def run_scan(peer: PeerProcess, *arguments: str, timeout_seconds: float | None =
     )
     assert b'"result":' in report_file.read_bytes(), log_file.read_text()
     result = msgspec.json.decode(report_file.read_bytes(), type=ReportWithResult).result
-    if result.stopped_by is Gap.CALL_GONE:  # A repair may replace the call of a replayed finding.
+    if is_inconclusive or result.stopped_by is Gap.CALL_GONE:  # A repair may replace the call of a replayed finding.
         assert exit_code == _EXIT_INCONCLUSIVE
         return result
     assert result.is_complete, (result.stopped_by, result.missed_dependencies, log_file.read_text())
