@@ -69,7 +69,7 @@ def run_peer(settings: PeerSettings, *, eager: bool = False, usage_lock: UsageLo
             with contextlib.suppress(OSError):  # If this fails, the peer retries later and reports any error.
                 # The reaper immediately reverts the faults that a killed peer left behind.
                 start_reaper(directory.path)
-            JournalMirror(directory.path).check_versions()
+            JournalMirror(directory.path).check_readable()
             # Imports create only long-lived objects, so garbage collection would gain little. Pausing it saves a
             # seventh of the import time.
             gc.disable()

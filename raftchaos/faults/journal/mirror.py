@@ -52,29 +52,43 @@ class JournalMirror:
             self._directory.rmdir()
 
     def open_records(self) -> list[UndoRecord]:
-        """Return the mirrored records that this build can read. `check_versions` reports those of other builds."""
+        """Return the mirrored records that this build can read. `check_readable` reports the others."""
         records: list[UndoRecord] = []
-        for file, data in self._read_files().items():
-            # A file is damaged if the peer was killed while it was writing it.
-            with contextlib.suppress(ValueError, UnsupportedFormat):
-                records += parse_journal(data, str(file)).unfinished.values()
+        with contextlib.suppress(OSError):
+            for file in self._files():
+                # A file is damaged if the peer was killed while it was writing it.
+                with contextlib.suppress(OSError, ValueError, UnsupportedFormat):
+                    records += parse_journal(file.read_bytes(), str(file)).unfinished.values()
         return records
 
-    def check_versions(self) -> None:
-        """Raise `UnsupportedFormat` if a fault may be active that only another build can revert.
+    def check_readable(self) -> None:
+        """Raise an error if a fault may be active that `open_records` leaves out.
 
         Call this last, so that the error does not keep other faults from being reverted.
-        """
-        for file, data in self._read_files().items():
-            UNDO_JOURNAL.check_version(data, file)
 
-    def _read_files(self) -> dict[Path, bytes]:
-        contents = {}
-        with contextlib.suppress(OSError, HostEnvironmentError):  # The directory exists only while a record is open.
-            for file in sorted(self._directory.iterdir()):
+        Raises:
+            UnsupportedFormat: Only another build can read a record.
+            HostEnvironmentError: A file cannot be read.
+        """
+        try:
+            for file in self._files():
                 with contextlib.suppress(FileNotFoundError):  # The run has been reverted meanwhile.
-                    contents[file] = file.read_bytes()
-        return contents
+                    UNDO_JOURNAL.check_version(file.read_bytes(), file)
+        except OSError as error:
+            raise HostEnvironmentError(
+                f"cannot read the copy of the undo journal: {error}; a fault may still be active",
+                hint="make it readable and try again, or delete it if no fault is active",
+            ) from error
+
+    def _files(self) -> list[Path]:
+        try:
+            directory = self._directory
+        except (OSError, HostEnvironmentError):  # `add` has had no place to write to either.
+            return []
+        try:
+            return sorted(directory.iterdir())
+        except FileNotFoundError:  # The directory exists only while a record is open.
+            return []
 
     def _path_for(self, run: str) -> Path:
         return self._directory / hashlib.sha256(run.encode()).hexdigest()[:24]

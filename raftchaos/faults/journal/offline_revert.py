@@ -69,7 +69,7 @@ def revert_all(data_dir: Path) -> OfflineRevertResult:
         NotFound: If the directory has no undo journal.
         DataCorrupt: If the journal is damaged.
         UnsupportedFormat: If the journal or its mirror has another format version.
-        HostEnvironmentError: If the journal cannot be read.
+        HostEnvironmentError: If the journal or its mirror cannot be read.
     """
     arguments = ("--data-dir", str(data_dir.absolute()), "--retry-timeout", str(RETRY_TIMEOUT_SECONDS))
     command = spawn.python_command("-m", "raftchaos.faults.journal.offline_revert", *arguments)
@@ -144,7 +144,7 @@ def _run_worker(data_dir: Path, timeout: float) -> None:
     _send_report(_DISK_TIMEOUT_SECONDS)
     mirror = JournalMirror(data_dir)
     if not (data_dir / "undo").is_dir() and not mirror.open_records():
-        mirror.check_versions()
+        mirror.check_readable()
         hint = "pass the --data-dir of the peer that you want to clean up"
         raise NotFound(f"there is no undo journal in {data_dir}", hint=hint)
     journal = UndoJournal(data_dir)
@@ -185,7 +185,8 @@ def _run_worker(data_dir: Path, timeout: float) -> None:
         if (has_lock and not still_active) or not lock_attempts_left or time.monotonic() >= deadline:
             break
         time.sleep(_RETRY_DELAY_SECONDS)
-    mirror.check_versions()
+    if not problems:  # An error would replace them. They already make the user run the command again.
+        mirror.check_readable()
 
 
 def _mark_done_and_unlock(journal: UndoJournal, reverter: Reverter) -> dict[str, str]:

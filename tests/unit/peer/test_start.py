@@ -150,3 +150,22 @@ def test_a_fault_of_a_later_build_does_not_keep_others_active(tmp_path: Path, jo
     with mirrored_record_of_a_later_build(tmp_path), pytest.raises(UnsupportedFormat):
         revert_all(tmp_path)
     assert not journal.open_records()
+
+
+def test_a_fault_of_a_later_build_does_not_hide_the_problems_of_others(tmp_path: Path, journal: UndoJournal) -> None:
+    with mirrored_record_of_a_later_build(tmp_path), journal.lock(1):
+        assert list(revert_all(tmp_path).problem_by_run) == ["t/1/0/a/1"]
+
+
+def test_an_unreadable_mirrored_record_is_reported_and_hides_no_other(tmp_path: Path, journal: UndoJournal) -> None:
+    journal_mirror = mirror.JournalMirror(tmp_path)
+    journal_mirror.add(*journal.open_records())
+    unreadable = journal_mirror._directory / "0"  # It is listed first.
+    unreadable.mkdir()  # Unlike missing permissions, this also stops root.
+    try:
+        assert len(journal_mirror.open_records()) == 1
+        with pytest.raises(HostEnvironmentError, match="may still be active"):
+            revert_all(tmp_path)
+    finally:
+        shutil.rmtree(unreadable.parent)
+    assert not journal.open_records()
