@@ -154,6 +154,17 @@ def test_a_recording_that_cannot_be_opened_is_kept(tmp_path: Path) -> None:
     assert (tmp_path / "recording.unreadable-1").is_dir()
 
 
+def test_a_recording_stays_in_place_if_only_descriptors_are_lacking(tmp_path: Path) -> None:
+    storage.save(storage.load(tmp_path), tmp_path)
+    script = (
+        "import pathlib, resource, sys; from raftchaos.analytics.recording import storage;"
+        "resource.setrlimit(resource.RLIMIT_NOFILE, (0, 0)); storage.load(pathlib.Path(sys.argv[1]))"
+    )
+    loading = subprocess.run([sys.executable, "-c", script, tmp_path], capture_output=True, text=True, timeout=100)
+    assert "HostEnvironmentError: cannot read" in loading.stderr
+    assert [file.name for file in tmp_path.iterdir()] == [storage.FILE_NAME]
+
+
 async def test_the_servers_of_a_proxied_cluster_in_another_version_are_not_overwritten(tmp_path: Path) -> None:
     file = tmp_path / "cluster-kafka.msgpack"
     write_record(file, later(formats.CLUSTER_SERVERS), {})
