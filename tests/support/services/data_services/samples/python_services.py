@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
-from serving import REDIS_PORT, TIMEOUT_SECONDS, redis_client, serve
+from serving import REDIS_PORT, REDIS_SETTINGS, TIMEOUT_SECONDS, redis_client, serve
 
 REPAIRED = os.environ.get("REPAIRED") == "1"
 QUEUE_LENGTH = 2000
@@ -21,8 +21,10 @@ Handler = Callable[[], object]
 
 def pottery_service() -> Handler:
     from pottery import RedisSimpleQueue
+    from redis import Redis
 
-    with redis_client() as client:
+    # On a busy machine, filling the queue takes longer than the timeout of a request.
+    with Redis(**REDIS_SETTINGS, socket_timeout=30) as client:
         client.eval("for n = 1, ARGV[1] do redis.call('xadd', KEYS[1], '*', 'item', n) end", 1, "coupons", QUEUE_LENGTH)
 
     def take_coupon() -> object:
