@@ -67,7 +67,8 @@ async def test_a_broken_service_is_shown_in_red_and_in_words(
     """The page shows which step broke the service and how clients are affected, during the step and afterwards."""
     cluster = shared_shop.cluster
     await browser.open(link(cluster))
-    harmless = {"name": "harmless", "scenario": "latency", "durationSeconds": 3, "parameters": {"proxy": "web"}}
+    # The step must last until the browser has opened the task's page, even on a busy machine.
+    harmless = {"name": "harmless", "scenario": "latency", "durationSeconds": 20, "parameters": {"proxy": "web"}}
     probe = {"name": "served", "type": "traffic", "expect": {"maxErrorRate": 0.1}}
     steps = [harmless, outage("gone", 60)]
     task = await asyncio.to_thread(cluster.submit, orchestration("parallel", steps, steadyState=[probe]))
