@@ -47,7 +47,7 @@ def watch_insights(cluster: Cluster, service: SeasonalService, minutes: float) -
                 key = (peer.name, insight["metric"], insight["madeAt"])
                 if key not in printed:
                     printed.add(key)
-                    print(f"minute {service.minutes:.1f}, {peer.name}: {insight['recommendation']}", flush=True)
+                    print(f"minute {service.minutes:.1f}, {peer.name}: {insight['summary']}", flush=True)
     return first_minutes
 
 

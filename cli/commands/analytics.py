@@ -163,8 +163,9 @@ def insights(peers: str, output: str) -> None:
     response = call_peer(peers, lambda client: client.insights())
     lines = []
     for insight in response.insights:
-        text = escape(insight.recommendation)
+        text = escape(insight.summary)
         lines.append(f"[red]{text}[/]" if insight.status.is_warning else text)
+        lines.append(f"  {escape(insight.recommendation)}")
     if response.insights:
         lines.append(f"As of {format_utc(max(insight.made_at for insight in response.insights))}.")
     for reason, explanation in _NO_INSIGHT_EXPLANATIONS.items():

@@ -102,7 +102,7 @@ def status_notes(status: ClusterStatus) -> list[Any]:
     if status.halts:
         parts.append("`raftchaos resume` lifts the halt")
     parts += [f"[yellow]note[/] {escape(reason)}" for reason in status.reasons]
-    parts += [f"[yellow]warning[/] {escape(warning.recommendation)}" for warning in status.warnings]
+    parts += [f"[yellow]warning[/] {escape(warning.summary)}" for warning in status.warnings]
     parts += [
         f"active here: {escape(fault.fault)} on {escape(fault.target)} (run {escape(fault.run)})"
         + (f", [red]could not be reverted yet[/]: {escape(fault.problem)}" if fault.problem else "")

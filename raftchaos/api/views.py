@@ -96,7 +96,7 @@ def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> Clus
         last_index=replica.last_index,
         state_hash=services.state_hash(),
         warnings=tuple(
-            InsightWarning(insight.metric, insight.status, insight.recommendation)
+            InsightWarning(insight.metric, insight.status, insight.summary)
             for insight in services.analyst.report.insights
             if insight.status.is_warning
         ),

@@ -26,6 +26,21 @@ _UNITS: Final = {
     **dict.fromkeys(("latency_p50", "latency_p95", "latency_p99"), "ms"),
     **dict.fromkeys(EXHAUSTIBLE_RESOURCES, "%"),
 }
+_LABELS: Final = {
+    "total_events": "event rate",
+    "requests": "request rate",
+    "errors": "number of errors",
+    "error_ratio": "error rate",
+    "latency_p50": "median latency",
+    "latency_p95": "p95 latency",
+    "latency_p99": "p99 latency",
+    "cpu_percent": "CPU usage",
+    "memory_percent": "memory usage",
+    "disk_percent": "disk usage",
+    "open_files": "number of open files",
+    "oldest_request_seconds": "age of the oldest request",
+}
+_FILTERED_METRIC: Final = re.compile(r'(\w+)\{(\w+)="(.*)"\}', re.DOTALL)
 PER_MINUTE: Final = "per minute"
 """The unit in which analyses report counts, whatever their step."""
 
@@ -56,12 +71,30 @@ def value_bounds(metric: str) -> tuple[float, float]:
     return 0.0, {"ratio": 1.0, "%": 100.0}.get(unit_of(metric), math.inf)
 
 
+def metric_label(metric: str) -> str:
+    """Return the name of a metric for readers, such as `p95 latency of GET /cart`. An unknown name is unchanged."""
+    if metric.startswith("events."):
+        return f"rate of {metric.removeprefix('events.').replace('_', ' ')} events"
+    match = _FILTERED_METRIC.fullmatch(metric)
+    if match is None or match[1] not in _LABELS:
+        return _LABELS.get(metric, metric)
+    name, dimension, value = match.groups()
+    return f"{_LABELS[name]} of {value}" if dimension == "endpoint" else f"{_LABELS[name]} of {dimension} {value}"
+
+
+def format_number(value: float) -> str:
+    """Format a measurement with no more digits than a reader can use: `2,840`, `34.3`, `1.7` or `0.021`."""
+    if abs(value) >= 100:
+        return f"{value:,.0f}"
+    # Adding zero turns a negative zero into a positive one.
+    return f"{round(value, 1):g}" if abs(value) >= 1 else f"{round(value, 4) + 0.0:.2g}"
+
+
 def format_quantity(value: float, unit: str) -> str:
     """Format a value with its unit, such as `2,840 ms`. A ratio is shown as a percentage."""
     if unit == "ratio":
         return format_quantity(100 * value, "%")
-    number = f"{value:,.0f}" if abs(value) >= 100 else f"{round(value, 4):.3g}"
-    return f"{number} {unit}".rstrip()
+    return f"{format_number(value)} {unit}".rstrip()
 
 
 def parse_objectives(objectives: Mapping[str, object] | Sequence[str]) -> dict[str, float]:

@@ -98,7 +98,7 @@ def assess(subject: Subject) -> Assessment:
         forecasts.append(replace(forecast, points=continued))
     candidates = [_compare(subject, candidate, limit) for candidate in forecasts for limit in subject.baseline.limits]
     insight = min(candidates, key=urgency_rank)
-    return Assessment(replace(insight, recommendation=wording.recommendation(insight)), decomposition)
+    return Assessment(wording.with_wording(insight), decomposition)
 
 
 def urgency_rank(insight: Insight) -> int:

@@ -40,9 +40,9 @@ export const Insights = ({ node }) => (
       <>
         {insights
           .filter(({ status }) => status !== "ok")
-          .map(({ metric, status, recommendation }) => (
+          .map(({ metric, status, summary, recommendation }) => (
             <p key={metric} class={status === "uncertain" ? "notice" : "trouble"}>
-              <ApiMessage text={recommendation} />
+              <b>{summary}</b> <ApiMessage text={recommendation} />
             </p>
           ))}
         <Table

@@ -308,7 +308,7 @@ class Insight(ApiObject, frozen=True):
     """The endpoints that have degraded most, or else the busiest ones. A metric of the host has none."""
     status: InsightStatus
     made_at: float
-    """The start of the forecast."""
+    """The start of the forecast. The age of the insight counts from this time."""
     due_at: float
     """The start of the predicted step."""
     step_seconds: float
@@ -330,7 +330,10 @@ class Insight(ApiObject, frozen=True):
     """
     crossing: Crossing | None
     """When the limit may be crossed, or null if it already is or probably will not be."""
+    summary: str = ""
+    """One line with the urgency, the current value and the limit."""
     recommendation: str = ""
+    """The sentences that follow the summary: what to expect and, for a warning, what to do."""
     actual: float | None = None
     """The observed value, or null until the prediction is due."""
     error_ratio: float | None = None

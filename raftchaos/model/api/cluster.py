@@ -77,7 +77,7 @@ class InsightWarning(ApiObject, frozen=True):
 
     metric: str
     status: InsightStatus
-    recommendation: str
+    summary: str
 
 
 class ClusterStatus(ApiResponse, frozen=True):

@@ -45,8 +45,8 @@ def test_a_rise_toward_an_objective_is_announced_with_its_time() -> None:
     assert warning.crossing is not None
     assert warning.crossing.latest is not None
     assert START + 60 * 62 < warning.crossing.earliest <= START + 60 * 75 <= warning.crossing.latest
-    for part in ("Act soon", "GET /cart", f"is {warning.current:.0f} ms", "objective of 250 ms in", "add capacity"):
-        assert part in warning.recommendation
+    assert warning.summary.startswith(f"Act soon: the p95 latency is {warning.current:.0f} ms")
+    assert "add capacity" in warning.recommendation
 
 
 def test_a_rise_that_begins_after_hours_of_steady_traffic_is_announced() -> None:
