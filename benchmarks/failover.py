@@ -87,7 +87,7 @@ class Testbed:
     async def status(self, peer: Machine) -> dict[str, Any]:
         """Return a peer's status, or an empty dict if it does not respond."""
         with contextlib.suppress(aiohttp.ClientError, TimeoutError):
-            async with request(self._session, peer, "GET", "/status") as answer:
+            async with request(self._session, peer, "GET", "/status?otherNodes=false") as answer:
                 return dict(await answer.json())
         return {}
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from raftchaos.cli.completion import complete_node
 from raftchaos.cli.csv_readings import parse_readings
 from raftchaos.cli.files import open_input
 from raftchaos.cli.options import duration_seconds
@@ -31,6 +32,13 @@ _CALENDAR_UNITS: Final = {"y": 12 * MONTH_SECONDS, "mo": MONTH_SECONDS, "w": 7 *
 _PROMETHEUS_DEFAULT_SECONDS: Final = 28 * 86_400  # A weekly season needs more than two weeks.
 _PROMETHEUS_DEFAULT_STEPS: Final = 10_000
 _DATE_AS_NUMBER: Final = re.compile(r"(1\d|20)\d\d((0[1-9]|1[0-2])([0-3]\d)?)?")
+NODE_OPTION: Final = click.option(
+    "--node",
+    metavar="NAME",
+    shell_complete=complete_node,
+    help="Use only what this node has recorded.",
+)
+"""The option with which every command of `analytics` selects a node."""
 
 
 @dataclass(frozen=True)
@@ -43,6 +51,8 @@ class SeriesSource:
     end: float | None
     step: int | None
     periods: tuple[float, ...]
+    node: str | None = None
+    """The node that has recorded the metric, or None for that of the peer that responds."""
 
     @property
     def is_recorded(self) -> bool:
@@ -136,6 +146,7 @@ def series_options(*, required: bool = True) -> Callable[[Callable[..., None]], 
             metavar="SPAN",
             help="Length of a season, such as 24h or 1y; repeatable (default: detected).",
         )
+        @NODE_OPTION
         @functools.wraps(command)
         def with_source(
             *,
@@ -145,6 +156,7 @@ def series_options(*, required: bool = True) -> Callable[[Callable[..., None]], 
             until: str | None,
             step: float | None,
             periods: tuple[float, ...],
+            node: str | None,
             **others: Any,
         ) -> None:
             start = parse_time_option(since, "--since")
@@ -155,7 +167,9 @@ def series_options(*, required: bool = True) -> Callable[[Callable[..., None]], 
                 raise UsageError("--step must be a whole number of seconds, at least 1")
             if not name and (required or prometheus or step or periods):
                 raise UsageError("found no series, expected a metric, a CSV file or a PromQL query as the argument")
-            source = SeriesSource(name or "", prometheus, start, end, int(step) if step else None, periods)
+            source = SeriesSource(name or "", prometheus, start, end, int(step) if step else None, periods, node)
+            if node is not None and not source.is_recorded:
+                raise UsageError("found --node with a file or a PromQL query, expected it only for a recorded metric")
             if source.is_recorded and re.search(r"[(\[/]", source.name.partition("{")[0]):
                 raise UsageError(
                     f"found {name!r:.100}, which is not the name of a recorded metric",

@@ -180,7 +180,7 @@ class DistributedCoordinator:
         if self._address is not None:
             client = Client([self._address])
             try:
-                await client.status()
+                await client.status(other_nodes=False)
             except BaseException:
                 await client.close()
                 raise

@@ -598,6 +598,8 @@ MAX_FANOUT_BYTES: Final = 12 * 1024 * 1024
 """The maximum total size of all peers' responses to one query."""
 FANOUT_TIMEOUT: Final = 8.0
 """A peer that has not responded within this time is reported as missing."""
+POLL_TIMEOUT: Final = 1.5
+"""The status of the cluster waits this long for the warnings of another node."""
 FANOUT_CONCURRENCY: Final = 32
 """The maximum number of peers that are queried at the same time."""
 MAX_FANOUT_QUERIES: Final = 3

@@ -11,9 +11,11 @@ from __future__ import annotations
 import dataclasses
 import math
 import os
+import shlex
 import sys
 import time
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
 
@@ -25,11 +27,12 @@ from raftchaos.cli.connection import call_peer
 from raftchaos.cli.csv_readings import HEADER, Reading, parse_readings
 from raftchaos.cli.files import open_input
 from raftchaos.cli.options import CommandGroup, client_options
-from raftchaos.cli.series_source import SeriesSource, format_span, series_options, span_seconds
+from raftchaos.cli.series_source import NODE_OPTION, SeriesSource, format_span, series_options, span_seconds
 from raftchaos.cli.views.output import checked_stdout, escape, format_utc, show, table
+from raftchaos.cli.views.warnings import group_warnings, insight_line, unchecked_lines
 from raftchaos.errors import UsageError
-from raftchaos.model.api.analytics import AnomalyType, NoInsightReason
-from raftchaos.model.recorded_metrics import unit_of
+from raftchaos.model.api.analytics import AnomalyType, InsightStatus, NoInsightReason
+from raftchaos.model.recorded_metrics import metric_label, unit_of
 
 if TYPE_CHECKING:
     from raftchaos.cli.views.output import TableContent
@@ -73,7 +76,7 @@ def anomalies(source: SeriesSource, hours: float | None, peers: str, output: str
     if source.name:
         _show_series_anomalies(source, peers, output)
     else:
-        _show_incidents(end - 3600 if source.start is None else source.start, source.end, peers, output)
+        _show_incidents(end - 3600 if source.start is None else source.start, source.end, source.node, peers, output)
 
 
 def _show_series_anomalies(source: SeriesSource, peers: str, output: str) -> None:
@@ -105,8 +108,8 @@ def _show_series_anomalies(source: SeriesSource, peers: str, output: str) -> Non
     )
 
 
-def _show_incidents(start: float, end: float | None, peers: str, output: str) -> None:
-    response = call_peer(peers, lambda client: client.anomalies(start))
+def _show_incidents(start: float, end: float | None, node: str | None, peers: str, output: str) -> None:
+    response = call_peer(peers, lambda client: client.anomalies(start, node=node))
     empty_message = _no_anomalies_message(response, round((time.time() - start) / 3600, 2))
     if end is not None:
         in_range = tuple(anomaly for anomaly in response.anomalies if anomaly.opened_at < end)
@@ -119,13 +122,12 @@ def _show_incidents(start: float, end: float | None, peers: str, output: str) ->
         # A run's ID begins with its task's ID and a slash.
         task_ids = (run_id.partition("/")[0] for run_id in anomaly.explained_by)
         causes = escape(", ".join(dict.fromkeys(task_ids)))
-        node = escape(anomaly.node)
         severity = f"{anomaly.severity:.2f}"
         rows.add_row(
             anomaly.id,
             anomaly.type,
             _affected_metrics(anomaly),
-            node,
+            escape(anomaly.node),
             severity,
             expected,
             format_utc(anomaly.opened_at),
@@ -152,41 +154,56 @@ def _no_anomalies_message(response: Anomalies, hours: float) -> str:
 
 
 @click.command("insights")
+@NODE_OPTION
 @client_options
-def insights(peers: str, output: str) -> None:
+def insights(node: str | None, peers: str, output: str) -> None:
     """Show whether traffic, errors, latency and resources will stay within their limits, and what to do if not.
 
+    The warnings of all nodes come first, and then the other insights of the peer that responds. With --node, only
+    those of that node are shown.
+
     \b
-    Example:
+    Examples:
       raftchaos analytics insights
+      raftchaos analytics insights --node node-2
     """
-    response = call_peer(peers, lambda client: client.insights())
+    response = call_peer(peers, lambda client: client.insights(node=node))
     lines = []
+    for group in group_warnings(response.warnings):
+        warning = group.first
+        trend_command = shlex.join(["raftchaos", "analytics", "trend", warning.metric, "--node", warning.node])
+        lines += [*group.lines(), f"  {escape(warning.recommendation)}"]
+        lines.append(f"  `{escape(trend_command)}` shows how it has changed.")
+    lines += unchecked_lines(response.unchecked_nodes)
+    if node is None and not response.warnings:
+        lines.append("No other node has a warning." if response.unchecked_nodes else "No node has a warning.")
     for insight in response.insights:
-        text = escape(insight.summary)
-        lines.append(f"[red]{text}[/]" if insight.status.is_warning else text)
-        lines.append(f"  {escape(insight.recommendation)}")
-    if response.insights:
-        lines.append(f"As of {format_utc(max(insight.made_at for insight in response.insights))}.")
+        if not insight.status.is_warning:
+            age_seconds = max(0.0, response.now_ms / 1000 - insight.made_at)
+            lines.append(insight_line(response.node, age_seconds, insight.status, insight.summary))
+            if insight.status is InsightStatus.UNCERTAIN and insight.recommendation:
+                lines.append(f"  {escape(insight.recommendation)}")
     for reason, explanation in _NO_INSIGHT_EXPLANATIONS.items():
-        if metrics := [metric for metric in response.missing if response.missing[metric] == reason]:
+        if metrics := [metric_label(metric) for metric in response.missing if response.missing[metric] == reason]:
             lines.append(escape(f"No insight for {', '.join(metrics)} at {response.node}: {explanation}."))
     if error_ratios := [insight.error_ratio for insight in response.past if insight.error_ratio is not None]:
         within_interval = sum(error_ratio <= 1 for error_ratio in error_ratios)
-        lines.append(f"{within_interval} of {len(error_ratios)} past forecasts were within their 95 % interval.")
+        counts = f"{within_interval} of {len(error_ratios)}"
+        lines.append(f"{counts} past forecasts at {escape(response.node)} were within their 95 % interval.")
     show(output, response, *lines)
 
 
 @click.command("health")
+@NODE_OPTION
 @client_options
-def health(peers: str, output: str) -> None:
+def health(node: str | None, peers: str, output: str) -> None:
     """Show the health score of a peer's node in the last minute, and what lowers it.
 
     \b
     Example:
       raftchaos analytics health
     """
-    response = call_peer(peers, lambda client: client.health())
+    response = call_peer(peers, lambda client: client.health(node=node))
     rows = table("component", "measured", "points", "weight", "impact")
     if health_score := response.health:
         for factor in health_score.factors:
@@ -215,19 +232,22 @@ def format_health(health_score: HealthScore) -> str:
 
 @click.command("impact")
 @click.argument("task", shell_complete=complete_task)
+@NODE_OPTION
 @client_options
-def impact(task: str, peers: str, output: str) -> None:
+def impact(task: str, node: str | None, peers: str, output: str) -> None:
     """Show what a task did to latency and errors, as a peer recorded it.
 
     \b
     Example:
       raftchaos analytics impact checkout-latency-1a2b3c4d
     """
-    response = call_peer(peers, lambda client: with_task_id(client, task, client.impact))
+    response = call_peer(peers, lambda client: with_task_id(client, task, partial(client.impact, node=node)))
     rows = table("metric", "during the task", "afterwards")
     for metric_impact in response.impact:
         rows.add_row(
-            escape(metric_impact.metric), escape(metric_impact.summary), escape(format_lasting_effect(metric_impact))
+            escape(metric_label(metric_impact.metric)),
+            escape(metric_impact.summary),
+            escape(format_lasting_effect(metric_impact)),
         )
     empty_message = "no requests were recorded during the task, or there is no fault-free baseline before it"
     _show_table_or_message(output, response, rows, empty_message)
@@ -256,7 +276,7 @@ def _show_table_or_message(output: str, response: AnalyticsResponse, rows: Table
 def _affected_metrics(anomaly: Anomaly) -> str:
     """Return the path of a cascading failure, or the metrics of any other anomaly."""
     separator = " → " if anomaly.type is AnomalyType.CASCADING_FAILURE else ", "
-    return escape(separator.join(anomaly.affected) or anomaly.metric)
+    return escape(separator.join(map(metric_label, anomaly.affected or (anomaly.metric,))))
 
 
 def _horizon_seconds(text: str) -> float:
@@ -291,7 +311,13 @@ def forecast(source: SeriesSource, horizon: float | None, peers: str, output: st
         data = response = call_peer(
             peers,
             lambda client: client.forecast(
-                source.name, minutes, start=source.start, end=source.end, step=source.step, periods=source.periods
+                source.name,
+                minutes,
+                start=source.start,
+                end=source.end,
+                step=source.step,
+                periods=source.periods,
+                node=source.node,
             ),
         )
         prediction = response.forecast
@@ -327,7 +353,10 @@ def trend(source: SeriesSource, peers: str, output: str) -> None:
     data: object
     if source.is_recorded:
         data = response = call_peer(
-            peers, lambda client: client.trend(source.name, source.start, source.end, source.step, source.periods)
+            peers,
+            lambda client: client.trend(
+                source.name, source.start, source.end, source.step, source.periods, node=source.node
+            ),
         )
         estimate = response.trend
     else:
@@ -387,7 +416,10 @@ def _decompose(source: SeriesSource, peers: str) -> tuple[object, Decomposition]
     """Return the document for JSON or YAML output, and the decomposition in it."""
     if source.is_recorded:
         response = call_peer(
-            peers, lambda client: client.decompose(source.name, source.start, source.end, source.step, source.periods)
+            peers,
+            lambda client: client.decompose(
+                source.name, source.start, source.end, source.step, source.periods, node=source.node
+            ),
         )
         return response, response.decomposition
     result = source.load().decompose()

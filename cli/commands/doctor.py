@@ -143,7 +143,7 @@ async def _check_peer(address: str, required: bool, start_command: str) -> Prefl
     _, credentials = credentials_for(address, allow_fallback=False)
     try:
         async with Client([address], credentials=credentials, timeout=_PEER_TIMEOUT_SECONDS) as client:
-            status = await client.status()
+            status = await client.status(other_nodes=False)
     except Unreachable as error:
         fix = f"start it: {start_command}; if it runs as another user, log in: raftchaos login {address}"
         return PreflightCheck(check_name, "failed" if required else "limited", str(error), _AFFECTED_WITHOUT_PEER, fix)

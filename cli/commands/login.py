@@ -78,7 +78,7 @@ def command(
             pem = await fetch_authority(peer_addresses[0], credentials.fingerprint)
             credentials = Credentials(credentials.token, authorities=pem.decode())
         async with Client(peer_addresses, credentials=credentials) as client:
-            return credentials, await client.status()
+            return credentials, await client.status(other_nodes=False)
 
     credentials, status = asyncio.run(verify_credentials())
     write_context(name, Login(peer_addresses, credentials.token, credentials.authorities, str(certificate_path or "")))

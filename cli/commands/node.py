@@ -120,7 +120,11 @@ def list_(peers: str, output: str) -> None:
     Example:
       raftchaos node list -o json
     """
-    nodes = call_peer(peers, lambda client: client.nodes())
+
+    async def request(client: Client) -> tuple[NodeView, ...]:
+        return (await client.status()).with_reachability(await client.nodes())
+
+    nodes = call_peer(peers, request)
     show(output, {"nodes": nodes}, nodes_table(nodes))
 
 
@@ -134,10 +138,14 @@ def show_(name: str, peers: str, output: str) -> None:
     Example:
       raftchaos node show node-2
     """
-    node = call_peer(peers, lambda client: client.node(name))
+
+    async def request(client: Client) -> tuple[NodeView, ...]:
+        return (await client.status()).with_reachability([await client.node(name)])
+
+    (node,) = call_peer(peers, request)
     rows = table("", "")
     rows.show_header = False
-    for key, value in to_builtins(node).items():
+    for key, value in {**to_builtins(node), "status": node.status_label}.items():
         rows.add_row(escape(split_camel_case(key)), escape(format_value(value)))
     show(output, node, rows)
 

@@ -10,11 +10,14 @@ import time
 from typing import TYPE_CHECKING, Any, Final
 
 import click
+from msgspec.structs import replace
 
+from raftchaos.cli.completion import complete_node
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import client_options
-from raftchaos.cli.views.nodes import nodes_table
+from raftchaos.cli.views.nodes import nodes_summary
 from raftchaos.cli.views.output import escape, show, table, to_builtins
+from raftchaos.cli.views.warnings import group_warnings, unchecked_lines
 from raftchaos.errors import Unreachable
 
 if TYPE_CHECKING:
@@ -28,18 +31,23 @@ _POLL_INTERVAL_SECONDS: Final = 0.2
 @click.command("status")
 @click.option("--strong", is_flag=True, help="Wait for the leader's state instead of showing the peer's local copy.")
 @click.option("--wait", is_flag=True, help="Wait until the peer has started and caught up; fail after a minute.")
+@click.option("--node", metavar="NAME", shell_complete=complete_node, help="List only this node and its warnings.")
 @client_options
-def command(strong: bool, wait: bool, peers: str, output: str) -> None:
-    """Show the leader, the quorum, the nodes, halts and warnings, as the first reachable peer sees them.
+def command(strong: bool, wait: bool, node: str | None, peers: str, output: str) -> None:
+    """Show the leader, the quorum, the nodes, halts, and the warnings of all nodes.
 
     \b
     Examples:
       raftchaos status --peer 127.0.0.1:7482
+      raftchaos status --node node-2
       raftchaos status --wait
     """
 
     async def request(client: Client) -> tuple[ClusterStatus, tuple[NodeView, ...]]:
-        return await client.status(strong=strong), await client.nodes()
+        status = await client.status(strong=strong)
+        if node is None:
+            return status, status.with_reachability(await client.nodes())
+        return _with_warnings_of(node, status), status.with_reachability([await client.node(node)])
 
     deadline = time.monotonic() + (_STARTUP_TIMEOUT_SECONDS if wait else 0)
     while True:
@@ -51,13 +59,23 @@ def command(strong: bool, wait: bool, peers: str, output: str) -> None:
             if time.monotonic() > deadline:
                 raise
         time.sleep(_POLL_INTERVAL_SECONDS)
-    show(output, {**to_builtins(status), "nodeList": nodes}, *status_parts(status), nodes_table(nodes))
+    node_parts = nodes_summary(nodes, {warning.node for warning in status.warnings})
+    show(output, {**to_builtins(status), "nodeList": nodes}, *status_parts(status), *node_parts)
     if wait and not status.ready:
         reasons = "; ".join(status.reasons)
         raise Unreachable(
             f"{status.name} is not ready after {_STARTUP_TIMEOUT_SECONDS:g} s: {reasons}",
             hint="check that a majority of the voters is running, and read the peer's log",
         )
+
+
+def _with_warnings_of(node: str, status: ClusterStatus) -> ClusterStatus:
+    """Return the status with the warnings of one node. Whether it is safe to start still depends on all nodes."""
+    return replace(
+        status,
+        warnings=tuple(warning for warning in status.warnings if warning.node == node),
+        unchecked_nodes=tuple(unchecked for unchecked in status.unchecked_nodes if unchecked.node == node),
+    )
 
 
 def status_parts(status: ClusterStatus) -> list[Any]:
@@ -102,7 +120,10 @@ def status_notes(status: ClusterStatus) -> list[Any]:
     if status.halts:
         parts.append("`raftchaos resume` lifts the halt")
     parts += [f"[yellow]note[/] {escape(reason)}" for reason in status.reasons]
-    parts += [f"[yellow]warning[/] {escape(warning.summary)}" for warning in status.warnings]
+    parts += [line for group in group_warnings(status.warnings) for line in group.lines()]
+    if status.warnings:
+        parts.append("`raftchaos analytics insights` says what to do.")
+    parts += unchecked_lines(status.unchecked_nodes)
     parts += [
         f"active here: {escape(fault.fault)} on {escape(fault.target)} (run {escape(fault.run)})"
         + (f", [red]could not be reverted yet[/]: {escape(fault.problem)}" if fault.problem else "")

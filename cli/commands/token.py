@@ -92,7 +92,7 @@ def create(
         if name is not None:
             return await client.create_token(name, role, lifetime), ""
         issued = await client.create_join_token(ttl_seconds=lifetime, single_use=single_use)
-        return issued, (await client.status()).api_address
+        return issued, (await client.status(other_nodes=False)).api_address
 
     from raftchaos.config import join_command
 

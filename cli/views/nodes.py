@@ -5,14 +5,35 @@ A run is *live* while its faults may be active. A *drained* node accepts no new 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from collections import Counter
+from collections.abc import Collection, Sequence
+from typing import TYPE_CHECKING, Final
 
 from raftchaos.cli.views.output import colorize, escape, table
 
 if TYPE_CHECKING:
     from raftchaos.cli.views.output import TableContent
     from raftchaos.model.api.cluster import NodeView
+
+_MAX_SUMMARY_ROWS: Final = 8
+"""With this many rows, the whole status fits on a screen."""
+
+
+def nodes_summary(nodes: Sequence[NodeView], with_warnings: Collection[str]) -> list[TableContent | str]:
+    """Return the table of nodes. For a large cluster, it has only the leader and the nodes that need attention."""
+    if len(nodes) <= _MAX_SUMMARY_ROWS:
+        return [nodes_table(nodes)]
+    notable = [
+        node
+        for node in nodes
+        if node.leader or node.status_label != "active" or node.drained or node.live_runs or node.name in with_warnings
+    ]
+    notable.sort(key=lambda node: (not node.leader, node.status_label == "active", node.name not in with_warnings))
+    shown = notable[:_MAX_SUMMARY_ROWS]
+    others = Counter(node.status_label for node in nodes if node not in shown)
+    counts = ", ".join(f"{count} {colorize(label)}" for label, count in others.most_common())
+    note = f"Other nodes: {counts}. `raftchaos node list` shows all {len(nodes)}."
+    return [nodes_table(shown), note] if shown else [note]
 
 
 def nodes_table(nodes: Sequence[NodeView]) -> TableContent:
@@ -24,7 +45,7 @@ def nodes_table(nodes: Sequence[NodeView]) -> TableContent:
         role = "leader" if node.leader else (node.role or "-")
         entry_noun = "entry" if node.lag_entries == 1 else "entries"
         lag_suffix = f" ({node.lag_entries} log {entry_noun} behind)" if node.lag_entries else ""
-        status = colorize(node.status)
+        status = colorize(node.status_label)
         if node.drained:
             status += f", {colorize('drained')}"
         if node.reasons:

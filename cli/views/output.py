@@ -43,6 +43,8 @@ STATUS_STYLES = {
     "granted": "cyan",
     "reverting": "yellow",
     "degraded": "yellow",
+    "unreachable": "red",
+    "incomplete": "yellow",
     "interrupted": "yellow",
     "inconclusive": "yellow",
     "paused": "yellow",

@@ -78,7 +78,7 @@ class LineDisplay:
             step_label = f"step {step.index + 1}/{view.step_count} {step.name}"
             self._print_if_changed(run.id, run.status, f"{step_label}: {run.node} {run.status}{reason}")
         if has_ended:  # The runs ended before the task, so they are printed first.
-            self._print_if_changed("task", view.status, f"task {view.id}: {status_label(view.status)}")
+            self._print_if_changed("task", view.status, f"task {view.id}: {status_label(view)}")
 
     def _print_if_changed(self, key: str, status: str, line: str) -> None:
         if self._printed_statuses.get(key) != status:
@@ -113,7 +113,7 @@ class BarDisplay:
             return grid
         now_ms = time.time() * 1000 + self._peer_clock_offset_ms
         grid.add_row(
-            f"[bold]{escape(view.id)}[/]", colorize(view.status), progress_bar(task_progress(view, now_ms)), ""
+            f"[bold]{escape(view.id)}[/]", colorize(status_label(view)), progress_bar(task_progress(view, now_ms)), ""
         )
         visible_runs, hidden_count = select_visible_runs(
             list(runs_of(view)), shutil.get_terminal_size().lines - RESERVED_LINES

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.output import colorize, escape, format_age, table
-from raftchaos.model.explanations import explain_run_reason, explain_task, explain_verdict, status_label
+from raftchaos.model.explanations import explain_run_reason, explain_task, explain_verdict, format_names, status_label
 from raftchaos.model.state.coverage import Coverage
 from raftchaos.model.state.runs import AFFECTED_COUNTER
 from raftchaos.model.state.statuses import (
@@ -81,10 +81,10 @@ def tasks_table(tasks: Sequence[TaskRow]) -> TableContent:
         rows.add_row(
             escape(task.id),
             escape(task.coordination_mode),
-            colorize(status_label(task.status)),
+            colorize(status_label(task)),
             colorize(task.verdict),
             f"{task.current_step}/{task.step_count}" if task.step_count else "-",
-            escape(", ".join(task.targets)),
+            escape(format_names(task.targets)),
             f"{format_age(task.submitted_ms, now_ms)} ago",
         )
     return rows
@@ -97,7 +97,7 @@ def task_parts(view: TaskView, report: TaskReport | None = None, *, verbose: boo
         report: The report of the finished task. Without it, only the probes' stored totals can be shown.
         verbose: Whether the table of runs includes all counters of each fault.
     """
-    heading = f"[bold]{escape(view.id)}[/]{mode_suffix(view)}: {colorize(status_label(view.status))}"
+    heading = f"[bold]{escape(view.id)}[/]{mode_suffix(view)}: {colorize(status_label(view))}"
     if view.status not in FINAL_TASK_STATUSES and (activity := current_activity(view)):
         heading += f" ({escape(activity)})"
     if report is not None and report.scan is not None:

@@ -28,6 +28,7 @@ NAME: Final = "raftchaos-overview"
 PURPOSE: Final = "Whether an experiment can be started now, and whether the last one left everything as it was."
 VARIABLES: Final = ("node",)
 
+_WARNING_PROBABILITY: Final = 0.8  # An insight is a warning if its crossing probability is above this.
 _SAFE: Final = " * ".join(
     (
         f"(sum by (job) ({selector('raftchaos_is_leader')}) == bool 1)",
@@ -39,6 +40,8 @@ _SAFE: Final = " * ".join(
         # Without requests the score is NaN, which does not count as below the limit.
         f"(max by (job) ({selector('raftchaos_health_score', component='total')}"
         f" < bool {MIN_HEALTHY_SCORE}) == bool 0)",
+        f"(max by (job) ({selector('raftchaos_forecast_crossing_probability')}"
+        f" > bool {_WARNING_PROBABILITY}) == bool 0)",
     )
 )
 
@@ -48,7 +51,7 @@ ROWS: Final = (
         (
             number(
                 "Safe to start",
-                "Is there one leader, a quorum, no halt, failed node or active fault, "
+                "Is there one leader, a quorum, no halt, failed node, active fault or warning, "
                 f"and no health below {MIN_HEALTHY_SCORE}?",
                 Query(f"min({_SAFE})"),
                 thresholds=GOOD_IF_ONE,

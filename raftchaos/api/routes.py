@@ -49,6 +49,11 @@ _CONSISTENCY_QUERY: Final = {
     "fails with 503 if the cluster has no majority",
     "atLeast": "a Raft index that the caller has seen; the peer waits up to a second to reach it",
 }
+_STATUS_QUERY: Final = {
+    "otherNodes": "false: do not ask the other nodes for their warnings and health, which can take "
+    f"{limits.POLL_TIMEOUT:g} s; `unsafeReasons` then leaves those out",
+    **_CONSISTENCY_QUERY,
+}
 _LIMIT_QUERY: Final = {"limit": f"the maximum number of results, 1 to {limits.MAX_PAGE_SIZE}"}
 _PAGE_QUERY: Final = {**_LIMIT_QUERY, "after": "the id of the last task on the previous page", **_CONSISTENCY_QUERY}
 _EVENTS_QUERY: Final = {"task": "only the events of this task", "after": "start after this event id or Raft index"}
@@ -109,7 +114,7 @@ def _encoded_openapi() -> bytes:
 
 
 ROUTES: Final[tuple[Route, ...]] = (
-    _api("GET", "/status", Role.VIEWER, queries.status, cluster.ClusterStatus, query=_CONSISTENCY_QUERY),
+    _api("GET", "/status", Role.VIEWER, queries.status, cluster.ClusterStatus, query=_STATUS_QUERY),
     _api("GET", "/nodes", Role.VIEWER, queries.nodes, cluster.Nodes, query=_CONSISTENCY_QUERY),
     _api("GET", "/nodes/{name}", Role.VIEWER, queries.node, cluster.NodeView, query=_CONSISTENCY_QUERY),
     _api("POST", "/nodes/{name}/drain", Role.OPERATOR, mutations.drain, cluster.NodeView),
@@ -274,6 +279,14 @@ ROUTES: Final[tuple[Route, ...]] = (
         Role.VIEWER,
         forward_to_node(analytics.insights),
         analytics_types.Insights,
+        query=_NODE_QUERY,
+    ),
+    _api(
+        "GET",
+        "/analytics/warnings",
+        Role.VIEWER,
+        forward_to_node(analytics.warnings),
+        analytics_types.NodeWarnings,
         query=_NODE_QUERY,
     ),
     _api(

@@ -10,22 +10,22 @@ from collections.abc import Iterator, Mapping
 from typing import TypedDict
 
 from raftchaos._version import VERSION
-from raftchaos.core.fsm.results import join_names
+from raftchaos.api.survey import Survey
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.planning.blast_radius import nodes_of, runs_in_blast_radius
 from raftchaos.core.ports.api_backend import PeerServices, ProxyRecord, no_quorum_hint, no_quorum_message
 from raftchaos.core.ports.components import ReplicaStatus
 from raftchaos.core.stats.health import MIN_HEALTHY_SCORE
-from raftchaos.model.api.analytics import HealthScore
+from raftchaos.model.api.analytics import UncheckedCause
 from raftchaos.model.api.cluster import (
     ClusterStatus,
     HaltView,
-    InsightWarning,
     NodeCounts,
     NodeView,
     NotificationCounts,
 )
 from raftchaos.model.api.faults import FaultTypeView, ProxyView
+from raftchaos.model.explanations import format_names
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.schema.json_schema import schema_of
 from raftchaos.model.state.nodes import Node, NodeStatus
@@ -54,18 +54,16 @@ def envelope(index: int, stale_reason: str) -> EnvelopeFields:
     return {"index": index, "stale": bool(stale_reason), "stale_reason": stale_reason}
 
 
-def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> ClusterStatus:
-    """Return the status of this peer and its cluster."""
+def status_view(services: PeerServices, survey: Survey, envelope_fields: EnvelopeFields) -> ClusterStatus:
+    """Return the status of this peer and its cluster, with the warnings and health scores of the survey."""
     replica = services.status()
     state = services.state
     health = services.health()
-    # The effects of one experiment must not block the next.
-    score = services.health_score(exclude_faults=True)
     local_halts = [halt for halt in services.local_halts() if halt.id not in state.halts]
     halts = sorted([*state.halts.values(), *local_halts], key=lambda halt: (halt.wall_ms, halt.id))
     node = state.nodes.get(services.name)
     nodes_with_faults = sorted(nodes_of(runs_in_blast_radius(state)))
-    unsafe_reasons = list(_unsafe_reasons(state, replica, nodes_with_faults, halted=bool(halts), score=score))
+    unsafe_reasons = list(_unsafe_reasons(state, replica, nodes_with_faults, survey, halted=bool(halts)))
     if health.is_expected_by_other_cluster:
         unsafe_reasons.append("another cluster takes this peer for one of its members")
     return ClusterStatus(
@@ -95,11 +93,11 @@ def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> Clus
         last_term=replica.last_term,
         last_index=replica.last_index,
         state_hash=services.state_hash(),
-        warnings=tuple(
-            InsightWarning(insight.metric, insight.status, insight.summary)
-            for insight in services.analyst.report.insights
-            if insight.status.is_warning
-        ),
+        warnings=survey.warnings,
+        unchecked_nodes=survey.unchecked_nodes,
+        health_scores={
+            answer.node: answer.health_score for answer in survey.answers if answer.health_score is not None
+        },
         **envelope_fields,
     )
 
@@ -108,14 +106,11 @@ def _unsafe_reasons(
     state: ClusterState,
     replica: ReplicaStatus,
     nodes_with_faults: list[str],
+    survey: Survey,
     *,
     halted: bool,
-    score: HealthScore | None,
 ) -> Iterator[str]:
-    """Yield the reasons not to start an experiment now.
-
-    `score` covers only this node, so that a status request never has to wait for other nodes.
-    """
+    """Yield the reasons not to start an experiment now."""
     has_quorum = replica.leader is not None and replica.quorum.has_quorum
     if not has_quorum:
         yield "there is no quorum"
@@ -127,20 +122,46 @@ def _unsafe_reasons(
     # list disruptions that have already ended.
     if has_quorum:
         yield from _ongoing_disruptions(state, nodes_with_faults)
-    if score is not None and score.score is not None and score.score < MIN_HEALTHY_SCORE:
-        yield f"the health of {score.target} is {score.score:.0f} of 100"
+    yield from _service_problems(survey)
+    if has_quorum:  # Otherwise, the first reason already says that nodes are missing.
+        yield from _unknown_conditions(survey)
+
+
+def _service_problems(survey: Survey) -> Iterator[str]:
+    """Yield descriptions of the nodes that have warnings or a low health score."""
+    warnings = survey.warnings
+    if warnings:
+        nodes = format_names(sorted({warning.node for warning in warnings}))
+        yield f"there is a warning at {nodes}" if len(warnings) == 1 else f"there are warnings at {nodes}"
+    # The effects of one experiment must not count against the next.
+    low_scores = {
+        answer.node: score
+        for answer in survey.answers
+        if (score := answer.fault_free_health_score) is not None and score < MIN_HEALTHY_SCORE
+    }
+    if len(low_scores) == 1:
+        yield from (f"the health of {name} is {score:.0f} of 100" for name, score in low_scores.items())
+    elif low_scores:
+        yield f"the health of {format_names(sorted(low_scores))} is below {MIN_HEALTHY_SCORE:g} of 100"
+
+
+def _unknown_conditions(survey: Survey) -> Iterator[str]:
+    """Yield descriptions of the nodes that could have warnings, apart from those that have been declared failed."""
+    for cause, prefix in ((UncheckedCause.UNREACHABLE, "unreachable"), (UncheckedCause.ANALYST_DOWN, "no analytics")):
+        if names := [unchecked.node for unchecked in survey.unchecked_nodes if unchecked.cause is cause]:
+            yield f"{prefix}: {format_names(names)}"
 
 
 def _ongoing_disruptions(state: ClusterState, nodes_with_faults: list[str]) -> Iterator[str]:
     """Yield descriptions of the failed nodes, unfinished experiments and active faults in the cluster."""
     failed_nodes = sorted(name for name, node in state.nodes.items() if node.status is NodeStatus.FAILED)
     if failed_nodes:
-        yield f"failed: {join_names(failed_nodes)}"
+        yield f"failed: {format_names(failed_nodes)}"
     if state.tasks:
         subject = "1 experiment is" if len(state.tasks) == 1 else f"{len(state.tasks)} experiments are"
         yield f"{subject} under way"
     if nodes_with_faults:
-        yield f"faults are active at {join_names(nodes_with_faults)}"
+        yield f"faults are active at {format_names(nodes_with_faults)}"
 
 
 def node_counts(state: ClusterState) -> NodeCounts:

@@ -34,7 +34,7 @@ from contextlib import suppress
 from raftchaos import limits
 from raftchaos.client.access import AccessCalls
 from raftchaos.client.analytics import AnalyticsCalls
-from raftchaos.client.base import Json, path_segment, random_id
+from raftchaos.client.base import OWN_STATUS_QUERY, READ_TIMEOUT_SECONDS, Json, path_segment, random_id
 from raftchaos.client.endpoints import Credentials
 from raftchaos.client.scans import ScanSession
 from raftchaos.client.schedules import ScheduleCalls
@@ -130,14 +130,19 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
 
     # ---- Cluster and nodes
 
-    async def status(self, *, peer: str | None = None, strong: bool = False) -> ClusterStatus:
+    async def status(self, *, peer: str | None = None, strong: bool = False, other_nodes: bool = True) -> ClusterStatus:
         """Return the status of a peer and its cluster.
 
         Args:
             peer: The peer to query. The default is the first that responds.
             strong: Whether to read linearizably, which raises NoQuorum if there is no leader.
+            other_nodes: Whether to include the warnings and the health of the other nodes. The peer has to ask them,
+                which takes up to `limits.POLL_TIMEOUT` seconds.
         """
-        return await self._get("/status", ClusterStatus, peer=peer, strong=strong)
+        if not other_nodes:
+            return await self._get("/status", ClusterStatus, OWN_STATUS_QUERY, peer=peer, strong=strong)
+        timeout = READ_TIMEOUT_SECONDS + limits.POLL_TIMEOUT
+        return await self._get("/status", ClusterStatus, peer=peer, strong=strong, attempt_timeout=timeout)
 
     async def nodes(self) -> tuple[NodeView, ...]:
         """Return all nodes, sorted by name."""
@@ -209,7 +214,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         if loop.time() - self._last_relayed_at > RECENT_RESPONSE_SECONDS:
             # Find a responsive peer with a quick request first. Otherwise, the request below could spend its whole long
             # timeout waiting for a hung peer.
-            await self.status()
+            await self.status(other_nodes=False)
         request = ApiRequest(method, target, body=body, relayed=True)
         reply: RelayedResponse = await self._transport.call(
             request, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS, timeout=MEMBERSHIP_TIMEOUT_SECONDS

@@ -30,16 +30,20 @@ class AnalyticsCalls(ClientBase):
     """The analytics methods of `Client`.
 
     Each peer records its own metrics. Each method queries the peer given as `peer`, by default the first peer that
-    responds. `since`, `start` and `end` are in seconds since the epoch.
+    responds. With `node`, that peer passes the query on to the node of this name.
+
+    `since`, `start` and `end` are in seconds since the epoch.
     """
 
-    async def anomalies(self, since: float | None = None, *, peer: str | None = None) -> Anomalies:
+    async def anomalies(
+        self, since: float | None = None, *, peer: str | None = None, node: str | None = None
+    ) -> Anomalies:
         """Return the anomalies that were ongoing at any time after `since`, which defaults to an hour ago."""
-        return await self._query_analytics("/analytics/anomalies", Anomalies, {"since": since}, peer)
+        return await self._query_analytics("/analytics/anomalies", Anomalies, {"since": since}, peer, node)
 
-    async def recorded_metrics(self, *, peer: str | None = None) -> Metrics:
+    async def recorded_metrics(self, *, peer: str | None = None, node: str | None = None) -> Metrics:
         """Return the names of the recorded metrics."""
-        return await self._query_analytics("/analytics/metrics", Metrics, {}, peer)
+        return await self._query_analytics("/analytics/metrics", Metrics, {}, peer, node)
 
     async def series(
         self,
@@ -49,13 +53,16 @@ class AnalyticsCalls(ClientBase):
         step: int | None = None,
         *,
         peer: str | None = None,
+        node: str | None = None,
     ) -> SeriesResponse:
         """Return the recorded values of a metric, at intervals of `step` seconds.
 
         An unknown metric raises NotFound, which lists the known ones.
         """
         query = {"start": start, "end": end, "stepSeconds": step}
-        return await self._query_analytics(f"/analytics/series/{path_segment(metric)}", SeriesResponse, query, peer)
+        return await self._query_analytics(
+            f"/analytics/series/{path_segment(metric)}", SeriesResponse, query, peer, node
+        )
 
     async def trend(
         self,
@@ -66,10 +73,13 @@ class AnalyticsCalls(ClientBase):
         periods: Sequence[float] = (),
         *,
         peer: str | None = None,
+        node: str | None = None,
     ) -> TrendResponse:
         """Return the trend of a metric, by default in the last hour. Arguments and errors are those of `decompose`."""
         query = _history_query(start, end, step, periods)
-        return await self._query_analytics(f"/analytics/trends/{path_segment(metric)}", TrendResponse, query, peer)
+        return await self._query_analytics(
+            f"/analytics/trends/{path_segment(metric)}", TrendResponse, query, peer, node
+        )
 
     async def decompose(
         self,
@@ -80,6 +90,7 @@ class AnalyticsCalls(ClientBase):
         periods: Sequence[float] = (),
         *,
         peer: str | None = None,
+        node: str | None = None,
     ) -> DecompositionResponse:
         """Split a metric into a trend, seasons (periodic patterns) and a remainder. The default range is the last week.
 
@@ -92,7 +103,7 @@ class AnalyticsCalls(ClientBase):
         """
         query = _history_query(start, end, step, periods)
         return await self._query_analytics(
-            f"/analytics/decompositions/{path_segment(metric)}", DecompositionResponse, query, peer
+            f"/analytics/decompositions/{path_segment(metric)}", DecompositionResponse, query, peer, node
         )
 
     async def forecast(
@@ -105,29 +116,30 @@ class AnalyticsCalls(ClientBase):
         step: int | None = None,
         periods: Sequence[float] = (),
         peer: str | None = None,
+        node: str | None = None,
     ) -> ForecastResponse:
         """Forecast a metric for `horizon` minutes. The other arguments select its history, as for `decompose`."""
         query = {"horizon": horizon, **_history_query(start, end, step, periods)}
         return await self._query_analytics(
-            f"/analytics/forecasts/{path_segment(metric)}", ForecastResponse, query, peer
+            f"/analytics/forecasts/{path_segment(metric)}", ForecastResponse, query, peer, node
         )
 
-    async def insights(self, *, peer: str | None = None) -> Insights:
-        """Return the current predictions, and the accuracy of earlier ones."""
-        return await self._query_analytics("/analytics/insights", Insights, {}, peer)
+    async def insights(self, *, peer: str | None = None, node: str | None = None) -> Insights:
+        """Return the current predictions, the accuracy of earlier ones, and without `node` all nodes' warnings."""
+        return await self._query_analytics("/analytics/insights", Insights, {}, peer, node)
 
-    async def health(self, *, peer: str | None = None) -> HealthResponse:
+    async def health(self, *, peer: str | None = None, node: str | None = None) -> HealthResponse:
         """Return the health score for the last minute, and the factors that contribute to it."""
-        return await self._query_analytics("/analytics/health", HealthResponse, {}, peer)
+        return await self._query_analytics("/analytics/health", HealthResponse, {}, peer, node)
 
-    async def impact(self, task: str, *, peer: str | None = None) -> ImpactResponse:
+    async def impact(self, task: str, *, peer: str | None = None, node: str | None = None) -> ImpactResponse:
         """Return the impact of a task on latency and errors.
 
         Raises:
             NotFound: The task does not exist.
             Refused: No fault of the task was active.
         """
-        return await self._query_analytics(f"/analytics/impact/{path_segment(task)}", ImpactResponse, {}, peer)
+        return await self._query_analytics(f"/analytics/impact/{path_segment(task)}", ImpactResponse, {}, peer, node)
 
     async def raw_analytics(
         self, path: str, query: Mapping[str, str], *, peer: str, max_bytes: int, timeout: float
@@ -140,9 +152,11 @@ class AnalyticsCalls(ClientBase):
         data: bytes = await self._transport.call_once(request, peer, timeout)
         return data
 
-    async def _query_analytics(self, path: str, response_type: type[R], query: dict[str, Any], peer: str | None) -> R:
+    async def _query_analytics(
+        self, path: str, response_type: type[R], query: dict[str, Any], peer: str | None, node: str | None
+    ) -> R:
         """Send a query, with a timeout that is long enough for the analyst to fit a statistical model."""
-        parameters = {key: str(value) for key, value in query.items() if value is not None}
+        parameters = {key: str(value) for key, value in {**query, "node": node}.items() if value is not None}
         request = ApiRequest("GET", PREFIX + path, parameters, response_type=response_type)
         timeout = max(self._transport.timeout, _QUERY_TIMEOUT_SECONDS)
         response: R = await self._transport.call(

@@ -23,6 +23,8 @@ A = TypeVar("A", bound=ApiResponse)
 
 READ_TIMEOUT_SECONDS = 2.5
 """The timeout of a GET request to one peer. Even a linearizable read takes at most two seconds."""
+OWN_STATUS_QUERY = {"otherNodes": "false"}
+"""The query for a status that the peer returns without asking other nodes."""
 
 
 def path_segment(name: str) -> str:
@@ -59,6 +61,7 @@ class ClientBase:
         peer: str | None = None,
         strong: bool = False,
         fresh: bool = False,
+        attempt_timeout: float = READ_TIMEOUT_SECONDS,
     ) -> A:
         """Send a GET request and return the decoded response.
 
@@ -67,6 +70,7 @@ class ClientBase:
             peer: The only peer to try. By default, the request fails over between all peers.
             strong: Whether the read must be linearizable.
             fresh: Whether the response must be at least as recent as every earlier response (monotonic reads).
+            attempt_timeout: The timeout for each peer, in seconds.
         """
         query = {key: value for key, value in (params or {}).items() if value}
         if strong:
@@ -74,7 +78,7 @@ class ClientBase:
         if fresh and self._transport.highest_seen_index:
             query["atLeast"] = str(self._transport.highest_seen_index)
         request = ApiRequest("GET", PREFIX + path, query, response_type=response_type)
-        response: A = await self._transport.call(request, peer=peer, attempt_timeout=READ_TIMEOUT_SECONDS)
+        response: A = await self._transport.call(request, peer=peer, attempt_timeout=attempt_timeout)
         return response
 
     async def _post(
@@ -113,7 +117,7 @@ class ClientBase:
         if attempt_timeout and peer is None and len(self._transport.peers) > 1:
             # An explicit `attempt_timeout` is long, and a frozen peer would waste all of it. So send a quick request
             # first: the transport then prefers the peer that responded.
-            await self._get("/status", ClusterStatus)
+            await self._get("/status", ClusterStatus, OWN_STATUS_QUERY)
         timeout = max(self._transport.timeout, attempt_timeout or 0.0)
         return await self._transport.call(
             request, peer=peer, attempt_timeout=attempt_timeout or ATTEMPT_TIMEOUT_SECONDS, timeout=timeout

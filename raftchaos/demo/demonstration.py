@@ -132,7 +132,7 @@ class Demonstration:
             try:
                 self._on_message("starting three peers")
                 async with await processes.start_cluster() as client:
-                    self._on_message(f"the cluster is up: {(await client.status()).leader} leads")
+                    self._on_message(f"the cluster is up: {(await client.status(other_nodes=False)).leader} leads")
                     scan = await self._run_scan(processes)
                     first_task, task, failover, leftover_faults = await self._run_experiments(processes, client)
             except BaseExceptionGroup as group:

@@ -42,17 +42,18 @@ async def fail_over(processes: DemoProcesses, client: Client) -> Failover:
     Raises:
         HostEnvironmentError: There is no leader, or the election or the restart takes too long.
     """
-    killed_name = (await client.status()).leader
+    killed_name = (await client.status(other_nodes=False)).leader
     if killed_name not in processes.peers:
         raise HostEnvironmentError("there was no leader to kill in the middle of the experiment")
     peer = processes.peers[killed_name]
     async with Client(
         [survivor.listen for name, survivor in processes.peers.items() if name != killed_name], timeout=1.0
     ) as survivors_client:
-        await survivors_client.status()  # Connect now, so that the measurement does not include connection setup.
+        # Connect now, so that the measurement does not include connection setup.
+        await survivors_client.status(other_nodes=False)
         killed_at = time.monotonic()
         await peer.kill()
-        while (leader := (await survivors_client.status()).leader) in ("", killed_name):
+        while (leader := (await survivors_client.status(other_nodes=False)).leader) in ("", killed_name):
             if time.monotonic() - killed_at > _TIMEOUT_SECONDS:
                 raise HostEnvironmentError(f"no peer named a new leader within {_TIMEOUT_SECONDS:.0f} s of the kill")
             await asyncio.sleep(_POLL_INTERVAL_SECONDS)

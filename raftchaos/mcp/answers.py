@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
+from raftchaos.model.api.analytics import InsightWarning
 from raftchaos.model.api.cluster import NodeView
 from raftchaos.model.api.faults import FaultTypeView
 from raftchaos.model.api.tasks import PlannedStep, PreviewResponse, TaskRow, TaskView
@@ -81,7 +82,7 @@ class Node:
     def from_view(cls, view: NodeView) -> Node:
         return cls(
             name=view.name,
-            status=view.status,
+            status=view.status_label,
             drained=view.drained,
             labels=view.labels,
             environment=view.environment,
@@ -204,6 +205,20 @@ class Task:
 
 
 @dataclass(frozen=True)
+class NodeWarning:
+    """A metric of a node that is beyond its limit, or probably soon will be."""
+
+    node: str
+    age_seconds: float
+    summary: str
+    recommendation: str
+
+    @classmethod
+    def from_view(cls, view: InsightWarning) -> NodeWarning:
+        return cls(view.node, view.age_seconds, view.summary, view.recommendation)
+
+
+@dataclass(frozen=True)
 class Status:
     """A summary of the cluster's state."""
 
@@ -211,6 +226,10 @@ class Status:
     """The name of the leader, or empty if there is none."""
     unsafe_reasons: list[str]
     """The reasons why no experiment should start now. The list is empty if it is safe."""
+    warnings: list[NodeWarning]
+    """The most urgent warnings of all nodes."""
+    unchecked_nodes: list[str]
+    """The nodes whose warnings are unknown."""
     halts: list[str]
     """The reasons for the halts in force. No experiment starts until a person lifts the halts."""
     tasks: list[Task]

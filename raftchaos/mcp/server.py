@@ -27,6 +27,7 @@ from raftchaos.mcp.answers import (
     FaultSummary,
     Halted,
     Node,
+    NodeWarning,
     Parameter,
     Preview,
     Scenario,
@@ -44,6 +45,7 @@ from raftchaos.model.templates import TEMPLATES
 from raftchaos.model.validation.document import referenced_documents, top_level_experiments
 from raftchaos.report import render_reports
 
+_STATUS_WARNING_LIMIT: Final = 30  # More would crowd the assistant's context.
 _STATUS_TASK_LIMIT: Final = 10
 _PROGRESS_INTERVAL_SECONDS: Final = 2.0  # MCP clients give up on a tool that is silent for a minute.
 _INSTRUCTIONS: Final = """\
@@ -107,15 +109,22 @@ class Tools:
         self._client = client
 
     async def status(self) -> Status:
-        """Return the cluster's leader, whether an experiment may start now, and the latest tasks."""
+        """Return the cluster's leader, whether an experiment may start now, all warnings, and the latest tasks."""
         status = await self._client.status()
         tasks = (await self._client.tasks(limit=_STATUS_TASK_LIMIT)).tasks
-        halts = [halt.reason for halt in status.halts]
-        return Status(status.leader, list(status.unsafe_reasons), halts, [Task.from_view(task) for task in tasks])
+        return Status(
+            leader=status.leader,
+            unsafe_reasons=list(status.unsafe_reasons),
+            warnings=[NodeWarning.from_view(warning) for warning in status.warnings[:_STATUS_WARNING_LIMIT]],
+            unchecked_nodes=[unchecked.node for unchecked in status.unchecked_nodes],
+            halts=[halt.reason for halt in status.halts],
+            tasks=[Task.from_view(task) for task in tasks],
+        )
 
     async def list_nodes(self) -> list[Node]:
         """List the nodes that experiments can target, with their labels and proxies."""
-        return [Node.from_view(node) for node in await self._client.nodes()]
+        status = await self._client.status()
+        return [Node.from_view(node) for node in status.with_reachability(await self._client.nodes())]
 
     async def list_faults(self) -> list[FaultSummary]:
         """List the fault types that the cluster supports."""

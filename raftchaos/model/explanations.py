@@ -9,6 +9,7 @@ keyword into plain words.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from raftchaos.model.api.tasks import TaskRow
@@ -47,13 +48,19 @@ CATEGORY_HEADINGS: Final = {
 """The heading that introduces a task's reasons, for each category of reasons."""
 
 
-def status_label(status: TaskStatus) -> str:
+def format_names(names: Sequence[str]) -> str:
+    """Join up to four names. A longer list is shortened to three names and a count of the rest."""
+    return ", ".join(names) if len(names) <= 4 else f"{', '.join(names[:3])} and {len(names) - 3} more"
+
+
+def status_label(task: TaskRow) -> str:
     """Return the status of a task as users read it.
 
     The status `aborted` sounds like an error of raftchaos, but means that the faults were ended early on purpose,
-    because the service was unhealthy or could not be observed.
+    because the service was unhealthy or could not be observed. The status `failed` sounds like the verdict of that
+    name, but means that the task could not carry out all its steps.
     """
-    return "stopped early" if status is TaskStatus.ABORTED else status
+    return {TaskStatus.ABORTED: "stopped early", TaskStatus.FAILED: "incomplete"}.get(task.status, task.status)
 
 
 def explain_run_reason(run_reason: str) -> str:

@@ -169,7 +169,7 @@ class ExperimentController:
         Raises:
             RaftchaosError: The cluster has no quorum, so it could neither start nor cancel a task.
         """
-        await self._client.status(strong=True)  # A strongly consistent read raises if there is no quorum.
+        await self._client.status(strong=True, other_nodes=False)  # A strong read raises if there is no quorum.
         tasks: dict[str, TaskRow] = {}
         cursor = ""
         while True:

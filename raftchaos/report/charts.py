@@ -23,8 +23,9 @@ from msgspec.structs import replace
 
 from raftchaos.model.api.report import ProbeState, TaskReport
 from raftchaos.model.api.tasks import RunView
+from raftchaos.model.explanations import format_names
 from raftchaos.report.markup import Markup, join, tag
-from raftchaos.report.text import all_runs, format_duration, format_names
+from raftchaos.report.text import all_runs, format_duration
 
 _CHART_HEIGHT_PX: Final = 100
 _LANE_HEIGHT_PX: Final = 16

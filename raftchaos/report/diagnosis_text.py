@@ -11,9 +11,9 @@ from typing import assert_never
 from raftchaos.model.api import diagnosis as diagnoses
 from raftchaos.model.api.diagnosis import Diagnosis, ReportedDiagnosis
 from raftchaos.model.api.report import SERVER_ERROR_CLASS
+from raftchaos.model.explanations import format_names
 from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.report import fixes
-from raftchaos.report.text import format_names
 
 
 def describe_diagnosis(diagnosis: Diagnosis) -> ReportedDiagnosis:

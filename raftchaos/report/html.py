@@ -10,7 +10,7 @@ import msgspec
 import yaml
 
 from raftchaos.model.api.report import ProbeState, ReportedProbe, TaskReport
-from raftchaos.model.explanations import explain_run_reason
+from raftchaos.model.explanations import explain_run_reason, format_names
 from raftchaos.model.state.statuses import Verdict
 from raftchaos.report import charts, tables
 from raftchaos.report import text as report_text
@@ -67,8 +67,8 @@ def _header(report: TaskReport) -> Iterable[Markup | None]:
     facts = {
         "When": report_text.format_timestamp(task.started_ms or task.submitted_ms),
         "Faults were active": fault_duration,
-        "What was broken": f"{report_text.format_names(targets)} ({fault_names})" if targets else fault_names,
-        "Where": report_text.format_names(nodes),
+        "What was broken": f"{format_names(targets)} ({fault_names})" if targets else fault_names,
+        "Where": format_names(nodes),
         "First failure": report_text.format_time_to_breach(report),
         "Detected after": report_text.format_time_to_detection(report),
         "Faults stopped": report_text.format_time_to_stop(report),
@@ -232,8 +232,7 @@ def _experiment_section(report: TaskReport) -> Markup:
         "Submitted": report_text.format_timestamp(report.task.submitted_ms),
         "Ended": report_text.format_timestamp(report.task.ended_ms),
         "Recorded by": "; ".join(
-            f"{report_text.format_names([node.name for node in report.nodes if node.version == version])} (raftchaos "
-            f"{version})"
+            f"{format_names([node.name for node in report.nodes if node.version == version])} (raftchaos {version})"
             for version in sorted({node.version for node in report.nodes})
         ),
     }
@@ -251,9 +250,7 @@ def _experiment_section(report: TaskReport) -> Markup:
     step_table = tag(
         "div",
         data_table(["Step", "Faults", "For", "Ended as"], rows),
-        tag("p", f"Not reached: {report_text.format_names(unreached_steps)}.", class_="hint")
-        if unreached_steps
-        else None,
+        tag("p", f"Not reached: {format_names(unreached_steps)}.", class_="hint") if unreached_steps else None,
     )
     metadata = definition_list(facts)
     if report.experiment is None:

@@ -12,6 +12,7 @@ from typing import Any, Final
 from raftchaos.model.api.faults import OperationView
 from raftchaos.model.api.report import ReportedProbe, TaskPeriod, TaskReport
 from raftchaos.model.api.tasks import AssertionOutcome, FaultView, RunView, StepView
+from raftchaos.model.explanations import format_names
 from raftchaos.model.schema.base import document_fields
 from raftchaos.model.state.runs import AFFECTED_COUNTER, AWAY_MS_COUNTER, PROXY_TARGET_PREFIX, RunStatus
 from raftchaos.model.state.statuses import InterruptReason, ReasonCategory, Verdict
@@ -140,11 +141,6 @@ def _format_parameter(value: Any) -> str:
     if isinstance(value, Sequence) and not isinstance(value, str):
         return ", ".join(map(_format_parameter, value))
     return str(value)
-
-
-def format_names(names: Sequence[str]) -> str:
-    """Join up to four names. A longer list is shortened to three names and a count of the rest."""
-    return ", ".join(names) if len(names) <= 4 else f"{', '.join(names[:3])} and {len(names) - 3} more"
 
 
 def runs_for_table(report: TaskReport) -> tuple[list[tuple[StepView, RunView]], int]:

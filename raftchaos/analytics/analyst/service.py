@@ -50,6 +50,7 @@ from raftchaos.model.api.analytics import (
     SeriesResponse,
     TrendResponse,
 )
+from raftchaos.model.recorded_metrics import metric_label
 from raftchaos.system.clock import Clock
 
 log = logging.getLogger("raftchaos.analytics")
@@ -97,7 +98,7 @@ class AnalystService:
             "anomalies": lambda since: Anomalies(
                 anomalies=tuple(engine.get_anomalies(since)), recorded_since=recording.start_time, **common_fields()
             ),
-            "metrics": lambda: Metrics(metrics=tuple(recording.metrics()), **common_fields()),
+            "metrics": self._metrics,
             "series": lambda **arguments: SeriesResponse(series=engine.series(**arguments), **common_fields()),
             "trend": lambda **arguments: TrendResponse(trend=engine.analyze_trend(**arguments), **common_fields()),
             "decomposition": lambda **arguments: DecompositionResponse(
@@ -172,6 +173,10 @@ class AnalystService:
     def _common_fields(self) -> dict[str, Any]:
         """Return the fields that every answer shares; see `AnalyticsResponse`."""
         return {"node": self._node, "now_ms": int(self._clock.wall() * 1000)}
+
+    def _metrics(self) -> Metrics:
+        names = tuple(self._recording.metrics())
+        return Metrics(metrics=names, labels={name: metric_label(name) for name in names}, **self._common_fields())
 
     def _run_query(self, query: Query) -> QueryResult | QueryFailure | None:
         """Run a query, or return None if its deadline has passed.

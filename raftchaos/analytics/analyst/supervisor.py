@@ -47,6 +47,8 @@ class AnalystProcess(ChildProcess):
         self._caller_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self.report = AnalystReport()
         """The analyst's latest report, or an empty one while the analyst is not running."""
+        self.is_down = False
+        """Whether the analyst has ended unexpectedly, and its replacement has not reported yet."""
 
     # ---- Interface for other components
 
@@ -132,6 +134,7 @@ class AnalystProcess(ChildProcess):
     def _on_message(self, message: ToMain) -> None:
         if isinstance(message, AnalystReport):
             self.report = message
+            self.is_down = False
             return
         future = self._pending_queries.get(message.query_id)
         if future is None or future.done():
@@ -144,6 +147,7 @@ class AnalystProcess(ChildProcess):
     def _on_process_lost(self, reason: str) -> None:
         """Discard the analyst's last report, and fail all pending queries."""
         self.report = AnalystReport()
+        self.is_down = True
         for future in self._pending_queries.values():
             if not future.done():
                 future.set_exception(AnalystUnavailable(f"the analyst process is gone: {reason}"))

@@ -8,15 +8,17 @@ from __future__ import annotations
 import math
 from typing import Any, Final
 
+import msgspec
 from aiohttp import web
 
 from raftchaos import limits
 from raftchaos.api.context import Context, json_response, read_state
 from raftchaos.api.fault_periods import fault_period, other_fault_periods
 from raftchaos.api.requests import int_parameter
+from raftchaos.api.survey import Survey, own_warnings, survey_nodes
 from raftchaos.api.task_views import find_task
 from raftchaos.errors import UsageError
-from raftchaos.model.api.analytics import HealthResponse
+from raftchaos.model.api.analytics import HealthResponse, Insights
 
 _MAX_SERIES_POINTS: Final = 11_000  # Prometheus has the same limit.
 _MAX_STEP_SECONDS: Final = 86_400
@@ -72,8 +74,21 @@ async def forecast(context: Context, request: web.Request) -> web.StreamResponse
 
 
 async def insights(context: Context, request: web.Request) -> web.StreamResponse:
-    """List predictions with recommendations, and the accuracy of past predictions."""
-    return await _query_analyst(context, "insights")
+    """List a node's predictions with recommendations, the accuracy of its past ones, and the warnings of all nodes.
+    With `node`, list only the warnings of that node.
+    """
+    services = context.services
+    response = msgspec.json.decode(await services.analyst.query("insights"), type=Insights)
+    own = own_warnings(services, context.now_ms(), response.insights)
+    survey = Survey([own]) if "node" in request.query else await survey_nodes(services, own)
+    return json_response(
+        msgspec.structs.replace(response, warnings=survey.warnings, unchecked_nodes=survey.unchecked_nodes)
+    )
+
+
+async def warnings(context: Context, request: web.Request) -> web.StreamResponse:
+    """Return the warnings and the health score of one node at once. `/status` has those of all nodes."""
+    return json_response(own_warnings(context.services, context.now_ms()))
 
 
 async def health(context: Context, request: web.Request) -> web.StreamResponse:

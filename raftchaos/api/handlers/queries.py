@@ -15,6 +15,7 @@ from aiohttp import web
 from raftchaos import limits
 from raftchaos.api.context import MAX_RAFT_INDEX, Context, json_response, read_state
 from raftchaos.api.requests import int_parameter
+from raftchaos.api.survey import own_warnings, survey_nodes
 from raftchaos.api.task_views import find_task, page_of_tasks
 from raftchaos.api.views import (
     EnvelopeFields,
@@ -40,11 +41,15 @@ METRICS_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 
 async def status(context: Context, request: web.Request) -> web.StreamResponse:
-    """Return the status of the cluster and this peer: leader, quorum, nodes, halts and active faults. `unsafeReasons`
-    lists the reasons not to start an experiment now.
+    """Return the status of the cluster and this peer: leader, quorum, nodes, halts, active faults, and the warnings of
+    all nodes. `unsafeReasons` lists the reasons not to start an experiment now.
     """
+    ask_others = request.query.get("otherNodes") != "false"
+    # The survey comes first, because the state and its index must be read without a wait in between.
+    own = own_warnings(context.services, context.now_ms())
+    survey = await survey_nodes(context.services, own, ask_others=ask_others)
     read = await read_state(context, request)
-    return json_response(status_view(context.services, read.envelope))
+    return json_response(status_view(context.services, survey, read.envelope))
 
 
 async def nodes(context: Context, request: web.Request) -> web.StreamResponse:

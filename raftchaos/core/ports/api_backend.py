@@ -256,6 +256,8 @@ class AnalystServices(Protocol):
 
     report: AnalystReport
     """The latest report, which is empty while the analyst is not running. Reading it does not start the analyst."""
+    is_down: bool
+    """Whether the analyst has ended unexpectedly, and its replacement has not reported yet."""
 
     async def query(self, what: str, **fields: Any) -> bytes:
         """Return the encoded response to a query.
@@ -285,6 +287,13 @@ class OtherPeers(Protocol):
 
         Raises:
             Busy: If too many such queries are in flight.
+        """
+        ...
+
+    async def poll(self, path: str, nodes: Collection[str]) -> FanoutResult:
+        """Request `path` under /analytics from `nodes`, like `query_all`, but within `limits.POLL_TIMEOUT` seconds.
+
+        This is for requests that are cheap to answer. It never raises `Busy`, because concurrent callers share a round.
         """
         ...
 
@@ -404,7 +413,7 @@ class PeerServices(Protocol):
         ...
 
     def replication_lag(self) -> Mapping[str, int]:
-        """Return how many committed entries each other member may lack, or {} if this peer does not lead."""
+        """Return how many committed entries each other member lacks, if known. Only the leader knows any."""
         ...
 
     def health(self) -> PeerHealth:

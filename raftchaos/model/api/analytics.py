@@ -57,7 +57,7 @@ class Anomaly(ApiObject, frozen=True):
     """The affected nodes in order of onset. This field is set only in the report of a task."""
     service: str = ""
     explained_by: tuple[str, ...] = ()
-    """The faults that were active where the anomaly occurred."""
+    """The faults that explain an expected anomaly. An unexpected one has none."""
     affected: tuple[str, ...] = ()
     """The affected metrics or, for a cascading failure, the affected services in order."""
     evidence: dict[str, float | str] = field(default_factory=dict)
@@ -81,6 +81,8 @@ class Metrics(AnalyticsResponse, frozen=True, kw_only=True):
     """The names of the recorded metrics."""
 
     metrics: tuple[str, ...]
+    labels: dict[str, str] = field(default_factory=dict)
+    """The name of each metric for readers, such as `p95 latency of GET /cart`."""
 
 
 class MetricSeries(ApiObject, frozen=True):
@@ -349,8 +351,64 @@ class Insight(ApiObject, frozen=True):
         return self.status is InsightStatus.BREACHED and self.limit.excess(self.predicted) <= 0
 
 
+class InsightWarning(ApiObject, frozen=True):
+    """An insight on which someone should act, as the other nodes learn of it."""
+
+    node: str
+    metric: str
+    status: InsightStatus
+    age_seconds: float
+    """The time since the insight was made, by the clock of its node."""
+    summary: str
+    recommendation: str
+
+    @classmethod
+    def of(cls, insight: Insight, node: str, now: float) -> InsightWarning:
+        """Return the warning for an insight of `node`, whose clock shows `now`."""
+        return cls(
+            node=node,
+            metric=insight.metric,
+            status=insight.status,
+            age_seconds=round(max(0.0, now - insight.made_at)),
+            summary=insight.summary,
+            recommendation=insight.recommendation,
+        )
+
+
+class UncheckedCause(StrEnum):
+    """The reason why the warnings of a node are unknown."""
+
+    FAILED = "failed"
+    """The leader has declared the node failed."""
+    UNREACHABLE = "unreachable"
+    """The node has not been declared failed, but the responding peer gets no valid answer from it."""
+    ANALYST_DOWN = "analystDown"
+    """The node answers, but the process that computes its analytics has ended and is being restarted."""
+
+
+class UncheckedNode(ApiObject, frozen=True):
+    """A node whose warnings are unknown."""
+
+    node: str
+    cause: UncheckedCause
+    detail: str | None = None
+    """The error of the request, if the node was asked."""
+
+
+class NodeWarnings(AnalyticsResponse, frozen=True, kw_only=True):
+    """The warnings and the health of one node, from which the status of the cluster is built."""
+
+    warnings: tuple[InsightWarning, ...]
+    is_analyst_down: bool
+    """Whether the process that computes the warnings is being restarted, so that they are unknown."""
+    health_score: float | None
+    """The health in the last minute, from 0 to 100, or null if there was no traffic."""
+    fault_free_health_score: float | None
+    """The same without the times at which a fault was active on the node."""
+
+
 class Insights(AnalyticsResponse, frozen=True, kw_only=True):
-    """The current insights, and the accuracy of earlier ones."""
+    """The current insights of one node, the accuracy of its earlier ones, and the warnings of all nodes."""
 
     insights: tuple[Insight, ...]
     """The latest insight of each metric, most urgent first."""
@@ -358,6 +416,10 @@ class Insights(AnalyticsResponse, frozen=True, kw_only=True):
     """Earlier insights with their actual values, newest first."""
     missing: dict[str, NoInsightReason] = field(default_factory=dict)
     """The metrics that have no insight, each with the reason."""
+    warnings: tuple[InsightWarning, ...] = ()
+    """The warnings of all nodes, most urgent first. If the request names a node, they are only those of that node."""
+    unchecked_nodes: tuple[UncheckedNode, ...] = ()
+    """The nodes whose warnings are unknown."""
 
 
 # ---- health

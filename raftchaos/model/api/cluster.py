@@ -5,13 +5,14 @@ A *voter* takes part in Raft elections, while an *observer* only receives the lo
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Annotated, Any
 
 import msgspec
-from msgspec import Meta
+from msgspec import Meta, field
 
 from raftchaos import limits
-from raftchaos.model.api.analytics import InsightStatus
+from raftchaos.model.api.analytics import InsightWarning, UncheckedCause, UncheckedNode
 from raftchaos.model.api.base import (
     END_OF_TEXT,
     Address,
@@ -72,14 +73,6 @@ class NotificationCounts(ApiObject, frozen=True):
     """The number of notifications that were discarded undelivered because the queue was full."""
 
 
-class InsightWarning(ApiObject, frozen=True):
-    """The summary of an insight on which someone should act."""
-
-    metric: str
-    status: InsightStatus
-    summary: str
-
-
 class ClusterStatus(ApiResponse, frozen=True):
     """A summary of the responding peer and its cluster."""
 
@@ -109,7 +102,7 @@ class ClusterStatus(ApiResponse, frozen=True):
     halted: bool
     halts: tuple[HaltView, ...]
     unsafe_reasons: tuple[str, ...]
-    """The reasons why this peer considers it unsafe to start an experiment now; empty if it knows of none."""
+    """The reasons not to start an experiment now, such as a warning at any node. They are advice, and block nothing."""
     nodes_with_faults: tuple[str, ...]
     """The names of the nodes on which faults are, or may still be, active."""
     nodes: NodeCounts
@@ -129,7 +122,19 @@ class ClusterStatus(ApiResponse, frozen=True):
     state_hash: str
     """A hash of the replicated state. It is the same on all peers at the same `index`."""
     warnings: tuple[InsightWarning, ...] = ()
-    """The warnings among this peer's latest insights, most urgent first. The field is omitted if there are none."""
+    """The warnings of all nodes, most urgent first. The field is omitted if there are none."""
+    unchecked_nodes: tuple[UncheckedNode, ...] = ()
+    """The nodes whose warnings are unknown. The field is omitted if there are none."""
+    health_scores: dict[str, float] = field(default_factory=dict)
+    """The health of each node in the last minute, from 0 to 100. A node without traffic has none."""
+
+    def with_reachability(self, nodes: Iterable[NodeView]) -> tuple[NodeView, ...]:
+        """Return the nodes, with those that did not answer for this status marked as not reachable.
+
+        The registry takes some seconds to notice that a node is frozen, or that an observer is gone.
+        """
+        silent = {unchecked.node for unchecked in self.unchecked_nodes if unchecked.cause is UncheckedCause.UNREACHABLE}
+        return tuple(msgspec.structs.replace(node, reachable=False) if node.name in silent else node for node in nodes)
 
 
 class NodeView(ApiResponse, frozen=True):
@@ -162,9 +167,17 @@ class NodeView(ApiResponse, frozen=True):
     voter: bool
     reachable: bool
     lag_entries: int | None
-    """The number of committed entries that the node has not acknowledged. Only the leader reports this number."""
+    """The number of committed entries that the node has not acknowledged.
+
+    Only the leader reports this number, and only once the node has acknowledged an entry to it.
+    """
     live_runs: tuple[str, ...]
     """The IDs of the node's runs whose faults may be active."""
+
+    @property
+    def status_label(self) -> str:
+        """The status for readers, which is `unreachable` for a silent node that has not been declared failed yet."""
+        return self.status if self.reachable or self.status is NodeStatus.FAILED else "unreachable"
 
 
 class Nodes(ApiResponse, frozen=True):

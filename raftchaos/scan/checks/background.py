@@ -7,9 +7,10 @@ from dataclasses import replace
 from typing import Final
 
 from raftchaos.model.api.scan_report import Severity
+from raftchaos.model.explanations import format_names
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.records.record import Count, Finite, Text, Texts
-from raftchaos.report.text import count_of, format_duration, format_names
+from raftchaos.report.text import count_of, format_duration
 from raftchaos.scan.cases import NotApplicable, NotTested
 from raftchaos.scan.check import SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import Outcome

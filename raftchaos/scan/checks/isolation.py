@@ -9,8 +9,8 @@ from dataclasses import replace
 from typing import Final
 
 from raftchaos.model.api.scan_report import Severity
+from raftchaos.model.explanations import format_names
 from raftchaos.records.record import Count, Finite, Texts
-from raftchaos.report.text import format_names
 from raftchaos.scan.cases import Gap, NotTested
 from raftchaos.scan.check import SERVICE_EXITED, WHOLE_DEPENDENCY, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History

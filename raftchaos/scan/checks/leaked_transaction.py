@@ -9,8 +9,8 @@ from typing import Final
 
 from raftchaos.model.api.scan_report import Severity
 from raftchaos.model.calls import CallKind
+from raftchaos.model.explanations import format_names
 from raftchaos.records.record import Texts
-from raftchaos.report.text import format_names
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import (

@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.model.api.scan_report import Severity
+from raftchaos.model.explanations import format_names
 from raftchaos.records.record import Texts
-from raftchaos.report.text import format_names
 from raftchaos.scan.cases import Gap, NotApplicable
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import Effects, names_of, normal_transactions

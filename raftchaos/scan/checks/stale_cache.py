@@ -11,8 +11,9 @@ from typing import Final
 
 from raftchaos.model.api.scan_report import Severity
 from raftchaos.model.calls import CallKind, CallProtocol
+from raftchaos.model.explanations import format_names
 from raftchaos.records.record import Finite, Texts
-from raftchaos.report.text import format_duration, format_names
+from raftchaos.report.text import format_duration
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import Outcome

@@ -6,7 +6,8 @@ The service may wait for the dependency, or exit so that its supervisor tries ag
 from __future__ import annotations
 
 from raftchaos.model.api.scan_report import Criticality, Severity
-from raftchaos.report.text import format_duration, format_names
+from raftchaos.model.explanations import format_names
+from raftchaos.report.text import format_duration
 from raftchaos.scan.check import DeploymentCheck, Judgment, Weakness
 from raftchaos.scan.history.deployments import (
     DeploymentEvent,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftchaos.model.api.scan_report import Severity
-from raftchaos.report.text import format_names
+from raftchaos.model.explanations import format_names
 from raftchaos.scan.cases import NotApplicable, NotTested
 from raftchaos.scan.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerFault, WorkerTrialResult

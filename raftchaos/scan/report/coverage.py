@@ -14,9 +14,10 @@ from raftchaos.model.api.scan_report import (
     MatrixCell,
     MatrixRow,
 )
+from raftchaos.model.explanations import format_names
 from raftchaos.model.untouched import OVERRIDABLE_REASONS, UntouchedDestination, UntouchedReason, describe_untouched
 from raftchaos.report.scan.findings import check_label
-from raftchaos.report.text import count_of, format_duration, format_latency, format_names
+from raftchaos.report.text import count_of, format_duration, format_latency
 from raftchaos.scan.cases import Case, Gap
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.report.wording import describe_outcome, request_label, site_label, without_backticks

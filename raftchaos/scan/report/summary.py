@@ -16,9 +16,10 @@ from raftchaos.model.api.scan_report import (
     ScanReport,
     Severity,
 )
+from raftchaos.model.explanations import format_names
 from raftchaos.model.scan.verdict import ScanCounts
 from raftchaos.model.untouched import OVERRIDABLE_REASONS
-from raftchaos.report.text import as_sentence, count_of, format_count, format_duration, format_names
+from raftchaos.report.text import as_sentence, count_of, format_count, format_duration
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.report.coverage import (
     call_rows,

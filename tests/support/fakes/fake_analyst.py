@@ -20,6 +20,7 @@ class FakeAnalyst:
         self.desk = AnalystService(folder, node, clock)
         self._clock = clock
         self.report = AnalystReport()
+        self.is_down = False
 
     async def query(self, what: str, **fields: Any) -> bytes:
         return self.answer(what, **fields)

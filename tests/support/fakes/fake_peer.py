@@ -7,7 +7,11 @@ from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+import msgspec
+from msgspec.structs import replace
+
 from raftchaos.api import ApiServer, EventFeed
+from raftchaos.api.survey import own_warnings
 from raftchaos.client import Client, Credentials
 from raftchaos.core.fsm import commands
 from raftchaos.core.fsm.backup import Backup
@@ -33,7 +37,7 @@ from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.errors import AnalystUnavailable, Conflict, NoQuorum, NotFound, RaftchaosError, Refused
 from raftchaos.identity.tokens import new_api_token, new_join_token
 from raftchaos.model.api.access import AuditLine, IssuedToken
-from raftchaos.model.api.analytics import HealthScore
+from raftchaos.model.api.analytics import HealthScore, Insight, Insights
 from raftchaos.model.api.cluster import HaltResponse, JoinBody, JoinResponse, Quorum
 from raftchaos.model.api.faults import ActiveFault, ObservedFault
 from raftchaos.model.api.scan_report import ScanReport
@@ -85,9 +89,24 @@ class UnavailableAnalyst:
     """An analyst that is always unavailable."""
 
     report = AnalystReport()
+    is_down = False
 
     async def query(self, what: str, **fields: Any) -> bytes:
         raise AnalystUnavailable("it is a fake")
+
+
+class ReportingAnalyst:
+    """An analyst that has the given insights, made two minutes before the time of the fake peers."""
+
+    def __init__(self, served: ServedPeers, peer: FakePeer, *insights: Insight) -> None:
+        made_at = served.log.now_ms / 1000 - 120
+        self.report = AnalystReport(insights=tuple(replace(insight, made_at=made_at) for insight in insights))
+        self.is_down = False
+        self._response = Insights(node=peer.name, now_ms=served.log.now_ms, insights=self.report.insights)
+        peer.analyst = self
+
+    async def query(self, what: str, **fields: Any) -> bytes:
+        return msgspec.json.encode(self._response)
 
 
 class FakeScans:
@@ -119,6 +138,7 @@ class FakePeer:
         self.quorum = True
         self.lagging = False
         self.live = True
+        self.frozen = False
         self.lacking = ""
         self.seen: list[ObservedFault] = []
         self.error: RaftchaosError | None = None
@@ -275,6 +295,15 @@ class FakePeer:
     ) -> FanoutResult:
         self.asked.append((path, dict(query)))
         return FanoutResult({}, dict.fromkeys(sorted({*(nodes or ())} - {self._name}), "it is a fake"))
+
+    async def poll(self, path: str, nodes: Collection[str]) -> FanoutResult:
+        self.asked.append((path, {}))
+        answers = {
+            peer.name: msgspec.json.encode(own_warnings(peer, self._log.now_ms))
+            for peer in self._log.peers
+            if peer.name in nodes and not peer.frozen
+        }
+        return FanoutResult(answers, dict.fromkeys({*nodes} - {*answers}, "it is frozen"))
 
     async def forward(self, node: str, method: str, target: str, body: bytes) -> bytes:
         self.asked.append((f"{node}: {method} {target}", json.loads(body or b"{}")))

@@ -187,7 +187,8 @@ class PeerProcess:
         return run_raftchaos(*words, "--peer", f"127.0.0.1:{self.api}")
 
     def status(self) -> dict[str, Any]:
-        status: dict[str, Any] = self.get("/api/v1/status")
+        """Return the status without the warnings of other nodes, so that a frozen one causes no delay."""
+        status: dict[str, Any] = self.get("/api/v1/status?otherNodes=false")
         return status
 
     def injected_faults(self) -> list[dict[str, Any]]:

@@ -214,7 +214,8 @@ def test_status_shows_warnings_after_each_start_but_does_not_start_the_analyst(c
         statuses = {warning["metric"]: warning["status"] for warning in warnings}
         assert statuses["latency_p95"] == "breached"
         assert "error_ratio" not in statuses
-        assert re.search(r"^warning Act now: .* objective of 50 ms", peer.cli("status").stdout, re.M)
+        assert re.search(r"^node-1 \(.* ago\) Act now: .* objective of 50 ms", peer.cli("status").stdout, re.M)
+        assert "GET /[red]" in peer.cli("analytics", "insights").stdout
         assert metric_value(peer, 'raftchaos_insight{metric="latency_p95",statistic="limit"}') == 50
         assert metric_value(peer, 'raftchaos_forecast_crossing_probability{metric="latency_p95"}') == 1
         peer.stop()

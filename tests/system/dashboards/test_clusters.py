@@ -74,7 +74,14 @@ def peer_series(job: str, peers: int, extra: str = "", health: float = 95, **val
     return series
 
 
-HEALTHY = {"raft_quorum": 1, "halted": 0, "active_faults": 0, "orphaned_faults": 0, "raft_quorum_margin": 1}
+HEALTHY = {
+    "forecast_crossing_probability": 0.8,
+    "raft_quorum": 1,
+    "halted": 0,
+    "active_faults": 0,
+    "orphaned_faults": 0,
+    "raft_quorum_margin": 1,
+}
 
 
 def test_targets_with_labels_of_their_own_are_one_cluster(check_panels: Callable[..., None]) -> None:
@@ -95,6 +102,11 @@ def test_it_is_not_safe_to_start_while_a_service_is_unhealthy(check_panels: Call
 
 def test_it_is_not_safe_to_start_while_faults_are_active(check_panels: Callable[..., None]) -> None:
     check_panels(peer_series("j", 3, **{**HEALTHY, "active_faults": 1}), {("overview", "Safe to start"): {"{}": 0}})
+
+
+def test_it_is_not_safe_to_start_while_there_is_a_warning(check_panels: Callable[..., None]) -> None:
+    peers = peer_series("j", 3, **{**HEALTHY, "forecast_crossing_probability": 0.9})
+    check_panels(peers, {("overview", "Safe to start"): {"{}": 0}})
 
 
 def test_two_clusters_are_kept_separate(check_panels: Callable[..., None]) -> None:

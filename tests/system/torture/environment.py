@@ -123,7 +123,7 @@ class TortureEnvironment:
     def _ready(self, machine: Machine) -> str:
         if not machine.running:
             return f"{machine.name} has ended"
-        answer = self.ask(machine, "GET", "/status")
+        answer = self.ask(machine, "GET", "/status?otherNodes=false")
         if not answer.body.get("ready"):
             return f"{machine.name}: {answer.body.get('reasons', answer.problem)}"
         quorum = answer.body["quorum"]
@@ -151,7 +151,7 @@ class TortureEnvironment:
     def _resumed(self) -> str:
         halted = []
         for machine in self.machines:
-            answer = self.ask(machine, "GET", "/status")
+            answer = self.ask(machine, "GET", "/status?otherNodes=false")
             if answer.body.get("halted", True):
                 halted.append(machine.name)
                 self.ask(machine, "POST", "/resume", {})
@@ -198,7 +198,7 @@ class TortureEnvironment:
     def _leftovers(self) -> str:
         problems: list[str] = []
         for machine in self.machines:
-            status = self.ask(machine, "GET", "/status").body
+            status = self.ask(machine, "GET", "/status?otherNodes=false").body
             problems += [f"{machine.name} has {status['activeFaults']}"] if status.get("activeFaults") else []
             problems += [f"{machine.name}: {line}" for line in self.network.left_behind(machine.number)]
             kinds = sorted(kind_of(process.cmdline()) for process in machine.processes())
@@ -219,7 +219,7 @@ class TortureEnvironment:
     def _index_mismatch(self) -> str:
         sightings = []
         for machine in self.machines:
-            answer = self.ask(machine, "GET", "/status")
+            answer = self.ask(machine, "GET", "/status?otherNodes=false")
             if answer.status != 200:
                 return answer.problem
             sightings.append(sighting(machine.name, answer.body))

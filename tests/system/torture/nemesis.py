@@ -121,7 +121,7 @@ class Nemesis:
         """Return the number of the node that claims to lead in the highest term, if any."""
         leading: dict[int, int] = {}
         for machine in self._machines.values():
-            status = _request_locally(machine, "GET", "/status", timeout=0.5).body
+            status = _request_locally(machine, "GET", "/status?otherNodes=false", timeout=0.5).body
             if status.get("role") == "leader":
                 leading[status["term"]] = machine.number
         return leading[max(leading)] if leading else None
@@ -187,7 +187,11 @@ class Nemesis:
         elif disturbance.kind == "hang disk":
             victim.thaw_disk()  # one that was killed meanwhile ends only now
             until = now() + limits.SHUTDOWN_TIMEOUT
-            while victim.running and now() < until and not _request_locally(victim, "GET", "/status").status:
+            while (
+                victim.running
+                and now() < until
+                and not _request_locally(victim, "GET", "/status?otherNodes=false").status
+            ):
                 time.sleep(0.1)
         elif disturbance.kind.startswith("freeze"):
             victim.thaw()
@@ -249,7 +253,7 @@ class Nemesis:
         self.record(f"{accepted} of {len(tasks)} tasks of a crowd were accepted")
         self._stopping.wait(max(0.0, self._started_at + disturbance.at + CROWD_COUNT_DELAY_SECONDS - now()))
         counts = {
-            machine.name: len(_request_locally(machine, "GET", "/status").body.get("activeFaults", ()))
+            machine.name: len(_request_locally(machine, "GET", "/status?otherNodes=false").body.get("activeFaults", ()))
             for machine in machines
         }
         self.record(f"runs that are on of a crowd: {counts}")

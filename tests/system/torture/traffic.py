@@ -166,7 +166,7 @@ def _sampling(machine: Machine, proxy: str, history: History) -> Callable[[], No
 
 def _polling(machine: Machine, history: History) -> Callable[[], None]:
     def poll() -> None:
-        response = machine.ask("GET", "/status", timeout=2.0)
+        response = machine.ask("GET", "/status?otherNodes=false", timeout=2.0)
         if response.status == 200:
             history.sightings.append(sighting(machine.name, response.body))
 

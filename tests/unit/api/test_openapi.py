@@ -66,6 +66,7 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
             "scan",
             {"scan": json.loads(msgspec.json.encode(build_scan_report(ScanResult())))},
         ),
+        ("GET", "/analytics/warnings"): ("", None),
         ("GET", "/tasks"): ("", None),
         ("GET", "/tasks/{id}"): ("ended", None),
         ("GET", "/tasks/{id}/report"): ("ended", None),

@@ -455,3 +455,10 @@ def test_a_health_score_names_the_period_that_it_covers(availability: float, err
     measured = {"availability": availability, "errors": errors, "waiting": 9.0}
     factors = tuple(HealthFactor(name, value, 0.0, 0.3, 0.0) for name, value in measured.items())
     assert format_health(HealthScore("n1", 20.0, factors, ())) == expected
+
+
+def test_a_task_that_lost_a_step_is_not_called_failed_beside_its_verdict(capsys: pytest.CaptureFixture[str]) -> None:
+    render(*task_parts(task(status="failed", verdict="inconclusive")))
+    text = capsys.readouterr().out
+    assert ": incomplete\n" in text
+    assert "failed" not in text

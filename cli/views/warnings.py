@@ -1,0 +1,61 @@
+"""The warnings of the cluster's nodes, as `raftchaos status` and `raftchaos analytics insights` print them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+from raftchaos.cli.views.output import escape, format_duration
+from raftchaos.model.api.analytics import InsightStatus, InsightWarning, UncheckedCause, UncheckedNode
+from raftchaos.model.explanations import format_names
+from raftchaos.model.recorded_metrics import base_name
+
+_MAX_SEPARATE_WARNINGS: Final = 6
+"""If there are more warnings than this, those with the same metric and urgency are shown as one."""
+_STYLES: Final = {InsightStatus.BREACHED: "red", InsightStatus.APPROACHING: "yellow"}
+_CAUSE_TEXTS: Final = {
+    UncheckedCause.FAILED: "failed",
+    UncheckedCause.UNREACHABLE: "unreachable",
+    UncheckedCause.ANALYST_DOWN: "the analyst process is restarting",
+}
+
+
+class WarningGroup(NamedTuple):
+    """A warning to show, and the similar ones for which it stands."""
+
+    first: InsightWarning
+    others: Sequence[InsightWarning] = ()
+
+    def lines(self) -> Iterator[str]:
+        """Yield the warning with its node and age, and a line that names the nodes of the others."""
+        first = self.first
+        yield insight_line(first.node, first.age_seconds, first.status, first.summary)
+        if self.others:
+            nodes = list(dict.fromkeys(warning.node for warning in self.others))
+            yield f"  {len(self.others)} more of this kind, at {escape(format_names(nodes))}."
+
+
+def group_warnings(warnings: Sequence[InsightWarning]) -> list[WarningGroup]:
+    """Return a short list in which a problem that many nodes share cannot hide that of a single node."""
+    if len(warnings) <= _MAX_SEPARATE_WARNINGS or len({warning.node for warning in warnings}) == 1:
+        return [WarningGroup(warning) for warning in warnings]
+    by_kind: dict[tuple[InsightStatus, str], list[InsightWarning]] = {}
+    for warning in warnings:
+        by_kind.setdefault((warning.status, base_name(warning.metric)), []).append(warning)
+    return [WarningGroup(first, others) for first, *others in by_kind.values()]
+
+
+def insight_line(node: str, age_seconds: float, status: InsightStatus, summary: str) -> str:
+    """Return the markup of an insight's summary, after its node and age."""
+    text = f"[{_STYLES[status]}]{escape(summary)}[/]" if status in _STYLES else escape(summary)
+    return f"[bold]{escape(node)}[/] ({format_duration(age_seconds)} ago) {text}"
+
+
+def unchecked_lines(unchecked_nodes: Sequence[UncheckedNode]) -> Iterator[str]:
+    """Yield a line for each reason why the warnings of some nodes are unknown."""
+    for cause, text in _CAUSE_TEXTS.items():
+        nodes = [unchecked for unchecked in unchecked_nodes if unchecked.cause is cause]
+        if nodes:
+            names = format_names([unchecked.node for unchecked in nodes])
+            detail = f" ({escape(nodes[0].detail)})" if len(nodes) == 1 and nodes[0].detail else ""
+            yield f"[yellow]The warnings of {escape(names)} are unknown[/]: {text}{detail}."

@@ -1,0 +1,109 @@
+"""Tests of what `status`, `analytics insights` and the lists print about other nodes, and about many nodes."""
+
+from __future__ import annotations
+
+import json
+import re
+
+import pytest
+import yaml
+from msgspec.structs import replace
+
+from raftchaos.core.fsm.commands import RegisterNode
+from raftchaos.model.api.analytics import InsightStatus
+from tests.support.analytics.insights import WARNING
+from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
+from tests.support.fakes.fake_peer import DIRECTORY, FAULTS, FakePeer, ReportingAnalyst, ServedPeers
+
+BUSY_CPU = replace(
+    WARNING, metric="cpu_percent", status=InsightStatus.BREACHED, summary="Act now: the CPU usage is 99 %."
+)
+
+
+def grow_to_25_nodes(served: ServedPeers) -> list[FakePeer]:
+    """Register 22 more nodes, and return all peers."""
+    for number in range(4, 26):
+        name = f"node-{number}"
+        served.log.nodes += (name,)
+        served.log.append(
+            RegisterNode(
+                name=name,
+                incarnation=1,
+                directory=DIRECTORY,
+                raft_address=f"node-{number}:7481",
+                api_address=f"node-{number}:7480",
+                capabilities=FAULTS,
+                proxies=["payments"],
+                version="0.1.0",
+            )
+        )
+        FakePeer(served.log, name)
+    return served.log.peers
+
+
+@pytest.mark.parametrize("command", ["status", "analytics insights"])
+async def test_a_warning_of_another_node_has_its_name_and_age(
+    served: ServedPeers, ask: AsyncCliRunner, command: str
+) -> None:
+    ReportingAnalyst(served, served.peers[0])
+    ReportingAnalyst(served, served.peers[1], WARNING)
+    result = await ask(*command.split())
+    assert f"node-2 (2 min ago) {WARNING.summary}" in result.out.splitlines()
+
+
+async def test_the_advice_for_a_warning_selects_its_node(served: ServedPeers, ask: AsyncCliRunner) -> None:
+    ReportingAnalyst(served, served.peers[0])
+    ReportingAnalyst(served, served.peers[1], WARNING)
+    text = (await ask("analytics", "insights")).out
+    assert WARNING.recommendation in text
+    assert "`raftchaos analytics trend error_ratio --node node-2 " in text
+
+
+@pytest.mark.parametrize("command", ["insights", "health", "anomalies", "trend a", "forecast a", "decompose a"])
+async def test_analytics_are_asked_of_the_selected_node(served: ServedPeers, ask: AsyncCliRunner, command: str) -> None:
+    await ask("analytics", *command.split(), "--node", "node-3")
+    assert served.peers[0].asked[0][0].startswith("node-3: GET /api/v1/analytics/")
+
+
+async def test_selecting_a_node_does_not_make_starting_safe(served: ServedPeers, ask: AsyncCliRunner) -> None:
+    ReportingAnalyst(served, served.peers[1], WARNING)
+    status = json.loads((await ask("status", "--node", "node-3", "-o", "json")).out)
+    assert "warnings" not in status
+    assert [node["name"] for node in status["nodeList"]] == ["node-3"]
+    assert status["unsafeReasons"] == ["there is a warning at node-2"]
+    assert (await ask("status", "--node", "node-9")).code == 2
+
+
+async def test_a_silent_node_is_not_shown_as_active(served: ServedPeers, ask: AsyncCliRunner) -> None:
+    served.peers[1].frozen = True
+    text = (await ask("status")).out
+    assert re.search(r"safe to start +no: unreachable: node-2", text)
+    assert "The warnings of node-2 are unknown" in text
+    for listing in (text, (await ask("node", "list")).out):
+        assert re.search(r"node-2 +unreachable", listing)
+    assert re.search(r"status +unreachable", (await ask("node", "show", "node-2")).out)
+
+
+@pytest.mark.parametrize("command", ["status", "analytics insights"])
+async def test_with_25_nodes_the_output_is_short_and_hides_no_kind_of_problem(
+    served: ServedPeers, ask: AsyncCliRunner, command: str
+) -> None:
+    peers = grow_to_25_nodes(served)
+    for peer in peers:
+        ReportingAnalyst(served, peer, BUSY_CPU)
+    ReportingAnalyst(served, peers[22], BUSY_CPU, WARNING)
+    for peer in peers[10:16]:
+        peer.frozen = True
+    text = (await ask(*command.split())).out
+    assert f"node-23 (2 min ago) {WARNING.summary}" in text
+    assert "18 more of this kind" in text
+    assert "The warnings of node-11, node-12, node-13 and 3 more are unknown" in text
+    assert len(text.splitlines()) <= 32
+
+
+async def test_a_task_on_25_nodes_has_a_short_row(served: ServedPeers, ask: AsyncCliRunner) -> None:
+    grow_to_25_nodes(served)
+    document = yaml.safe_load(LATENCY_EXPERIMENT)
+    document["spec"]["targetNodes"] = {"names": list(served.log.nodes)}
+    await served.client.submit(document)
+    assert "and 22 more" in (await ask("task", "list")).out
