@@ -75,7 +75,10 @@ def replica_metrics(node: RaftNode) -> ReplicaMetrics:
 
 
 def replication_lag(node: RaftNode) -> dict[str, int]:
-    """Return how many committed entries each other member has not acknowledged, or {} if this peer does not lead."""
+    """Return how many committed entries each other member has not acknowledged, or {} if this peer does not lead.
+
+    A member that has acknowledged nothing to this leader is left out, because its log is unknown and not empty.
+    """
     state = node.state
     if not state.is_leader:
         return {}
@@ -83,7 +86,7 @@ def replication_lag(node: RaftNode) -> dict[str, int]:
     return {
         name: max(0, commit_index - node.flow_control.match_index(name))
         for name in sorted(state.configuration.members)
-        if name != state.name
+        if name != state.name and node.flow_control.match_index(name)
     }
 
 

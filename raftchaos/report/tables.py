@@ -145,15 +145,19 @@ def _usage_notes(report: TaskReport, dependency: ReportedDependency) -> Iterator
     measurements = [calls for calls in (service.dependency_calls if service else ()) if calls.proxy == dependency.proxy]
     requests = {(client.name, client.kind is ClientKind.LOAD): client.request for client in report.clients}
     clauses = [
-        f"{requests.get((calls.source, calls.is_load)) or calls.source} makes {usage}"
+        f"{usage} for each {requests.get((calls.source, calls.is_load)) or _one_use_of(calls)}"
         for calls in measurements
         if (usage := _describe_usage(calls, dependency.unit))
     ]
     background_rate = max((calls.background_calls_per_second or 0.0 for calls in measurements), default=0.0)
     if background_rate:
-        clauses.append(f"the service makes {_quantity(background_rate, dependency.unit)} per second in the background")
+        clauses.append(f"{_quantity(background_rate, dependency.unit)} per second in the background")
     if clauses:
-        yield f"Use of {dependency.proxy} before the faults: {'; '.join(dict.fromkeys(clauses))}."
+        yield f"Before the faults, {dependency.proxy} received on average: {'; '.join(dict.fromkeys(clauses))}."
+
+
+def _one_use_of(calls: DependencyCalls) -> str:
+    return f"{'request' if calls.is_load else 'check'} of {calls.source!r}"
 
 
 def _describe_usage(calls: DependencyCalls, unit: CallUnit) -> str:
@@ -166,7 +170,7 @@ def _describe_usage(calls: DependencyCalls, unit: CallUnit) -> str:
     if not calls.calls_per_request:
         return ""
     order = " in sequence" if calls.is_sequential else ""
-    return f"{_quantity(calls.calls_per_request, unit)}{order} per request"
+    return f"{_quantity(calls.calls_per_request, unit)}{order}"
 
 
 def _quantity(count: float, unit: CallUnit) -> str:

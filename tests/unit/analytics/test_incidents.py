@@ -81,7 +81,7 @@ def test_an_incident_that_outlasts_its_fault_is_unexpected_and_listed_first() ->
     incidents.observe(signal(60, 0.9, metric="other"), [fault])
     later = incidents.observe(signal(101 + AFTERMATH_SECONDS), [fault])[0]
     assert not later.expected
-    assert later.explained_by == ("f",)
+    assert later.explained_by == (), "a fault that covers only a part of an incident does not explain it"
     assert [incident.metric for incident in incidents.since(0)] == ["events", "other"]
 
 

@@ -180,8 +180,8 @@ def test_the_first_table_and_the_chart_show_the_probe_and_not_the_queries() -> N
 
 def test_the_use_of_a_dependency_is_shown_below_its_calls() -> None:
     assert dependencies_table(database_report(TIMEOUT, calls_per_request=45.0)).notes == [
-        "Use of db before the faults: GET /issues makes 45 queries in sequence per request; "
-        "the service makes 2 queries per second in the background."
+        "Before the faults, db received on average: 45 queries in sequence for each GET /issues; "
+        "2 queries per second in the background."
     ]
 
 
