@@ -3,6 +3,9 @@
 For each type it reports the precision of the opened incidents, the recall, the delay in minutes from the start of the
 anomaly, the minutes of the anomaly that remained then, and the false alarms per metric and week of quiet per-minute
 data.
+
+The gradual cases rise linearly, in four steps or exponentially, over ten minutes to six hours, and are repaired an hour
+later. They begin after 17 minutes, within the first day, or on the second day.
 """
 
 from __future__ import annotations
@@ -14,21 +17,26 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 import numpy as np
+from numpy.typing import NDArray
 
 from benchmarks.report import machine, show, table
 from raftchaos.analytics.anomalies.cascade import CascadeDetector
 from raftchaos.analytics.anomalies.counts import CountDetector
+from raftchaos.analytics.anomalies.drift import DriftDetector, ErrorRatio, Latency
 from raftchaos.analytics.anomalies.errors import ErrorRateDetector
 from raftchaos.analytics.anomalies.exhaustion import ExhaustionDetector
 from raftchaos.analytics.anomalies.incidents import CLOSE_AFTER_SECONDS, IncidentTracker
+from raftchaos.analytics.anomalies.latency import WARMUP_MINUTES as LATENCY_WARMUP_MINUTES
 from raftchaos.analytics.anomalies.latency import LatencyDetector
 from raftchaos.analytics.anomalies.signal import Signal
+from raftchaos.analytics.anomalies.warm_up import WarmUpDetector
 from raftchaos.analytics.series import Floats
-from raftchaos.model.api.analytics import Anomaly
+from raftchaos.model.api.analytics import Anomaly, AnomalyType
 
 DAY = 1_440
 WEEK = 7 * DAY
 Generator = np.random.Generator
+Counts = NDArray[np.int64]
 
 
 @dataclass(frozen=True)
@@ -125,6 +133,26 @@ def counts(factor: float, duration: int, base: float, *alphas: float) -> Callabl
     return make
 
 
+def latency_signals(values: Floats, requests: Counts) -> Iterator[Signal | None]:
+    """Run all detectors of latency on one value per minute."""
+    sudden = LatencyDetector("latency_p95")
+    warm_up = WarmUpDetector(AnomalyType.LATENCY, "latency_p95", LATENCY_WARMUP_MINUTES)
+    drift = DriftDetector("latency_p95", Latency())
+    for minute, (value, total) in enumerate(zip(values.tolist(), requests.tolist(), strict=True)):
+        yield sudden.update(60.0 * minute, value)
+        yield warm_up.update(60.0 * minute, value, total)
+        yield drift.update(60.0 * minute, value, total)
+
+
+def error_signals(failed: Counts, requests: Counts) -> Iterator[Signal | None]:
+    """Run all detectors of errors on the failed and total requests of each minute."""
+    sudden = ErrorRateDetector("error_ratio")
+    drift = DriftDetector("error_ratio", ErrorRatio())
+    for minute, (failures, total) in enumerate(zip(failed.tolist(), requests.tolist(), strict=True)):
+        yield sudden.update(60.0 * minute, failures, total)
+        yield drift.update(60.0 * minute, failures / total, total)
+
+
 def latency(generator: Generator, quiet_minutes: int) -> Case:
     """Generate autocorrelated log-normal latencies with a daily cycle, 1.5 to 4 times higher for 15 minutes."""
     length = quiet_minutes or DAY + 60 + int(generator.integers(300))
@@ -132,8 +160,7 @@ def latency(generator: Generator, quiet_minutes: int) -> Case:
     values = 100 * daily_cycle(length, 0.3, generator) * np.exp(noise)
     begin = length - 15 if not quiet_minutes else length
     values[begin:] *= generator.uniform(1.5, 4)
-    detector = LatencyDetector("latency_p95")
-    signals = (detector.update(60.0 * minute, value) for minute, value in enumerate(values.tolist()))
+    signals = latency_signals(values, np.full(length, 100))
     return Case(signals) if quiet_minutes else Case(signals, begin, length)
 
 
@@ -158,10 +185,58 @@ def errors(*, bursts: bool) -> Callable[[Generator, int], Case]:
         begin = length - 15 if not quiet_minutes else length
         share[begin:] = np.minimum(share[begin:] + generator.uniform(0.05, 0.3), 1)
         failed = generator.binomial(requests, share)
-        detector = ErrorRateDetector("error_ratio")
-        pairs = zip(failed.tolist(), requests.tolist(), strict=True)
-        signals = (detector.update(60.0 * minute, failures, total) for minute, (failures, total) in enumerate(pairs))
+        signals = error_signals(failed, requests)
         return Case(signals) if quiet_minutes else Case(signals, begin, length)
+
+    return make
+
+
+def gradual_rise(generator: Generator, quiet_minutes: int, factor: float) -> tuple[Floats, int, int]:
+    """Return the multiple of the healthy level in each minute, and the minutes of the rise's start and its repair."""
+    if quiet_minutes:
+        return np.ones(quiet_minutes), quiet_minutes, quiet_minutes
+    begin = int(generator.choice([17, generator.integers(60, DAY), DAY + generator.integers(60, 600)]))
+    duration = int(generator.choice([10, 30, 120, 360]))
+    progress = np.minimum(np.arange(1, duration + 61) / duration, 1)
+    shapes = (1 + (factor - 1) * progress, 1 + (factor - 1) * np.ceil(4 * progress) / 4, factor**progress)
+    return np.concatenate([np.ones(begin), shapes[generator.integers(3)], np.ones(30)]), begin, begin + len(progress)
+
+
+def seasons(length: int, generator: Generator) -> Floats:
+    """Return a level around 1 that may have a daily cycle of ±30 %, and one of ±15 % that lasts 3 to 60 minutes."""
+    phase = np.arange(length) / generator.choice([3, 15, 60]) + generator.random()
+    short_cycle = 1 + generator.choice([0, 0.15]) * np.sin(2 * np.pi * phase)
+    return daily_cycle(length, generator.choice([0, 0.3]), generator) * short_cycle
+
+
+def gradual_latency(rate: int) -> Callable[[Generator, int], Case]:
+    """Return a generator of latencies that triple gradually, at `rate` requests a minute."""
+
+    def make(generator: Generator, quiet_minutes: int) -> Case:
+        rise, begin, end = gradual_rise(generator, quiet_minutes, 3)
+        length = len(rise)
+        requests = generator.poisson(rate * daily_cycle(length, 0.5, generator)) + 1
+        noise = generator.uniform(0.02, 0.1) * autoregression(length, generator.uniform(0, 0.9), generator)
+        # The 95th percentile of n normal values has a standard error of about 2.1 σ / √n.
+        noise += 2.1 * generator.uniform(0.1, 0.4) / np.sqrt(requests) * generator.normal(size=length)
+        signals = latency_signals(100 * rise * seasons(length, generator) * np.exp(noise), requests)
+        return Case(signals) if quiet_minutes else Case(signals, begin, end)
+
+    return make
+
+
+def gradual_errors(rate: int) -> Callable[[Generator, int], Case]:
+    """Return a generator of overdispersed errors that rise gradually to 8 %, at `rate` requests a minute."""
+
+    def make(generator: Generator, quiet_minutes: int) -> Case:
+        usual = generator.choice([0.0005, 0.002, 0.01])
+        rise, begin, end = gradual_rise(generator, quiet_minutes, 0.08 / usual)
+        length = len(rise)
+        requests = generator.poisson(rate * daily_cycle(length, 0.5, generator)) + 1
+        noise = generator.uniform(0, 0.4) * autoregression(length, generator.uniform(0, 0.9), generator)
+        share = usual * (seasons(length, generator) * np.exp(noise) + rise - 1)
+        signals = error_signals(generator.binomial(requests, share), requests)
+        return Case(signals) if quiet_minutes else Case(signals, begin, end)
 
     return make
 
@@ -229,6 +304,10 @@ KINDS: dict[str, Callable[[Generator, int], Case]] = {
     "resource_exhaustion": exhaustion,
     "cascading_failure": cascade,
     "high_error_rate, in bursts": errors(bursts=True),
+    "gradual latency, low traffic": gradual_latency(20),
+    "gradual latency, high traffic": gradual_latency(1000),
+    "gradual errors, low traffic": gradual_errors(20),
+    "gradual errors, high traffic": gradual_errors(1000),
 }
 
 

@@ -26,14 +26,13 @@ from raftchaos.analytics.insights.tracker import InsightTracker
 from raftchaos.analytics.recording.buckets import RESOLUTIONS
 from raftchaos.analytics.recording.events import MAX_TIMESTAMP
 from raftchaos.analytics.recording.faults import KnownFault, TimeRange
-from raftchaos.analytics.recording.recovery import AffectedPeriods
 from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.analytics.relations.baseline import baseline_start, find_disturbances, mask_disturbances
 from raftchaos.analytics.relations.control_groups import ControlGroups
 from raftchaos.analytics.relations.impact import impact_by_control, impact_by_time
 from raftchaos.analytics.series import Series
 from raftchaos.analytics.trends.trend import find_trend
-from raftchaos.core.stats.health import compute_health
+from raftchaos.core.stats.health import compute_health, slowdown_factor
 from raftchaos.errors import UsageError
 from raftchaos.model.api.analytics import (
     Anomaly,
@@ -102,7 +101,7 @@ class AdvancedAnalyticsEngine:
         self._incident_detector = IncidentDetector(analytics, node)
         self.insight_tracker = InsightTracker(parse_objectives(objectives or {}))
         """The current and past insights, and the reason why a metric has none."""
-        self._affected_periods = AffectedPeriods(analytics)
+        self._affected_periods = self._incident_detector.affected_periods
         self._run_analysis = run_analysis
         self._usual_latency_ms = math.nan
         # When the usual latency was last computed, in minutes since the epoch.
@@ -295,8 +294,8 @@ class AdvancedAnalyticsEngine:
         """Return the health score of the last five minutes, or None if nothing was recorded in that time.
 
         The score (see `raftchaos.core.stats.health`) uses errors, latency, the age of the oldest unanswered request,
-        resource saturation and anomalies. Unlike the score that a peer computes for itself, it does not cover whether
-        fault targets are reachable or whether faults could be reverted.
+        resource saturation, anomalies and a lasting slowdown. Unlike the score that a peer computes for itself, it does
+        not cover whether fault targets are reachable or whether faults could be reverted.
         """
         present = self.analytics.present
         usual_ms = self.usual_latency()
@@ -319,7 +318,14 @@ class AdvancedAnalyticsEngine:
         known_measurements = {name: value for name, value in measurements.items() if not math.isnan(value)}
         if known_measurements:
             known_measurements["anomalies"] = self.max_severity(expected=False)
+            known_measurements["slowdown"] = self.slowdown()
         return compute_health(self._incident_detector.node or "recording", known_measurements)
+
+    def slowdown(self) -> float:
+        """Return the factor of a lasting rise in latency that no fault explains, or 1 if there is no such rise."""
+        self._incident_detector.advance()
+        degradation = self._incident_detector.latency_degradation
+        return 1.0 if degradation is None else slowdown_factor(degradation.level, degradation.usual)
 
     def max_severity(self, *, expected: bool = True) -> float:
         """Return the highest severity among the open anomalies, from 0 to 1.
@@ -359,8 +365,13 @@ class AdvancedAnalyticsEngine:
     def usual_latency(self) -> float:
         """Return the usual 95th percentile of latency in milliseconds, or NaN if it is unknown.
 
-        This is the median over the day that ended `HEALTH_WINDOW_SECONDS` ago, excluding times with faults.
+        This is the median over the day that ended `HEALTH_WINDOW_SECONDS` ago, excluding times with faults. During
+        a lasting rise, which that median would follow, it is the latency before the rise.
         """
+        self._incident_detector.advance()
+        degradation = self._incident_detector.latency_degradation
+        if degradation is not None:
+            return degradation.usual
         present = self.analytics.present
         minute = math.floor(present / MINUTE)
         if self._usual_latency_minute != minute:

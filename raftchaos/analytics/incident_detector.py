@@ -8,7 +8,7 @@ Consecutive signals of the same kind form an *incident*, which the API calls an 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 import numpy as np
@@ -17,6 +17,7 @@ from raftchaos import limits
 from raftchaos.analytics.anomalies.cascade import CascadeDetector
 from raftchaos.analytics.anomalies.counts import WARMUP_MINUTES as COUNT_WARMUP_MINUTES
 from raftchaos.analytics.anomalies.counts import CountDetector
+from raftchaos.analytics.anomalies.drift import Degradation, DriftDetector, ErrorRatio, Latency, Measure
 from raftchaos.analytics.anomalies.errors import ErrorRateDetector
 from raftchaos.analytics.anomalies.exhaustion import ExhaustionDetector
 from raftchaos.analytics.anomalies.incidents import IncidentTracker
@@ -24,7 +25,9 @@ from raftchaos.analytics.anomalies.latency import WARMUP_MINUTES as LATENCY_WARM
 from raftchaos.analytics.anomalies.latency import LatencyDetector
 from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.analytics.anomalies.warm_up import WarmUpDetector
+from raftchaos.analytics.recording.faults import TimeRange
 from raftchaos.analytics.recording.metrics import CLUSTER_EVENT_METRICS
+from raftchaos.analytics.recording.recovery import AffectedPeriods
 from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.analytics.series import Floats
 from raftchaos.model.api.analytics import Anomaly, AnomalyType
@@ -38,6 +41,8 @@ MAX_BACKLOG_SECONDS: Final = 2 * 86_400
 REQUEST_EVENTS_METRIC: Final = "events.request"
 RESOURCE_LIMITS: Final = dict.fromkeys(EXHAUSTIBLE_RESOURCES, 100.0)
 """The limit, in percent, of each resource that can run out."""
+_LATENCY_METRIC: Final = "latency_p95"
+_DRIFT_MEASURES: Final[Mapping[str, Measure]] = {_LATENCY_METRIC: Latency(), "error_ratio": ErrorRatio()}
 
 
 class IncidentDetector:
@@ -46,7 +51,8 @@ class IncidentDetector:
     The following are monitored:
 
     - the number of events, in total and by type, for spikes and unexpected quiet;
-    - the 95th percentile of latency and the error ratio, overall and for each of the busiest endpoints;
+    - the 95th percentile of latency and the error ratio, overall and for each of the busiest endpoints, for sudden and
+      for gradual rises;
     - the host's resources;
     - the spread of errors from one endpoint to another.
 
@@ -62,6 +68,9 @@ class IncidentDetector:
         self._latency_detectors: dict[str, LatencyDetector] = {}
         self._error_detectors: dict[str, ErrorRateDetector] = {}
         self._warm_up_detectors: dict[tuple[str, str], WarmUpDetector] = {}
+        self._drift_detectors: dict[tuple[str, str], DriftDetector] = {}
+        self.affected_periods = AffectedPeriods(analytics)
+        """The periods that injected faults affected. The search for gradual rises leaves them out."""
         self._resource_detectors = {
             metric: ExhaustionDetector(metric, limit) for metric, limit in RESOURCE_LIMITS.items()
         }
@@ -88,6 +97,21 @@ class IncidentDetector:
         """The end of the last analyzed minute, or 0 if there is none."""
         return self._analyzed_until_by_step.get(MINUTE, 0.0)
 
+    @property
+    def latency_degradation(self) -> Degradation | None:
+        """The lasting rise of the overall latency in the last analyzed minute, if there is one.
+
+        The overall latency also rises when slow endpoints get a larger share of the requests. That is no degradation,
+        so if endpoints are known, at least one of them must have become slower too.
+        """
+        by_endpoint = {
+            endpoint: detector.degradation
+            for (metric, endpoint), detector in self._drift_detectors.items()
+            if metric == _LATENCY_METRIC
+        }
+        overall = by_endpoint.pop("", None)
+        return overall if not by_endpoint or any(by_endpoint.values()) else None
+
     # ---- Internals
 
     def _take_pending_range(self, step: int) -> tuple[float, float]:
@@ -100,12 +124,13 @@ class IncidentDetector:
 
     def _analyze_minutes(self) -> Iterable[Anomaly]:
         start, end = self._take_pending_range(MINUTE)
+        excluded = self.affected_periods.measure() if start < end else []
         # Analyze one hour at a time, because the recording's cache of decompressed latency histograms holds 60 minutes.
         while start < end:
-            yield from self._analyze_hour(start, min(end, start + HOUR))
+            yield from self._analyze_hour(start, min(end, start + HOUR), excluded)
             start += HOUR
 
-    def _analyze_hour(self, start: float, end: float) -> Iterable[Anomaly]:
+    def _analyze_hour(self, start: float, end: float, excluded: Sequence[TimeRange]) -> Iterable[Anomaly]:
         detectors = self._refresh_detectors()
         # The counts of partly recorded minutes would be too low.
         values_by_metric = {
@@ -123,6 +148,7 @@ class IncidentDetector:
             endpoint: self._error_detectors.get(endpoint) or ErrorRateDetector(with_endpoint("error_ratio", endpoint))
             for endpoint in request_counts
         }
+        drift_inputs = self._drift_inputs(start, end, excluded)
         for index in range(round((end - start) / MINUTE)):
             time = start + index * MINUTE
             for metric, (update, service) in detectors.items():
@@ -136,6 +162,10 @@ class IncidentDetector:
                     self._error_detectors[endpoint].update(time, float(error_counts[index]), float(requests[index])),
                     endpoint,
                 )
+            for (metric, endpoint), (values, requests) in drift_inputs.items():
+                drift_detector = self._drift_detectors[metric, endpoint]
+                signal = drift_detector.update(time, float(values[index]), float(requests[index]))
+                yield from self._record_signal(signal, endpoint)
             yield from self.incidents.advance(time)
 
     def _refresh_detectors(self) -> Mapping[str, tuple[Callable[[float, float], Signal | None], str]]:
@@ -150,7 +180,8 @@ class IncidentDetector:
             if metric.startswith("events.") and metric not in CLUSTER_EVENT_METRICS
         ]
         endpoint_by_metric = {
-            with_endpoint("latency_p95", endpoint): endpoint for endpoint in ["", *self._analytics.busiest_endpoints()]
+            with_endpoint(_LATENCY_METRIC, endpoint): endpoint
+            for endpoint in ["", *self._analytics.busiest_endpoints()]
         }
         self._count_detectors = {
             name: self._count_detectors.get(name) or CountDetector(name)
@@ -163,8 +194,34 @@ class IncidentDetector:
             (name, endpoint): self._warm_up_detectors.get((name, endpoint)) or _warm_up_detector(name)
             for name, endpoint in {REQUEST_EVENTS_METRIC: "", **endpoint_by_metric}.items()
         }
+        self._drift_detectors = {
+            (metric, endpoint): self._drift_detectors.get((metric, endpoint))
+            or DriftDetector(with_endpoint(metric, endpoint), measure)
+            for metric, measure in _DRIFT_MEASURES.items()
+            for endpoint in endpoint_by_metric.values()
+        }
         detectors = self._count_detectors | self._latency_detectors | self._resource_detectors
         return {name: (detector.update, endpoint_by_metric.get(name, "")) for name, detector in detectors.items()}
+
+    def _drift_inputs(
+        self, start: float, end: float, excluded: Sequence[TimeRange]
+    ) -> dict[tuple[str, str], tuple[Floats, Floats]]:
+        """Return each drift detector's values and numbers of requests per minute, without the `excluded` periods.
+
+        The number of requests is NaN only where faults hide the traffic, and 0 where nothing was recorded.
+        """
+
+        def read(metric: str, endpoint: str, periods: Sequence[TimeRange]) -> Floats:
+            return self._analytics.series(with_endpoint(metric, endpoint), start, end, MINUTE, excluded=periods).values
+
+        requests = {
+            endpoint: np.where(read("requests", endpoint, ()) > 0, read("requests", endpoint, excluded), 0.0)
+            for endpoint in {endpoint for _, endpoint in self._drift_detectors}
+        }
+        return {
+            (metric, endpoint): (read(metric, endpoint, excluded), requests[endpoint])
+            for metric, endpoint in self._drift_detectors
+        }
 
     def _request_counts(self, start: float, end: float, step: int = MINUTE) -> dict[str, tuple[Floats, Floats]]:
         """Return the numbers of failed and total requests per step, by endpoint.

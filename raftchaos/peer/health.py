@@ -41,9 +41,9 @@ class NodeHealth:
     """A health score that combines proxy traffic, machine load, and the success of recent reverts.
 
     The inputs are aggregated in *spans* of `limits.HEALTH_SAMPLE_SECONDS` seconds. The *analyst*, the child process
-    that detects anomalies, supplies two more inputs in its latest report: the baseline latency, and the severity of the
-    worst anomaly that no fault explains. While the analyst is not running, the last baseline remains in use and the
-    severity is unknown.
+    that detects anomalies, supplies three more inputs in its latest report: the baseline latency, the factor of a
+    lasting slowdown, and the severity of the worst anomaly that no fault explains. While the analyst is not running,
+    the last baseline remains in use and the other two are unknown.
     """
 
     def __init__(
@@ -142,5 +142,6 @@ class NodeHealth:
         return {
             "saturation": self._saturation,
             "anomalies": self._analyst.report.max_unexpected_severity,
+            "slowdown": self._analyst.report.slowdown,
             "revert": failed_count / revert_count if revert_count else math.nan,
         }

@@ -217,6 +217,7 @@ class AnalystService:
                 for anomaly in unexplained[:_MAX_REPORTED_ANOMALIES]
             ),
             usual_latency_ms=self._engine.usual_latency(),
+            slowdown=self._engine.slowdown(),
             predictions=self._insight_updater.insight_count,
             forecast_error=median(error_ratios[:_FORECAST_ERROR_WINDOW] or [math.nan]),
             forecast_coverage=sum(error_ratio <= 1 for error_ratio in error_ratios) / len(error_ratios)

@@ -7,6 +7,7 @@ the API calls an anomaly. An incident is *expected* if an injected fault explain
 - `counts` detects spikes and unexpected quiet with a seasonal negative binomial model.
 - `errors` detects high error rates with binomial tests.
 - `latency` detects unusually high latency from the tail probability of its logarithm.
+- `drift` detects lasting rises of latency and errors, however slow, with a CUSUM test against older minutes.
 - `warm_up` finds gross increases before `counts` and `latency` have enough history.
 - `exhaustion` predicts that a resource will run out, with the Theil-Sen estimator.
 - `cascade` detects failures that spread between services, from their onsets and lagged correlations.

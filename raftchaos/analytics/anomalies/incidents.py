@@ -77,8 +77,13 @@ class IncidentTracker:
         else:
             services = (service,) if service else ()
         nodes = (node,) if node else ()
-        causes = tuple(sorted(fault.id for fault in faults if fault.explains(signal.time, nodes, services)))
+        suspects = () if signal.excludes_faults else faults
+        causes = tuple(sorted(fault.id for fault in suspects if fault.explains(signal.time, nodes, services)))
         key = self._incident_key(signal, node, service, is_expected=bool(causes))
+        if signal.excludes_faults and key in self._open and self._open[key].expected:
+            # Repeated faults can keep an incident open for hours. Its start and severity say nothing about this signal.
+            changed.append(self._close(key))
+            key = self._incident_key(signal, node, service, is_expected=False)
         existing = self._open.pop(key, None)
         if existing is None:
             while len(self._open) >= MAX_OPEN_INCIDENTS:
@@ -129,8 +134,10 @@ class IncidentTracker:
             if signal.metric in incident.affected:
                 return key
         onset = signal.time if signal.since is None else signal.since
+        # The longer a rise took to be noticed, the less certain is its onset.
+        tolerance = max(_SAME_ONSET_SECONDS, (signal.time - onset) / 2)
         for key, incident in of_other_metrics.items():
-            began_together = onset - incident.opened_at <= _SAME_ONSET_SECONDS
+            began_together = onset - incident.opened_at <= tolerance
             is_total_and_its_first_part = len(incident.affected) == 1 and not (service and incident.service)
             if incident.expected == is_expected and (began_together or is_total_and_its_first_part):
                 return key

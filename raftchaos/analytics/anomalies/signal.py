@@ -24,6 +24,8 @@ class Signal:
     evidence: Mapping[str, float | str]
     since: float | None = None
     affected: tuple[str, ...] = field(default=())
+    excludes_faults: bool = False
+    """Whether the signal rests only on traffic that no injected fault affected, so that no fault can explain it."""
 
 
 def ratio_severity(ratio: float) -> float:

@@ -48,6 +48,8 @@ class AnalystReport(Record, frozen=True, tag=True):
     """The most severe incidents that no fault explains, each as (start time, description)."""
     usual_latency_ms: float = math.nan
     """The usual 95th percentile of latency, in milliseconds."""
+    slowdown: float = math.nan
+    """The factor of a lasting rise in latency that no fault explains. It is 1 if there is no such rise."""
     predictions: int = 0
     """The number of insights generated since the analyst started."""
     forecast_error: float = math.nan

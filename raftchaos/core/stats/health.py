@@ -13,6 +13,10 @@ components therefore also have a `fatal` value. Between `bad` and `fatal`, their
 reaches 100. The result lists each component's loss as a *factor*. Losses are rounded to hundredths of a point, so that
 the factors add up exactly to the total loss.
 
+Latency has a small weight, because the latency of a few seconds is noisy, and because experiments raise it on purpose.
+A rise that has lasted for minutes without a fault is neither. It is the component `slowdown`, which has a `penalty`
+instead of a weight, so that its absence does not raise the score.
+
 `HealthTracker` computes a node's own score from its recent traffic, aggregated into *spans* of
 `limits.HEALTH_SAMPLE_SECONDS` seconds. The node reports the score of its newest span to the cluster's leader, which may
 abort experiments if that score is low. Users and metrics see the score of all retained spans, which cover one minute.
@@ -51,6 +55,8 @@ _MAX_EXPLANATION_BYTES: Final = 120
 _MAX_EXPLAINED_FACTORS: Final = 3
 _WAITING_LATENCY_FACTOR: Final = 5.0
 """A pending request lowers the `waiting` component only if it is older than this multiple of the usual latency."""
+_MIN_SLOWDOWN_BASE_MS: Final = 20.0
+"""A rise is measured against at least this latency, since a busy host alone multiplies one of a few milliseconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +70,8 @@ class ComponentScale:
     """A description of the measurement, for users."""
     fatal: float = math.inf
     """The measurement at which the overall score reaches 0."""
+    penalty: float = 0.0
+    """The points that the overall score loses at `bad`, whatever the weights are."""
 
     def points(self, value: float) -> float:
         """Return the points for a measurement, from 0 to 100."""
@@ -78,7 +86,7 @@ class ComponentScale:
         fatal_fraction = (
             0.0 if math.isinf(self.fatal) else min(1.0, max(0.0, (value - self.bad) / (self.fatal - self.bad)))
         )
-        return weight * (100.0 - self.points(value)) + (1.0 - weight) * 100.0 * fatal_fraction
+        return (weight + self.penalty / 100.0) * (100.0 - self.points(value)) + (1.0 - weight) * 100.0 * fatal_fraction
 
 
 COMPONENT_SCALES: Final[Mapping[str, ComponentScale]] = {
@@ -87,6 +95,9 @@ COMPONENT_SCALES: Final[Mapping[str, ComponentScale]] = {
     ),
     "errors": ComponentScale(25, 0.001, 0.10, "share of requests that got an error or no response", 1.0),
     "latency": ComponentScale(15, 1.2, 5.0, "95th percentile of latency as a multiple of the usual one"),
+    "slowdown": ComponentScale(
+        0, 1.5, 5.0, "factor of a rise in latency that has lasted for minutes and that no fault explains", penalty=80.0
+    ),
     "waiting": ComponentScale(10, 5.0, 30.0, "age in seconds of the oldest open request, or time without any response"),
     "saturation": ComponentScale(10, 0.70, 1.0, "highest utilization among CPU, memory and disk, as a share"),
     "anomalies": ComponentScale(5, 0.0, 1.0, "severity of the worst open anomaly that no fault explains"),
@@ -95,6 +106,11 @@ COMPONENT_SCALES: Final[Mapping[str, ComponentScale]] = {
     ),
 }
 """The scale of each component, by name. The weights add up to 100."""
+
+
+def slowdown_factor(latency_ms: float, usual_ms: float) -> float:
+    """Return the measurement of the component `slowdown` for a latency that has risen from `usual_ms`."""
+    return 1.0 + max(0.0, latency_ms - usual_ms) / max(usual_ms, _MIN_SLOWDOWN_BASE_MS)
 
 
 def compute_health(target: str, measurements: Mapping[str, float]) -> HealthScore | None:
@@ -109,7 +125,7 @@ def compute_health(target: str, measurements: Mapping[str, float]) -> HealthScor
     """
     values = {name: value for name, value in measurements.items() if not math.isnan(value)}
     total_weight = sum(COMPONENT_SCALES[name].weight for name in values)
-    if not values:
+    if not total_weight:
         return None
     points = {name: COMPONENT_SCALES[name].points(value) for name, value in values.items()}
     raw_losses = {

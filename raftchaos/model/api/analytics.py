@@ -434,7 +434,10 @@ class HealthFactor(ApiObject, frozen=True):
     points: float
     """The score of this component, from 0 to 100."""
     weight: float
-    """The component's share of the health score, from 0 to 1, after unknown components are excluded."""
+    """The component's share of the health score, from 0 to 1, after unknown components are excluded.
+
+    It is 0 for `slowdown`, which subtracts points but never adds any.
+    """
     impact: float
     """The change that this component makes to a perfect score of 100: zero or negative, rounded to hundredths."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.stats.health import HealthReading, HealthTracker
+from raftchaos.core.stats.health import COMPONENT_SCALES, HealthReading, HealthTracker
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import ALL_ENDPOINTS, REQUEST, PendingRequests, TrafficBucket, decode_totals
 
@@ -61,7 +61,7 @@ def test_there_is_no_score_without_requests() -> None:
     health = tracker.score(10.0, OTHERS)
     assert health is not None
     assert health.score is None
-    assert health.unmeasured_components == ("availability", "errors", "latency", "waiting", "anomalies", "revert")
+    assert set(health.unmeasured_components) == set(COMPONENT_SCALES) - {"saturation"}
 
 
 def test_a_hanging_service_is_unhealthy_although_no_request_fails() -> None:

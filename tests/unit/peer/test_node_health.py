@@ -8,6 +8,7 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
+from raftchaos.core.ports.analyst_report import AnalystReport
 from raftchaos.core.stats.health import MIN_HEALTHY_SCORE
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import TrafficBucket
@@ -35,6 +36,19 @@ async def test_saturation_is_unknown_when_no_file_can_be_opened(
     score = health.score()
     assert score is not None
     assert "saturation" in score.unmeasured_components
+
+
+async def test_a_lasting_slowdown_that_the_analyst_reports_makes_the_node_unhealthy(tmp_path: Path) -> None:
+    clock = FakeClock()
+    analyst = AnalystProcess(tmp_path, "n", clock)
+    health = NodeHealth("n", tmp_path, clock=clock, analyst=analyst, reverting=list)
+    analyst.report = AnalystReport(slowdown=4.0)
+    counts = {"type": {"request": (10, 0)}}
+    health.on_bucket(TrafficBucket(int(clock.now), counts=counts, latencies={"": LogHistogram({1: 10})}).encode())
+    clock.now += limits.HEALTH_SAMPLE_SECONDS
+    health.tick()
+    assert health.sample.score is not None
+    assert health.sample.score < MIN_HEALTHY_SCORE
 
 
 async def test_errors_during_a_fault_are_explained_by_it(tmp_path: Path) -> None:
