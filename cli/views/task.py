@@ -84,7 +84,7 @@ def tasks_table(tasks: Sequence[TaskRow]) -> TableContent:
             colorize(status_label(task)),
             colorize(task.verdict),
             f"{task.current_step}/{task.step_count}" if task.step_count else "-",
-            escape(format_names(task.targets)),
+            escape(format_names(task.pods or task.targets)),
             f"{format_age(task.submitted_ms, now_ms)} ago",
         )
     return rows

@@ -13,6 +13,7 @@ from raftchaos.model.builtin_scenarios import BUILT_IN_SCENARIOS
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.spec.documents import API_VERSION
 from raftchaos.model.spec.steps import iter_spec_entries
+from raftchaos.model.spec.targets import RESOURCE_ANNOTATION
 from raftchaos.network.kubernetes import Json
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.policy import OperatorPolicy
@@ -22,14 +23,14 @@ _HTTP_NOT_FOUND: Final = 404
 
 
 def to_document(kind: str, manifest: Mapping[str, Any]) -> Json:
-    """Convert a resource to a document, without the metadata that Kubernetes adds."""
+    """Convert a resource to a document, without the metadata that Kubernetes adds, and mark it as a resource."""
     metadata = manifest["metadata"]
     # With `generateName`, a resource has no name until it is stored.
     name = metadata.get("name") or f"{metadata.get('generateName', '')}generated"
     return {
         "apiVersion": API_VERSION,
         "kind": kind,
-        "metadata": {"name": name, "namespace": metadata["namespace"]},
+        "metadata": {"name": name, "namespace": metadata["namespace"], "annotations": {RESOURCE_ANNOTATION: "true"}},
         "spec": manifest["spec"],
     }
 

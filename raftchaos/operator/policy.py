@@ -89,6 +89,11 @@ def risk_warnings(experiment: ResolvedOrchestration) -> Iterator[str]:
     """Yield a warning of at most 120 characters for each risk that the experiment's author may have overlooked."""
     if all(probe.is_recovery_check for probe in experiment.steady_state):
         yield "without spec.steadyState the verdict cannot say whether the service survives"
+    if any(rule.is_default for step in experiment.steps for rule in step.pod_rules):
+        yield (
+            "without targetServices or targetPods, a step acts on all pods here that allow faults, "
+            "and is refused if none does"
+        )
     targets_all_nodes = experiment.targets == TargetRule() and not any(step.pod_rules for step in experiment.steps)
     if targets_all_nodes and experiment.limits == SafetyLimits() and experiment.mode is CoordinationMode.PARALLEL:
         yield "all nodes may have faults at the same time; set spec.safety.maxNodes to limit this"

@@ -12,7 +12,7 @@ from typing import Annotated, Any, Final, Literal
 from msgspec import Meta
 from msgspec.structs import replace
 
-from raftchaos.model.api.tasks import TaskRow, TaskView
+from raftchaos.model.api.tasks import TaskRow
 from raftchaos.model.explanations import explain_task, explain_verdict
 from raftchaos.model.schema.base import SchemaOverride, SpecModel
 from raftchaos.model.state.statuses import Verdict
@@ -131,9 +131,6 @@ class ResourceStatus(SpecModel):
         """Return a copy that reflects the current state of the task."""
         phase = ResourcePhase(task.status[0].upper() + task.status[1:])
         message = explain_verdict(task) if task.verdict else explain_task(task)
-        steps = task.steps if isinstance(task, TaskView) else ()
-        # Only `TaskView`, the detailed form of `TaskRow`, lists pods.
-        pods = dict.fromkeys(pod for step in steps for pod in step.pods)
         percent = 100 if phase.is_final else int(task.progress * 100)
         return self.updated(
             now,
@@ -146,7 +143,7 @@ class ResourceStatus(SpecModel):
             start_time=format_timestamp(task.started_ms / 1000) if task.started_ms else None,
             end_time=format_timestamp(task.ended_ms / 1000) if phase.is_final else None,
             failed_steps=list(task.failed_steps) or None,
-            affected_pods=list(pods) or self.affected_pods,
+            affected_pods=list(task.pods) or self.affected_pods,
         )
 
 

@@ -5,25 +5,30 @@ rule. The targets are chosen among the pods that are running and have opted in t
 experiment's seed, so it is reproducible.
 
 A pod can be targeted only if a peer runs on the pod's Kubernetes node.
+
+The *default rule* stands in for a missing target (`raftchaos.model.validation.default_pods`). Its author has asked for
+no pod in particular, so it passes over the pods that another rule would be refused for.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Container, Iterator, Mapping, Sequence
-from typing import Any, Final
+from functools import cache, partial
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.core.planning.targeting import selection_size, sort_by_hash
+from raftchaos.core.planning.targeting import max_nodes, schedulable_nodes, selection_size, sort_by_hash
 from raftchaos.errors import ApiServerFailed, Refused, UsageError
 from raftchaos.faults.kubernetes.authorization import authorize_requests
 from raftchaos.hints import InspectWith
 from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.faults.proxy import PROXY_FAULTS
 from raftchaos.model.kubelet_probes import GRPC_HEALTH_PATH, KUBELET_USER_AGENT, KubeletProbe
 from raftchaos.model.state.nodes import Node
-from raftchaos.model.state.resolved import Pod, PodRule, ResolvedOrchestration
+from raftchaos.model.state.resolved import Pod, PodRule, ResolvedOrchestration, ResolvedStep
 from raftchaos.network.kubernetes import (
     CONSENT_ANNOTATION,
     HTTP_NOT_FOUND,
@@ -33,6 +38,7 @@ from raftchaos.network.kubernetes import (
     consent_annotation,
     controller_of,
     in_cluster_url,
+    is_pod_ready,
     label_selector,
     list_node_names,
     list_pods,
@@ -42,6 +48,18 @@ from raftchaos.records.record import pack
 
 _LOOKUP_TIMEOUT_SECONDS: Final = 10.0
 """The time limit for all API requests of one experiment."""
+_NODE_PEERS_HINT: Final = "apply the manifests in deploy/kubernetes/nodes, which start a peer on each node"
+_NAME_LABEL: Final = "app.kubernetes.io/name"
+_OWN_POD_NAMES: Final = frozenset({"raftchaos", "raftchaos-node", "raftchaos-operator"})
+"""The values of `_NAME_LABEL` on the pods of deploy/kubernetes: the voters, the observers and the operators."""
+
+
+class Workloads(NamedTuple):
+    """A namespace with all its pods and services, as the API server returns them."""
+
+    namespace: Json
+    pods: Sequence[Json]
+    services: Sequence[Json]
 
 
 async def resolve_pods(orchestration: ResolvedOrchestration, nodes: Mapping[str, Node]) -> ResolvedOrchestration:
@@ -56,29 +74,39 @@ async def resolve_pods(orchestration: ResolvedOrchestration, nodes: Mapping[str,
     """
     if not orchestration.targets_pods:
         return orchestration
-    peer_by_kubernetes_node = {
-        node.labels[NODE_LABEL]: name for name, node in sorted(nodes.items()) if NODE_LABEL in node.labels
-    }
     try:
         server = Kubernetes(in_cluster_url())
     except UsageError:
-        peer_names = ", ".join(peer_by_kubernetes_node.values()) or "there is none, see docs/guides/kubernetes.md"
+        if all(rule.is_default for step in orchestration.steps for rule in step.pod_rules):
+            raise Refused(
+                "a step without a target acts on pods, but this peer does not run in Kubernetes",
+                hint="set targetNodes, or name a proxy in the step's parameters",
+            ) from None
+        peer_names = (
+            ", ".join(_peer_by_kubernetes_node(nodes).values()) or "there is none, see docs/guides/kubernetes.md"
+        )
         raise Refused(
             "this peer does not run in Kubernetes, so it cannot look up pods",
             hint=f"use a peer in Kubernetes (--peer): {peer_names}",
         ) from None
     try:
         async with asyncio.timeout(_LOOKUP_TIMEOUT_SECONDS):
-            return await asyncio.to_thread(_resolve_steps, server, orchestration, peer_by_kubernetes_node)
+            return await asyncio.to_thread(_resolve_steps, server, orchestration, dict(nodes))
     except TimeoutError:
         raise ApiServerFailed(f"the API server did not list the pods within {_LOOKUP_TIMEOUT_SECONDS:.0f} s") from None
 
 
+def _peer_by_kubernetes_node(nodes: Mapping[str, Node]) -> dict[str, str]:
+    return {node.labels[NODE_LABEL]: name for name, node in sorted(nodes.items()) if NODE_LABEL in node.labels}
+
+
 def _resolve_steps(
-    server: Kubernetes, orchestration: ResolvedOrchestration, peers: Mapping[str, str]
+    server: Kubernetes, orchestration: ResolvedOrchestration, nodes: Mapping[str, Node]
 ) -> ResolvedOrchestration:
-    """Return the experiment with the target pods of each step filled in. See `choose_pods` for `peers`."""
+    """Return the experiment with the target pods of each step filled in."""
     authorize_requests(server, orchestration)
+    peers = _peer_by_kubernetes_node(nodes)
+    fetch_workloads = cache(partial(_fetch_workloads, server))
     pods_by_rule: dict[tuple[bytes, bool], list[Pod]] = {}
     preferred_uids = frozenset(pod.uid for step in orchestration.steps for pod in step.pods)
     steps = []
@@ -89,6 +117,10 @@ def _resolve_steps(
             fault.type in FAULTS and FAULTS[fault.type].parameters.targets_controllers for fault in step.faults
         )
         for rule in step.pod_rules:
+            if rule.is_default:
+                default_pods = choose_default_pods(orchestration, step, fetch_workloads(rule.namespace), nodes)
+                pods_by_uid |= {pod.uid: pod for pod in default_pods}
+                continue
             key = pack(rule), one_per_owner
             if key not in pods_by_rule:
                 pods_by_rule[key] = choose_pods(
@@ -112,7 +144,7 @@ def _fetch_candidates(server: Kubernetes, rule: PodRule) -> tuple[Json, Sequence
     """Return a rule's namespace, the pods that match its labels, and the numbers or names of its target ports."""
     namespace_path = f"/api/v1/namespaces/{rule.namespace}"
     selector = dict(rule.selector)
-    ports = [rule.port] if rule.port else []
+    ports: list[int | str] = [rule.port] if rule.port else []
     try:
         namespace = server.get(namespace_path)
         if rule.service:
@@ -125,7 +157,7 @@ def _fetch_candidates(server: Kubernetes, rule: PodRule) -> tuple[Json, Sequence
                     )
                     raise Refused(f"{conflict}, expected {key}={selector[key]}", hint="correct targetServices")
             selector |= service_selector
-            ports = ports or [port.get("targetPort") or port["port"] for port in service.get("ports", [])]
+            ports = ports or [_target_port(port) for port in service.get("ports", [])]
     except ApiServerFailed as error:
         if error.status != HTTP_NOT_FOUND:
             raise
@@ -142,6 +174,102 @@ def _fetch_candidates(server: Kubernetes, rule: PodRule) -> tuple[Json, Sequence
             )
         pods = [pod for pod in pods if pod["spec"].get("nodeName") in node_names]
     return namespace, pods, ports
+
+
+def _target_port(service_port: Json) -> int | str:
+    """Return the number or name of the pods' port to which a port of a service forwards."""
+    target_port: int | str = service_port.get("targetPort") or service_port["port"]
+    return target_port
+
+
+def _fetch_workloads(server: Kubernetes, namespace: str) -> Workloads:
+    path = f"/api/v1/namespaces/{namespace}"
+    return Workloads(server.get(path), list_pods(server, namespace, {}), server.get(f"{path}/services")["items"])
+
+
+def choose_default_pods(
+    orchestration: ResolvedOrchestration, step: ResolvedStep, workloads: Workloads, nodes: Mapping[str, Node]
+) -> list[Pod]:
+    """Choose the pods of a step that has the default rule: as many eligible ones as the blast radius allows.
+
+    A pod is eligible if it allows faults, is ready, and runs on a node whose peer accepts runs. For a fault on
+    incoming connections, it also needs a port that it declares or that a service forwards to. The pods of raftchaos
+    are never eligible, nor are pods in the node's network, where a fault would affect the whole node.
+
+    Raises:
+        Refused: If no pod is eligible.
+    """
+    (rule,) = step.pod_rules
+
+    def refusal(reason: str, hint: str) -> Refused:
+        message = f"the step {step.name!r} has no targetServices or targetPods, and {reason}"
+        return Refused(message, hint=hint)
+
+    namespace_consent = consent_annotation(workloads.namespace)
+    manifests = [
+        pod
+        for pod in workloads.pods
+        if _labels(pod).get(_NAME_LABEL) not in _OWN_POD_NAMES
+        and not pod["spec"].get("hostNetwork")
+        and is_pod_ready(pod)
+    ]
+    if not manifests:
+        raise refusal(
+            f"no application has a ready pod in the namespace {rule.namespace}",
+            "create the experiment in the namespace of your application, or name its pods with one of those fields",
+        )
+    consenting_manifests = [pod for pod in manifests if consent_annotation(pod, namespace_consent) == "enabled"]
+    if not consenting_manifests:
+        # A pod's own annotation overrides that of its namespace.
+        annotated = f"namespace {rule.namespace}"
+        if all(map(consent_annotation, manifests)):
+            annotated = f"-n {rule.namespace} pod {_metadata(manifests[0])['name']}"
+        raise refusal(
+            f"no ready pod in the namespace {rule.namespace} allows faults",
+            f"kubectl annotate --overwrite {annotated} {CONSENT_ANNOTATION}=enabled",
+        )
+    peers = _peer_by_kubernetes_node({name: node for name, node in nodes.items() if node.schedulable})
+    pods = [
+        _to_pod(rule, manifest, _served_ports(manifest, workloads.services), peers)
+        for manifest in consenting_manifests
+        if manifest["spec"]["nodeName"] in peers
+    ]
+    if not pods:
+        raise refusal(f"no active peer runs on the nodes of the pods in {rule.namespace}", _NODE_PEERS_HINT)
+    if any(fault.type in PROXY_FAULTS and not fault.common.external_host for fault in step.faults):
+        pods = [pod for pod in pods if pod.ports]
+    if not pods:
+        raise refusal(
+            f"no pod in the namespace {rule.namespace} that allows faults has a known TCP port",
+            "set one of those fields, with a `port`",
+        )
+    return _limit_to_blast_radius(orchestration, pods, nodes)
+
+
+def _served_ports(pod: Json, services: Sequence[Json]) -> list[int | str]:
+    """Return the TCP ports that a pod declares, and those to which its services forward."""
+    ports: list[int | str] = [*_tcp_ports(pod, ())]
+    for service in services:
+        selector = service["spec"].get("selector")
+        if selector and selector.items() <= _labels(pod).items():
+            service_ports = service["spec"].get("ports", [])
+            ports += [_target_port(port) for port in service_ports if port.get("protocol", "TCP") == "TCP"]
+    return ports
+
+
+def _limit_to_blast_radius(
+    orchestration: ResolvedOrchestration, pods: Sequence[Pod], nodes: Mapping[str, Node]
+) -> list[Pod]:
+    """Return as many of the pods as the experiment's limits allow, preferring those that it already targets."""
+    # Admission explains a limit of 0, so at least one pod is chosen.
+    pod_limit = min(orchestration.limits.max_pods or limits.MAX_STEP_PODS, limits.MAX_STEP_PODS)
+    node_limit = max(1, max_nodes(orchestration.limits, len(schedulable_nodes(nodes))))
+    targeted_uids = {pod.uid for step in orchestration.steps for pod in step.pods}
+    pods_by_name = {pod.name: pod for pod in pods}
+    shuffled_pods = [pods_by_name[name] for name in sort_by_hash(orchestration.seed, list(pods_by_name))]
+    ranked_pods = sorted(shuffled_pods, key=lambda pod: pod.uid not in targeted_uids)
+    chosen_nodes = list(dict.fromkeys(pod.node for pod in ranked_pods))[:node_limit]
+    return sorted([pod for pod in ranked_pods if pod.node in chosen_nodes][:pod_limit], key=str)
 
 
 def choose_pods(
@@ -211,7 +339,7 @@ def _to_pod(rule: PodRule, manifest: Json, ports: Sequence[int | str], peers: Ma
     if kubernetes_node not in peers:
         raise Refused(
             f"the pod {rule.namespace}/{name} is on the node {kubernetes_node}, which runs no peer of this cluster",
-            hint="apply the manifests in deploy/kubernetes/nodes, which start a peer on each node",
+            hint=_NODE_PEERS_HINT,
         )
     container = rule.container or container_names[0]
     target_ports = _tcp_ports(manifest, ports)
@@ -253,6 +381,10 @@ def _kubelet_probes(spec: Json) -> Iterator[KubeletProbe]:
                 )
             else:
                 yield KubeletProbe(port, GRPC_HEALTH_PATH if grpc else "")
+
+
+def _labels(resource: Json) -> Mapping[str, str]:
+    return _metadata(resource).get("labels") or {}
 
 
 def _metadata(resource: Json) -> dict[str, Any]:

@@ -247,14 +247,14 @@ def _fault_lanes(report: TaskReport, axis: TimeAxis) -> Iterator[Markup]:
         for period_runs in runs_by_period.values():
             start_ms = min(run.active_ms for run in period_runs)
             end_ms = max(run.ended_ms for run in period_runs)
-            nodes = format_names([run.node for run in period_runs])
+            places = format_names(step.pods or [run.node for run in period_runs])
             bars.append(
                 _bar(
                     axis,
                     start_ms,
                     end_ms,
                     "fault",
-                    f"{fault_types} on {nodes} for {format_duration((end_ms - start_ms) / 1000)}",
+                    f"{fault_types} on {places} for {format_duration((end_ms - start_ms) / 1000)}",
                 )
             )
         label = join(tag("b", step.name), " ", tag("span", fault_types) if fault_types != step.name else None)

@@ -50,7 +50,9 @@ def _header(report: TaskReport) -> Iterable[Markup | None]:
     faults = sorted(
         {fault.type for step, run in report_text.all_runs(report) if run.active_ms for fault in step.faults}
     )
-    nodes = sorted({run.node for _, run in report_text.all_runs(report) if run.active_ms})
+    places = sorted(
+        {place for step, run in report_text.all_runs(report) if run.active_ms for place in step.pods or [run.node]}
+    )
     targets = sorted(
         {
             report_text.target_label(target)
@@ -68,7 +70,7 @@ def _header(report: TaskReport) -> Iterable[Markup | None]:
         "When": report_text.format_timestamp(task.started_ms or task.submitted_ms),
         "Faults were active": fault_duration,
         "What was broken": f"{format_names(targets)} ({fault_names})" if targets else fault_names,
-        "Where": format_names(nodes),
+        "Where": format_names(places),
         "First failure": report_text.format_time_to_breach(report),
         "Detected after": report_text.format_time_to_detection(report),
         "Faults stopped": report_text.format_time_to_stop(report),

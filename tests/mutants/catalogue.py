@@ -902,6 +902,20 @@ MUTANTS = (
         "True",
     ),
     Mutant(
+        "a destructive fault gets no default pods",
+        "model.validation.default_pods:_required_target",
+        "allows_default_pods",
+        "unit/operator/test_default_pods.py",
+        "True",
+    ),
+    Mutant(
+        "the default pods exclude those of raftchaos",
+        "peer.pod_lookup:choose_default_pods",
+        "_OWN_POD_NAMES",
+        "unit/peer/test_default_pod_lookup.py",
+        "True",
+    ),
+    Mutant(
         "a step waits for its replaced pods",
         "core.planning.modes:_plan_attempts",
         "needs_pod_lookup",

@@ -60,7 +60,8 @@ spec:
                 - peerToPeer
                 default: parallel
               targetNodes:
-                description: 'The nodes to target; default: all active nodes.'
+                description: 'The nodes to target; default: all active nodes. In a Kubernetes resource, traffic faults without
+                  any target act on the pods of its namespace that allow faults, and other faults need a target.'
                 type: object
                 properties:
                   names:

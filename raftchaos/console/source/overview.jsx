@@ -128,7 +128,7 @@ function RunningTask({ task }) {
         <strong>{task.name}</strong>
         <span class="soft">{task.description}</span>
       </span>
-      <span class="soft">on {formatCount(task.targets.length, "node")}</span>
+      <span class="soft">on {formatCount((task.pods ?? task.targets).length, task.pods ? "pod" : "node")}</span>
       <progress value={task.progress} aria-label={`Progress of ${task.name}`}>
         {Math.round(task.progress * 100)} %
       </progress>

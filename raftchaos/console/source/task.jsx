@@ -327,9 +327,9 @@ const TaskDetails = ({ task }) => (
       </dd>
     </div>
     <div>
-      <dt>Nodes</dt>
+      <dt>{task.pods ? "Pods" : "Nodes"}</dt>
       <dd>
-        {formatNames(task.targets, 6)} ({camelCaseToWords(task.coordinationMode)})
+        {formatNames(task.pods ?? task.targets, 6)} ({camelCaseToWords(task.coordinationMode)})
       </dd>
     </div>
     {!task.isScan && (

@@ -59,6 +59,12 @@ function TaskListPage({ after, onLoadMore }) {
   );
 }
 
+/** The only pod or node that a task targets, or else their number. */
+function formatTargets(task) {
+  const names = task.pods ?? task.targets;
+  return names.length === 1 ? names[0] : formatCount(names.length, task.pods ? "pod" : "node");
+}
+
 /** A table of tasks and their outcomes. */
 export const TaskTable = ({ tasks, emptyMessage }) => (
   <Table
@@ -71,7 +77,7 @@ export const TaskTable = ({ tasks, emptyMessage }) => (
       ["Outcome", (task) => <OutcomeBadge task={task} />],
       ["URL", (task) => (task.url ? <span class="soft">{task.url}</span> : "–")],
       ["Question", (task) => (task.description ? <span class="soft">{task.description}</span> : "–")],
-      ["Nodes", (task) => (task.targets.length === 1 ? task.targets[0] : formatCount(task.targets.length, "node"))],
+      ["Targets", formatTargets],
       ["Started", (task) => <RelativeTime ms={task.startedMs || task.submittedMs} />],
       [
         "Took",

@@ -26,6 +26,7 @@ from raftchaos.model.reasons.steady_state import (
     NodeFaultExposure,
     NoProbeRanDuringFaults,
     NotCheckedDuringFaults,
+    PodFaultExposure,
     ProxyFaultExposure,
 )
 from raftchaos.model.state.evaluation import StoredProbeSummary
@@ -39,6 +40,9 @@ from raftchaos.model.state.tasks import Task
 _ERROR_FACTOR: Final = 1.5
 _ERROR_MARGIN: Final = 2
 _OUTAGE_MARGIN_MS: Final = 3_000
+
+_FAULTS_ON_NODES_OF_PODS: Final = frozenset({"node_cordon", "node_drain"})
+"""The faults that act on a whole node even if their step selects pods."""
 
 
 def exposures(task: Task, runs: Iterable[Run], now_ms: int) -> tuple[Exposure, ...]:
@@ -121,6 +125,14 @@ def errors_outside_faults(probe_summaries: Iterable[StoredProbeSummary]) -> Erro
     return None
 
 
+def affected_pods(step: ResolvedStep, nodes: Sequence[str]) -> NameSample | None:
+    """Return the pods on which a step's faults acted on these nodes, or None if they acted on the nodes themselves."""
+    if any(fault.type in _FAULTS_ON_NODES_OF_PODS for fault in step.faults):
+        return None
+    names = sorted(str(pod) for pod in step.pods if pod.node in nodes)
+    return NameSample.from_names(names) if names else None
+
+
 def _step_exposure(step: ResolvedStep, runs: Sequence[Run], now_ms: int = 0) -> Exposure:
     duration_ms = _duration_ms([step], runs, now_ms)
     fault_types = sorted({fault.type for fault in step.faults})
@@ -130,6 +142,8 @@ def _step_exposure(step: ResolvedStep, runs: Sequence[Run], now_ms: int = 0) -> 
     if proxies and len(step.faults) == 1 and fault_types[0] in PROXY_FAULTS:
         return ProxyFaultExposure(fault_types[0], NameSample.from_names(sorted(proxies)), duration_ms)
     nodes = sorted({run.node for run in runs if run.active_ms})
+    if pods := affected_pods(step, nodes):
+        return PodFaultExposure(NameSample.from_names(fault_types), pods, duration_ms)
     return NodeFaultExposure(NameSample.from_names(fault_types), NameSample.from_names(nodes), duration_ms)
 
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from raftchaos.core.evaluation import bisection
-from raftchaos.core.evaluation.exposure import errors_outside_faults
+from raftchaos.core.evaluation.exposure import affected_pods, errors_outside_faults
 from raftchaos.core.evaluation.fault_coverage import shortfall
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.progress import FAILING_STATES, Progress, SlotState, may_have_happened, slot_of
@@ -271,7 +271,8 @@ def missing_evidence(progress: Progress) -> MissingEvidence | None:
         for fault_index, fault in enumerate(steps[index].faults):
             for run in runs:
                 if len(run.effects) > fault_index and (deficit := shortfall(fault.type, run.effects[fault_index])):
-                    return FaultFellShort(fault.type, step_name, run.node, deficit, _miss_sources(run, deficit))
+                    pods = affected_pods(steps[index], [run.node])
+                    return FaultFellShort(fault.type, step_name, run.node, deficit, _miss_sources(run, deficit), pods)
             if effect_count(runs, fault_index) <= 0:
                 run_reason = next((run.reason for run in runs if run.status in _SELF_ENDED_STATUSES and run.reason), "")
                 return FaultAffectedNothing(

@@ -381,6 +381,8 @@ class TaskRow(ApiResponse, frozen=True):
     """The reasons for the verdict, or for ending early. The main reason comes first."""
     url: str = ""
     """The URL that the first HTTP probe or load requests, without credentials and query. It may be truncated."""
+    pods: tuple[str, ...] = ()
+    """The Kubernetes pods that the task's steps target, as NAMESPACE/NAME."""
 
 
 class TaskView(TaskRow, frozen=True, kw_only=True):

@@ -67,6 +67,11 @@ class Parameters(SpecModel):
     """Whether the fault can target Kubernetes pods."""
     requires_pods: ClassVar[bool] = False
     """Whether the fault can target only pods."""
+    allows_default_pods: ClassVar[bool] = False
+    """Whether the fault may go without a target in a Kubernetes resource, and then acts on the namespace's pods.
+
+    This is true for the faults that only disturb traffic, and leave processes, their resources and their data alone.
+    """
     targets_controllers: ClassVar[bool] = False
     """Whether the fault acts on the controllers of the pods, such as their Deployments.
 

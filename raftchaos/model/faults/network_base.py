@@ -127,6 +127,7 @@ class NamespaceParameters(FaultParameters):
     """The parameters of a fault in one network namespace, on one interface or on all except loopback."""
 
     supports_pods = True
+    allows_default_pods = True
 
     namespace: Annotated[
         Namespace | None,

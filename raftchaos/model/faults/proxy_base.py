@@ -161,6 +161,7 @@ class ProxyParameters(FaultParameters):
     """
 
     supports_pods = True
+    allows_default_pods = True
 
     proxy: Annotated[
         Annotated[list[ProxyName], Meta(min_length=1, max_length=limits.MAX_PROXIES), UNIQUE_ITEMS, ONE_OR_MORE] | None,

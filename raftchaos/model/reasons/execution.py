@@ -118,6 +118,8 @@ class FaultFellShort(BaseReason, frozen=True):
     shortfall: AmountNotReached | TargetPartlyMissed
     sources: str = ""
     """The node's description of what caused the misses, such as the name of a disruption budget."""
+    pods: NameSample | None = None
+    """The pods on which the fault acted, or None if it acted on the node."""
 
 
 class FaultAffectedNothing(BaseReason, frozen=True):

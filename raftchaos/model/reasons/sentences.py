@@ -211,6 +211,8 @@ def _exposure(exposure: steady_state.Exposure) -> str:
     match exposure:
         case steady_state.ProxyFaultExposure(fault, proxies):
             return _proxy_fault(fault, proxies) + duration
+        case steady_state.PodFaultExposure(faults, pods):
+            return f"under {_names(faults)} on {_pods(pods)}{duration}"
         case steady_state.NodeFaultExposure(faults, nodes):
             return f"under {_names(faults)} on {_names(nodes)}{duration}"
         case steady_state.MultiStepExposure(steps):
@@ -539,9 +541,10 @@ def _missing_evidence(reason: execution.MissingEvidence, plain: bool) -> str:
         case execution.OnlyOtherCallsMatched(fault, step, proxies, requests):
             other_calls = f"only background calls to {_names(proxies)}, and no call of {_names(requests)}"
             return f"{fault} of the step {_quoted(step)} affected {other_calls}"
-        case execution.FaultFellShort(fault, step, node, shortfall, sources):
+        case execution.FaultFellShort(fault, step, node, shortfall, sources, pods):
             detail = f": {sources}" if sources else ""
-            return f"{fault} of the step {_quoted(step)} {_shortfall(shortfall)} on {node}{detail}"
+            place = _pods(pods) if pods else node
+            return f"{fault} of the step {_quoted(step)} {_shortfall(shortfall)} on {place}{detail}"
         case execution.FaultAffectedNothing(fault, step, run_reason):
             cause = f": {_run_reason(run_reason, plain)}" if run_reason else ""
             return f"{fault} of the step {_quoted(step)} affected nothing{cause}"
@@ -646,6 +649,10 @@ def _names(names: NameSample) -> str:
     text = ", ".join(names.first)
     omitted = names.total - len(names.first)
     return f"{text} and {omitted} more" if omitted > 0 else text
+
+
+def _pods(pods: NameSample) -> str:
+    return f"the pod {_names(pods)}" if pods.total == 1 else f"the pods {_names(pods)}"
 
 
 def _count(count: int, noun: str) -> str:

@@ -31,8 +31,17 @@ class ProxyFaultExposure(BaseReason, frozen=True):
     duration_ms: int | None
 
 
+class PodFaultExposure(BaseReason, frozen=True):
+    """A step whose faults acted on Kubernetes pods."""
+
+    faults: NameSample
+    pods: NameSample
+    """The pods, as NAMESPACE/NAME."""
+    duration_ms: int | None
+
+
 class NodeFaultExposure(BaseReason, frozen=True):
-    """A step that is not a `ProxyFaultExposure`. It is described by its faults and by the nodes that ran it."""
+    """Any other step. It is described by its faults and by the nodes that ran it."""
 
     faults: NameSample
     nodes: NameSample
@@ -46,7 +55,7 @@ class MultiStepExposure(BaseReason, frozen=True):
     duration_ms: int | None
 
 
-Exposure = ProxyFaultExposure | NodeFaultExposure | MultiStepExposure
+Exposure = ProxyFaultExposure | PodFaultExposure | NodeFaultExposure | MultiStepExposure
 """Any description of the faults that were active."""
 
 

@@ -52,7 +52,7 @@ class Metadata(SpecModel):
         dict[str, str], "Labels for Kubernetes and for human readers. They do not affect the experiment."
     ] = {}
     annotations: Annotated[
-        dict[str, str], "Annotations for Kubernetes and for human readers. They do not affect the experiment."
+        dict[str, str], "Annotations for Kubernetes and for human readers. Your own do not affect the experiment."
     ] = {}
 
 
@@ -73,7 +73,11 @@ class OrchestrationSpec(SpecModel):
         "target after another runs all steps; leaderAssigned: each step is assigned to the least loaded target; "
         "peerToPeer: targets claim steps themselves.",
     ] = "parallel"
-    target_nodes: Annotated[TargetNodes, "The nodes to target; default: all active nodes."] = TargetNodes()
+    target_nodes: Annotated[
+        TargetNodes,
+        "The nodes to target; default: all active nodes. In a Kubernetes resource, traffic faults without any "
+        "target act on the pods of its namespace that allow faults, and other faults need a target.",
+    ] = TargetNodes()
     variables: Annotated[Variables, "Named values that other fields can refer to as `{{ name }}`."] = {}
     application: Annotated[
         ApplicationReference,

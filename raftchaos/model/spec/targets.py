@@ -52,6 +52,12 @@ class TargetNodes(SpecModel):
 POD_TARGET_FIELDS: Final = ("targetPods", "targetServices")
 """The fields that select pods. They can occur both in an experiment's `spec` and in a step."""
 
+RESOURCE_ANNOTATION: Final = "raftchaos.io/kubernetes-resource"
+"""The annotation with which the operator marks a document that it has made from a Kubernetes resource.
+
+In such a document, a step without a target acts on pods instead of nodes.
+"""
+
 _Namespace = Annotated[
     Name,
     Constraint(

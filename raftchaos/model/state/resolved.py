@@ -102,6 +102,11 @@ class PodRule(Record, frozen=True, omit_defaults=True):
     """The container to target, or "" for the pod's first one."""
     port: Annotated[int, Meta(ge=0, le=65_535)] = 0
     """The port to target, or 0 for the ports that the service or the pod declares."""
+    is_default: bool = False
+    """Whether the rule stands in for the missing target of a step in a Kubernetes resource.
+
+    Such a rule has only a `namespace`, and selects as many of its eligible pods as the blast radius allows.
+    """
 
 
 class Pod(Record, frozen=True):

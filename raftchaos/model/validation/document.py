@@ -44,12 +44,13 @@ from raftchaos.model.schema.violations import (
     WrongType,
 )
 from raftchaos.model.spec.documents import API_VERSION, DOCUMENT_KINDS, ChaosOrchestration, DocumentModel
-from raftchaos.model.spec.ramp import StepVariant, expand_step
+from raftchaos.model.spec.ramp import StepVariant
 from raftchaos.model.spec.steps import UnconditionalStep, iter_spec_entries
 from raftchaos.model.spec.variables import render_document
 from raftchaos.model.state.resolved import (
     Condition,
     OnNoTargets,
+    PodRule,
     ProbePhase,
     ResolvedFault,
     ResolvedOrchestration,
@@ -59,6 +60,7 @@ from raftchaos.model.state.resolved import (
 )
 from raftchaos.model.state.statuses import CoordinationMode
 from raftchaos.model.unsupported_formats import migration_advice, unsupported_tool
+from raftchaos.model.validation.default_pods import default_pod_rule, expand_step_with_default, names_target_on_node
 from raftchaos.model.validation.faults import (
     ScenarioTable,
     ValidationContext,
@@ -255,10 +257,11 @@ def _resolve_experiment(
     initial_problem_count = len(problems.recorded)
     spec = _mapping_at(document.data, "spec")
     spec_context = ValidationContext(document.origin, (*document.prefix, "spec"), problems)
+    default_rule = default_pod_rule(document.data)
     variants_by_step = [
         expand_nested_step(context, step, nested)
         if isinstance(step.get("orchestration"), str)
-        else expand_step(context, inherit_pod_targets(step, spec), scenarios)
+        else expand_step_with_default(context, inherit_pod_targets(step, spec), scenarios, default_rule)
         for context, step in _uniquely_named_entries(document, "steps", "a step", problems)
     ]
     if nested_experiment_names(spec):
@@ -283,7 +286,11 @@ def _resolve_experiment(
         return None
     valid_variants = [variants for variants in variants_by_step if variants is not None]
     resolved = _build_experiment(
-        document.model, valid_variants, [arguments for arguments in probe_arguments if arguments is not None], nested
+        document.model,
+        valid_variants,
+        [arguments for arguments in probe_arguments if arguments is not None],
+        nested,
+        default_rule,
     )
     hook_pairs = zip(document.model.spec.hooks, hook_arguments, strict=True)
     resolved = replace(
@@ -461,13 +468,14 @@ def _build_experiment(
     variants_by_step: Sequence[list[StepVariant]],
     probes: Sequence[ProbeArguments],
     nested: NestedExperiments,
+    default_rule: PodRule | None,
 ) -> ResolvedOrchestration:
     spec = model.spec
     steps: list[ResolvedStep] = []
     for step, variants, when in iter_step_branches(spec.steps, variants_by_step):
         for index, variant in enumerate(variants):
             if step.orchestration is None:
-                resolved_step = _build_step(model, step, variant, when)
+                resolved_step = _build_step(model, step, variant, when, default_rule)
             else:
                 nested_step = nested[step.orchestration].steps[index]
                 resolved_step = embed_nested_step(step.name, nested_step, tuple(spec.safety.disable_safeguards), when)
@@ -518,8 +526,15 @@ def _build_experiment(
 
 
 def _build_step(
-    model: ChaosOrchestration, step: UnconditionalStep, variant: StepVariant, when: Condition | None
+    model: ChaosOrchestration,
+    step: UnconditionalStep,
+    variant: StepVariant,
+    when: Condition | None,
+    default_rule: PodRule | None,
 ) -> ResolvedStep:
+    pod_rules = resolve_pod_rules(step, model.spec, model.metadata.namespace or "default")
+    if default_rule and not pod_rules and not names_target_on_node(fault.parameters for fault in variant.faults):
+        pod_rules = (default_rule,)
     stage = None
     if step.bisect is not None and variant.strength is not None:
         stage = StepStage(step.name, step.bisect.parameter, float(variant.strength))
@@ -534,7 +549,7 @@ def _build_step(
         backoff_seconds=step.effective_backoff_seconds,
         disabled_safeguards=tuple(model.spec.safety.disable_safeguards),
         stage=stage,
-        pod_rules=resolve_pod_rules(step, model.spec, model.metadata.namespace or "default"),
+        pod_rules=pod_rules,
         when=when,
     )
 

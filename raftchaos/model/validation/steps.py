@@ -183,7 +183,7 @@ def inherit_pod_targets(step: Mapping[str, Any], spec: Mapping[str, Any]) -> Map
 
 
 def resolve_pod_rules(step: UnconditionalStep, spec: OrchestrationSpec, namespace: str) -> tuple[PodRule, ...]:
-    """Return the rules that select a step's pods. The result is empty if the step targets nodes."""
+    """Return the rules for the pods that a step or its spec selects. The result is empty if neither selects pods."""
     step_or_spec = step if step.target_pods or step.target_services else spec
     pod_selections = [step_or_spec.target_pods] if step_or_spec.target_pods else []
     return tuple(selection.to_rule(namespace) for selection in [*pod_selections, *step_or_spec.target_services])
@@ -194,7 +194,12 @@ def check_pod_targets(
 ) -> None:
     """Check that the rest of the spec at `context.path` is compatible with the pod `rules` of its steps."""
 
+    # An author who has selected no pods needs to learn why the experiment targets them.
+    has_only_default_pods = all(rule.is_default for step_rules in rules for rule in step_rules)
+
     def report_conflict(path: Path, actual: str, expected: str) -> None:
+        if has_only_default_pods:
+            expected += "; a step without a target acts on pods, unless you set targetNodes"
         context.problems.add(context.origin, (*context.path, *path), actual, FieldConflict(expected))
 
     if not any(rules):

@@ -97,7 +97,8 @@ class OperatorDriver:
 
     def apply(self, name: str, *, seconds: float = 2, annotations: Json | None = None, **spec: Any) -> Json:
         """Create an experiment that adds latency to the proxy."""
-        step = {"name": "slow", "scenario": "latency", "durationSeconds": seconds, "parameters": {"latencyMs": 40}}
+        parameters = {"proxy": "web", "latencyMs": 40}
+        step = {"name": "slow", "scenario": "latency", "durationSeconds": seconds, "parameters": parameters}
         metadata = {"name": name, "annotations": annotations or {}}
         return self.api.create(experiment_resource(metadata, {"steps": [step], **spec}))  # type: ignore[no-any-return]
 

@@ -86,7 +86,7 @@ def test_risky_choices_are_warned_of(operator: OperatorDriver) -> None:
         "--dry-run=server",
         "-f",
         "-",
-        given=experiment_resource({"name": "risky"}, {"steps": steps, "load": [load]}),
+        given=experiment_resource({"name": "risky"}, {"targetNodes": {"count": 1}, "steps": steps, "load": [load]}),
     )
     warnings = [line for line in output.splitlines() if line.startswith("Warning: ")]
     assert len(warnings) == 3, output
@@ -117,7 +117,13 @@ def test_rights_in_one_namespace_do_not_reach_another(operator: OperatorDriver) 
     with pytest.raises(AssertionError, match="bob may not create ChaosOrchestrations in the namespace shop"):
         apply(targetPods={"selector": {"app": "a"}, "namespace": "shop"})
     with pytest.raises(AssertionError, match="bob may not create ChaosOrchestrations in all namespaces"):
-        apply()
+        apply(targetNodes={"percent": 100})
+    assert "Warning: without targetServices or targetPods" in apply()
+
+
+def test_a_destructive_fault_without_a_target_is_denied(operator: OperatorDriver) -> None:
+    message = refusal(operator, {"steps": [{"name": "test", "scenario": "process_kill"}]})
+    assert "found process_kill without a target, expected targetServices or targetPods" in message
 
 
 def test_a_scenario_is_checked_too(operator: OperatorDriver) -> None:

@@ -157,7 +157,7 @@ def test_a_refusal_carries_the_message_of_the_cluster(operator: OperatorDriver) 
 
 
 def test_a_scenario_of_the_namespace_is_found(operator: OperatorDriver) -> None:
-    faults = [{"type": "latency", "parameters": {"latencyMs": 30}}]
+    faults = [{"type": "latency", "parameters": {"proxy": "web", "latencyMs": 30}}]
     scenario = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosScenario", "metadata": {"name": "slow-shop"}}
     operator.api.create({**scenario, "spec": {"faults": faults}})
     operator.apply("named", steps=[{"name": "slow", "scenario": "slow-shop", "durationSeconds": 1}])

@@ -113,7 +113,7 @@ def test_an_operator_of_some_namespaces_leaves_others_alone(operator: OperatorDr
 def test_without_the_scenario_crd_everything_else_runs_and_it_is_logged_once(operator: OperatorDriver) -> None:
     definition = operator.api.get(SCENARIOS)
     operator.api.ask("DELETE", SCENARIOS)
-    faults = [{"name": "a", "scenario": "slow-network", "durationSeconds": 1}]
+    faults = [{"name": "a", "scenario": "slow-network", "durationSeconds": 1, "parameters": {"proxy": "web"}}]
     try:
         wait_until(lambda: not serves_scenarios(operator), 30, "the API server has finished the deletion")
         operator.apply("plain")

@@ -5,10 +5,12 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.api.task_views import find_task
+from raftchaos.api.task_views import find_task, page_of_tasks
+from raftchaos.cli.views.task import tasks_table
+from raftchaos.core.fsm.commands import RunFinished
 from raftchaos.model.state.resolved import SafetyLimits
 from tests.support.core.assertions import assert_refused
-from tests.support.core.state_machine_driver import StateMachineDriver, orchestration
+from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, probe
 from tests.support.core_tasks import pod_step
 
 
@@ -40,6 +42,37 @@ def test_an_ended_task_says_which_pods_it_had() -> None:
     driver.accept("t", orchestration("parallel", pod_step("a", "n1", "n2")))
     driver.finish("t")
     assert find_task(driver.state, "t", driver.now_ms).steps[0].pods == ("shop/web-n1", "shop/web-n2")
+
+
+@pytest.mark.parametrize(
+    ("fault", "place"), [("partition", "the pods shop/web-n1, shop/web-n2"), ("node_cordon", "n1, n2")]
+)
+def test_a_verdict_names_the_pods_unless_the_fault_acts_on_their_nodes(fault: str, place: str) -> None:
+    driver = StateMachineDriver(2)
+    for name, node in driver.state.nodes.items():
+        driver.state.nodes[name] = replace(node, capabilities=(fault,))
+    driver.accept("t", orchestration("parallel", pod_step("a", "n1", "n2", fault=fault), steady_state=(probe(),)))
+    assert f"under {fault} on {place} for " in driver.finish("t").reason
+
+
+def test_a_fault_that_fell_short_names_its_pod() -> None:
+    driver = StateMachineDriver(1)
+    driver.accept("t", orchestration("parallel", pod_step("a", "n1")))
+    driver.pass_time(1)
+    (run,) = driver.state.runs_of("t")
+    driver.must(RunFinished(str(run.id), "n1", 1, "succeeded", "", [{"affected": 9, "unreadable_tls": 2}]))
+    assert driver.finish("t").reason.endswith("on the pod shop/web-n1")
+
+
+def test_the_list_of_tasks_shows_pods_instead_of_nodes() -> None:
+    driver = StateMachineDriver(3)
+    driver.accept("ended", orchestration("parallel", pod_step("a", "n1")))
+    driver.finish("ended")
+    driver.accept("running", orchestration("parallel", pod_step("a", "n1", "n2"), pod_step("b", "n2", "n3")))
+    rows, _ = page_of_tasks(driver.state, 10, "", driver.now_ms)
+    table = tasks_table(rows).padded(200, color=False) or ""
+    assert " shop/web-n1, shop/web-n2, shop/web-n3 " in table
+    assert " shop/web-n1 " in table
 
 
 def test_no_more_pods_than_allowed_have_faults_at_once() -> None:

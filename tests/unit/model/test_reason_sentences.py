@@ -138,6 +138,12 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         ),
         f"while the connections of db were reset for 5 s, and between the pulses, {NO_ANSWER_TEXT}",
     ),
+    (
+        steady_state.NoProbeRanDuringFaults(
+            steady_state.PodFaultExposure(NameSample(("pod_kill",), 1), NameSample(("shop/a", "shop/b"), 3), None)
+        ),
+        "under pod_kill on the pods shop/a, shop/b and 1 more, no probe ran",
+    ),
     (steady_state.StepNeverActive("one", ""), "the step 'one' did not run: unknown reason"),
     (steady_state.FaultsStillActive(), "the task's faults are active"),
     (

@@ -21,6 +21,7 @@ from raftchaos.system.clock import SystemClock
 KEY = "k" * 43
 ANN, BOB = ({"username": name, "groups": ["people"]} for name in ("ann", "bob"))
 SLOW = {"name": "slow", "scenario": "network_delay", "parameters": {"delayMs": 100}}
+ON_NODES = {"name": "slow", "scenario": "latency", "parameters": {"proxy": "web"}}
 
 
 class FakeApiServer(ApiServerClient):
@@ -98,10 +99,10 @@ async def authorized_user(rights: ExperimentAuthorizer, data: Json) -> str:
 async def test_an_experiment_runs_as_the_user_who_applied_it(
     rights: ExperimentAuthorizer, admission: AdmissionWebhook
 ) -> None:
-    stored = await admit(admission, resource(SLOW), ANN)
+    stored = await admit(admission, resource(ON_NODES), ANN)
     assert await authorized_user(rights, stored) == "ann"
     with pytest.raises(Refused, match="bob may not create ChaosOrchestrations in all namespaces"):
-        await admit(admission, resource(SLOW), BOB)
+        await admit(admission, resource(ON_NODES), BOB)
     with pytest.raises(Refused, match="in the namespace bank"):
         await admit(admission, resource(on_pods("bank")), BOB)
     assert await authorized_user(rights, await admit(admission, resource(on_pods("shop")), BOB)) == "bob"
@@ -110,12 +111,12 @@ async def test_an_experiment_runs_as_the_user_who_applied_it(
 async def test_the_applied_by_annotation_is_valid_only_for_its_resource_and_spec(
     rights: ExperimentAuthorizer, admission: AdmissionWebhook
 ) -> None:
-    stored = await admit(admission, resource(SLOW), ANN)
+    stored = await admit(admission, resource(ON_NODES), ANN)
     metadata = {"annotations": stored["metadata"]["annotations"]}
     forged = json.loads(metadata["annotations"][APPLIED_BY_ANNOTATION])
     forged["user"]["user"] = "carol"
     for tampered in (
-        {**stored, "spec": {"steps": [{**SLOW, "parameters": {"delayMs": 900}}]}},
+        {**stored, "spec": {"steps": [{**ON_NODES, "durationSeconds": 900}]}},
         {**stored, "metadata": {**stored["metadata"], "name": "b"}},
         {**stored, "metadata": {**stored["metadata"], "creationTimestamp": "2024-01-15T08:00:00Z"}},
         {**stored, "metadata": {**stored["metadata"], "annotations": {APPLIED_BY_ANNOTATION: json.dumps(forged)}}},
@@ -129,7 +130,7 @@ async def test_the_applied_by_annotation_is_valid_only_for_its_resource_and_spec
 async def test_changing_only_annotations_keeps_the_original_user(
     rights: ExperimentAuthorizer, admission: AdmissionWebhook
 ) -> None:
-    stored = await admit(admission, resource(SLOW), ANN)
+    stored = await admit(admission, resource(ON_NODES), ANN)
     reannotated = {**stored, "metadata": {**stored["metadata"], "annotations": {"a": "b"}}}
     assert await authorized_user(rights, await admit(admission, reannotated, BOB, stored)) == "ann"
 
@@ -137,7 +138,7 @@ async def test_changing_only_annotations_keeps_the_original_user(
 async def test_lost_permissions_revoke_the_authorization(
     server: FakeApiServer, rights: ExperimentAuthorizer, admission: AdmissionWebhook, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    stored = await admit(admission, resource(SLOW), ANN)
+    stored = await admit(admission, resource(ON_NODES), ANN)
     await rights.reauthorize(stored)
 
     async def deny_all(*_: object) -> Json:
@@ -160,3 +161,15 @@ async def test_a_denial_has_the_code_and_field_of_each_problem(admission: Admiss
     answer = await admission.review({"apiVersion": "v1", "kind": "AdmissionReview", "request": request}, KEY)
     (cause,) = answer["response"]["status"]["details"]["causes"]
     assert (cause["reason"], cause["field"]) == ("out-of-range", "spec.steps[0].durationSeconds")
+
+
+async def test_a_step_without_a_target_needs_the_right_in_its_own_namespace_only(
+    server: FakeApiServer, rights: ExperimentAuthorizer, admission: AdmissionWebhook
+) -> None:
+    assert await authorized_user(rights, await admit(admission, resource(SLOW), BOB)) == "bob"
+    assert set(server.asked) == {"bob in shop"}
+    with pytest.raises(Refused, match="bob may not create ChaosOrchestrations in the namespace other"):
+        await admit(admission, resource(SLOW, namespace="other"), BOB)
+    unreviewed = resource(SLOW)
+    identity = await rights.authorize_start(unreviewed, to_document("ChaosOrchestration", unreviewed), [])
+    assert (identity.allowed_namespace, identity.protected_namespaces) == ("shop", ("bank",))

@@ -46,6 +46,14 @@ def test_a_chart_shows_a_baseline_half_as_long_as_the_experiment() -> None:
     assert len(cropped.probes[0].states) == len(cropped.traffic.p99) < len(report.traffic.p99) - 30
 
 
+def test_the_page_of_an_experiment_on_pods_names_them_instead_of_their_nodes() -> None:
+    report = experiment_reports.passed_report()
+    steps = tuple(replace(step, pods=("shop/web-1",)) for step in report.task.steps)
+    html = render_reports(replace(report, task=replace(report.task, steps=steps)), form="html")
+    assert "Whereshop/web-1" in ParsedHtml(html).text
+    assert "latency on shop/web-1 for" in html
+
+
 def test_no_text_is_markup() -> None:
     page = ParsedHtml(render_reports(experiment_reports.passed_report(HOSTILE_TEXT), form="html"))
     assert sum(tag == "script" for tag, _ in page.tags) == 2

@@ -12,6 +12,9 @@ from raftchaos.model.schema.violations import FieldConflict, Violation
 class PacketRejectParameters(NetworkParameters):
     """Rejects packets. The sender gets an immediate error, as from a closed port or a firewall."""
 
+    # The fault also cuts pods off from the kubelet, which may then restart all of them.
+    allows_default_pods = False
+
     reject_with: Annotated[
         Literal["tcpReset", "portUnreachable", "hostUnreachable", "adminProhibited"],
         "The error that the sender gets: tcpReset (the default; TCP only), or one of the ICMP messages "

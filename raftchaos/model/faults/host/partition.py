@@ -11,6 +11,9 @@ from raftchaos.model.faults.network_base import Direction, NetworkParameters
 class PartitionParameters(NetworkParameters):
     """Drops packets silently, as in a network partition."""
 
+    # The fault also cuts pods off from the kubelet, which may then restart all of them.
+    allows_default_pods = False
+
     direction: Annotated[
         Direction, "Which packets are dropped: both (the default), incoming (to this node), or outgoing (to the hosts)."
     ] = "both"

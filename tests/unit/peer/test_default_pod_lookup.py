@@ -1,0 +1,146 @@
+"""Tests of which pods a step without a target gets."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.errors import Refused
+from raftchaos.model.loader import parse_submission
+from raftchaos.model.state.nodes import Node
+from raftchaos.model.state.resolved import Pod, ResolvedOrchestration
+from raftchaos.network.kubernetes import CONSENT_ANNOTATION, NODE_LABEL, Json
+from raftchaos.operator.documents import format_refusal, to_document
+from raftchaos.peer.pod_lookup import Workloads, choose_default_pods, resolve_pods
+from tests.support.core.state_machine_driver import StateMachineDriver
+
+MANIFESTS = Path(__file__).parents[3] / "deploy" / "kubernetes"
+ENABLED = {CONSENT_ANNOTATION: "enabled"}
+NODES = {
+    name: replace(node, labels={NODE_LABEL: f"worker-{name}"})
+    for name, node in StateMachineDriver(4).state.nodes.items()
+}
+
+
+def pod(name: str, node: str = "n1", *, port: int | None = 80, ready: bool = True, **metadata: Any) -> Json:
+    container = {"name": "main", "ports": [{"containerPort": port}] if port else []}
+    return {
+        "metadata": {"name": name, "uid": f"uid-{name}", **metadata},
+        "spec": {"nodeName": f"worker-{node}", "containers": [container]},
+        "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": str(ready)}]},
+    }
+
+
+def experiment(scenario: str = "latency", **safety: int) -> ResolvedOrchestration:
+    spec = {"steps": [{"name": "test", "scenario": scenario}], "safety": safety}
+    manifest = {"metadata": {"name": "a", "namespace": "shop"}, "spec": spec}
+    return parse_submission(to_document("ChaosOrchestration", manifest), "a")
+
+
+def choose(
+    pods: Sequence[Json],
+    orchestration: ResolvedOrchestration | None = None,
+    *,
+    annotations: Mapping[str, str] = ENABLED,
+    services: Sequence[Json] = (),
+    nodes: Mapping[str, Node] = NODES,
+) -> list[Pod]:
+    orchestration = orchestration or experiment()
+    workloads = Workloads({"metadata": {"annotations": annotations}}, pods, services)
+    return choose_default_pods(orchestration, orchestration.steps[0], workloads, nodes)
+
+
+def names(pods: Sequence[Pod]) -> list[str]:
+    return [chosen.name for chosen in pods]
+
+
+def test_all_pods_that_allow_faults_are_chosen() -> None:
+    pods = [pod("a", annotations=ENABLED), pod("b", "n2"), pod("c", annotations={CONSENT_ANNOTATION: "disabled"})]
+    assert names(choose(pods)) == ["a", "b"]
+    assert names(choose(pods, annotations={})) == ["a"]
+
+
+def test_pods_that_cannot_take_the_fault_are_passed_over() -> None:
+    on_host = pod("on-host")
+    on_host["spec"]["hostNetwork"] = True
+    others = [pod("crashing", ready=False), pod("no-peer", "n9"), pod("drained", "n2"), pod("worker", port=None)]
+    nodes = {**NODES, "n2": replace(NODES["n2"], drained=True)}
+    assert names(choose([pod("web"), on_host, *others], nodes=nodes)) == ["web"]
+    assert names(choose([pod("web"), on_host, *others], experiment("packet_loss"), nodes=nodes)) == ["web", "worker"]
+
+
+def test_the_pods_of_raftchaos_are_never_chosen() -> None:
+    resources = [
+        resource for file in MANIFESTS.glob("[bn]*/*.yaml") for resource in yaml.safe_load_all(file.read_text())
+    ]
+    templates = [resource["spec"]["template"] for resource in resources if "template" in resource.get("spec", {})]
+    own_pods = [pod(f"own-{index}", **template["metadata"]) for index, template in enumerate(templates)]
+    assert len(own_pods) == 3
+    assert names(choose([pod("web"), *own_pods])) == ["web"]
+
+
+def test_the_ports_are_those_that_a_pod_declares_or_its_services_use() -> None:
+    ports = [{"port": 80, "targetPort": 8080}, {"port": 53, "protocol": "UDP"}]
+    services = [{"spec": {"selector": {"app": "web"}, "ports": ports}}, {"spec": {"ports": [{"port": 1}]}}]
+    pods = [pod("a", port=None, labels={"app": "web"}), pod("b", port=9090, labels={"app": "web"}), pod("c")]
+    assert [chosen.ports for chosen in choose(pods, services=services)] == [(8080,), (8080, 9090), (80,)]
+
+
+@pytest.mark.parametrize(
+    ("safety", "pod_count"),
+    [({}, 12), ({"maxPods": 2}, 2), ({"maxNodes": 1}, 3), ({"maxPercent": 50}, 6), ({"maxNodes": 2, "maxPods": 5}, 5)],
+)
+def test_the_choice_fills_the_blast_radius_and_is_admitted(safety: dict[str, int], pod_count: int) -> None:
+    orchestration = experiment(**safety)
+    chosen = choose([pod(f"{node}-{number}", node) for node in NODES for number in range(3)], orchestration)
+    assert len(chosen) == pod_count
+    step = replace(orchestration.steps[0], pods=tuple(chosen))
+    StateMachineDriver(4, proxies=()).accept("t", replace(orchestration, steps=(step,)))
+
+
+def test_a_large_namespace_is_limited_to_what_a_step_can_hold() -> None:
+    assert len(choose([pod(f"web-{number}") for number in range(limits.MAX_STEP_PODS + 1)])) == limits.MAX_STEP_PODS
+
+
+def test_a_later_lookup_keeps_the_pods_that_are_already_targeted() -> None:
+    orchestration = experiment(maxPods=1)
+    for number in range(5):
+        targeted = tuple(choose([pod(f"web-{number}")]))
+        running = replace(orchestration, steps=(replace(orchestration.steps[0], pods=targeted),))
+        assert tuple(choose([pod(f"web-{other}") for other in range(5)], running)) == targeted
+
+
+@pytest.mark.parametrize(
+    ("pods", "advice"),
+    [
+        ([], "create the experiment in the namespace of your application"),
+        ([pod("a")], "kubectl annotate --overwrite namespace shop raftchaos.io/chaos=enabled"),
+        (
+            [pod("a", annotations={CONSENT_ANNOTATION: "disabled"})],
+            "kubectl annotate --overwrite -n shop pod a raftchaos",
+        ),
+        ([pod("a", "n9", annotations=ENABLED)], "deploy/kubernetes/nodes"),
+        ([pod("a", port=None, annotations=ENABLED)], "with a `port`"),
+    ],
+)
+def test_without_such_pods_the_refusal_names_the_fields_once_and_says_what_to_do(pods: list[Json], advice: str) -> None:
+    with pytest.raises(Refused) as refusal:
+        choose(pods, annotations={})
+    # A skipped firing of a schedule shows only the message, without the hint.
+    assert "targetServices or targetPods" in refusal.value.message
+    text = format_refusal(refusal.value)
+    assert (text.count("targetServices"), text.count("targetPods")) == (1, 1)
+    assert advice in text
+
+
+async def test_a_peer_outside_kubernetes_asks_for_nodes_or_a_proxy(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
+    with pytest.raises(Refused) as refusal:
+        await resolve_pods(experiment(), {})
+    assert "set targetNodes, or name a proxy" in format_refusal(refusal.value)
