@@ -422,9 +422,8 @@ class ExperimentController:
         if status.phase is not None and status.phase is not resource.status.phase:
             verdict = f"verdict {status.verdict}" if status.verdict else ""
             message = ": ".join(part for part in (verdict, status.message) if part)
-            await self._emit_event(
-                resource, status.phase, message or f"task {resource.task_id}", warning=status.phase in _WARNING_PHASES
-            )
+            is_warning = status.phase in _WARNING_PHASES or status.verdict is Verdict.FAILED
+            await self._emit_event(resource, status.phase, message or f"task {resource.task_id}", warning=is_warning)
         return updated_resource
 
     async def _emit_event(self, resource: ExperimentResource, reason: str, message: str, *, warning: bool) -> None:

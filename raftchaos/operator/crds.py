@@ -53,14 +53,23 @@ Each inner dict maps an error message to the condition that must hold. A message
 words as the model's own validation error.
 """
 
+# These rules apply to the whole resource. Without a `fieldPath`, their messages would begin with "<nil>".
 _VALID_NAME_RULE: Final = {
-    NAME_RULE: f"size(self.metadata.name) <= 63 && self.metadata.name.matches('^{NAME_PATTERN}$')",
+    "rule": f"size(self.metadata.name) <= 63 && self.metadata.name.matches('^{NAME_PATTERN}$')",
+    "message": f"expected {NAME_RULE}",
+    "fieldPath": ".metadata.name",
+    "reason": "FieldValueForbidden",
 }
 _IMMUTABLE_SPEC_RULE: Final = {
-    "it was started, so it cannot be changed; `kubectl replace --force -f FILE` ends it and starts FILE again": (
+    "rule": (
         "!has(oldSelf.status) || !has(oldSelf.status.taskId) || self.spec == oldSelf.spec"
         " || (has(oldSelf.status.phase) && oldSelf.status.phase == 'Scheduled')"
     ),
+    "message": (
+        "it was started, so it cannot be changed; `kubectl replace --force -f FILE` ends it and starts FILE again"
+    ),
+    "fieldPath": ".spec",
+    "reason": "FieldValueForbidden",
 }
 
 _PRINTER_COLUMNS: Final = {
@@ -78,7 +87,7 @@ _PRINTER_COLUMNS: Final = {
 
 def build_crds() -> list[Json]:
     """Return the definitions of ChaosOrchestration and ChaosScenario."""
-    orchestration = _build_crd(ChaosOrchestration, ["chaos"], _VALID_NAME_RULE | _IMMUTABLE_SPEC_RULE)
+    orchestration = _build_crd(ChaosOrchestration, ["chaos"], [_VALID_NAME_RULE, _IMMUTABLE_SPEC_RULE])
     version = orchestration["spec"]["versions"][0]
     version["schema"]["openAPIV3Schema"]["properties"]["status"] = to_structural_schema(schema_of(ResourceStatus), {})
     _refuse_removed_fields(version["schema"]["openAPIV3Schema"]["properties"]["spec"])
@@ -87,7 +96,7 @@ def build_crds() -> list[Json]:
         {"name": name, "type": type_, "jsonPath": path, "priority": priority}
         for name, (type_, path, priority) in _PRINTER_COLUMNS.items()
     ]
-    return [orchestration, _build_crd(ChaosScenario, [], _VALID_NAME_RULE)]
+    return [orchestration, _build_crd(ChaosScenario, [], [_VALID_NAME_RULE])]
 
 
 def as_yaml(documents: list[Json]) -> str:
@@ -113,7 +122,7 @@ def _refuse_removed_fields(spec: Json) -> None:
 
 
 def _build_crd(
-    model: type[ChaosOrchestration] | type[ChaosScenario], short_names: list[str], rules: dict[str, str]
+    model: type[ChaosOrchestration] | type[ChaosScenario], short_names: list[str], rules: list[dict[str, str]]
 ) -> Json:
     kind = model.__name__
     spec = schema_of(model)["properties"]["spec"]
@@ -125,10 +134,10 @@ def _build_crd(
         "properties": {
             "apiVersion": {"type": "string"},
             "kind": {"type": "string"},
-            "metadata": {"type": "object"},
+            "metadata": {"type": "object", "properties": {"name": {"type": "string"}}},
             "spec": to_structural_schema(spec, _CROSS_FIELD_RULES),
         },
-        "x-kubernetes-validations": [{"rule": rule, "message": message} for message, rule in rules.items()],
+        "x-kubernetes-validations": rules,
     }
     names = {"kind": kind, "listKind": f"{kind}List", "plural": f"{singular}s", "singular": singular}
     return {

@@ -4,4 +4,4 @@ description: Chaos experiments that end whatever dies, with a verdict you can tr
 type: application
 version: 0.1.0
 appVersion: 0.1.0
-kubeVersion: ">=1.25.0-0"
+kubeVersion: ">=1.28.0-0"

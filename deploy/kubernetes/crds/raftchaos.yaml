@@ -32,6 +32,9 @@ spec:
             type: string
           metadata:
             type: object
+            properties:
+              name:
+                type: string
           spec:
             description: The faults, their targets, and the safety limits.
             type: object
@@ -210,6 +213,9 @@ spec:
                       default: 1
                       minimum: 1
                       maximum: 100
+                    hiccupSeconds:
+                      description: Renamed. Use maxOutageSeconds.
+                      x-kubernetes-preserve-unknown-fields: true
               recoveryTimeoutSeconds:
                 description: Time that the service has to return to its steady state after the last fault, in seconds, above
                   0, at most a day; default 60.
@@ -395,6 +401,9 @@ spec:
                                       or always the same plain text. Otherwise the verdict is inconclusive.
                                     type: boolean
                                     default: false
+                              belowMs:
+                                description: Renamed. Use maxLatencyMs.
+                                x-kubernetes-preserve-unknown-fields: true
                     sequence:
                       description: Requests that are sent one after the other, with cookies, instead of a single request.
                         `url` is then only the scheme, host and port.
@@ -511,6 +520,9 @@ spec:
                                       or always the same plain text. Otherwise the verdict is inconclusive.
                                     type: boolean
                                     default: false
+                              belowMs:
+                                description: Renamed. Use maxLatencyMs.
+                                x-kubernetes-preserve-unknown-fields: true
                     sessionSeconds:
                       description: Time for which a login must stay valid, in seconds. The login is repeated shortly before
                         this time is over and never earlier, so a session that the service loses keeps failing. If omitted,
@@ -571,6 +583,9 @@ spec:
                                 the same plain text. Otherwise the verdict is inconclusive.
                               type: boolean
                               default: false
+                        belowMs:
+                          description: Renamed. Use maxLatencyMs.
+                          x-kubernetes-preserve-unknown-fields: true
                     caFile:
                       description: File on the sending node with the trusted certificates (PEM), instead of the system's.
                       type: string
@@ -716,6 +731,9 @@ spec:
                                           a final event, or always the same plain text. Otherwise the verdict is inconclusive.
                                         type: boolean
                                         default: false
+                                  belowMs:
+                                    description: Renamed. Use maxLatencyMs.
+                                    x-kubernetes-preserve-unknown-fields: true
                         missingStatus:
                           description: 'If `read` contains `{record}`: the status with which the service says that a record
                             does not exist, or a list; if omitted, 404 and 410.'
@@ -767,6 +785,9 @@ spec:
                     from:
                       description: 'The nodes that send the load: one (the default; another node takes over if that one is
                         lost), targets, {names} or {selector}. The request rate is divided among them.'
+                      x-kubernetes-preserve-unknown-fields: true
+                    ledger:
+                      description: Renamed. Use audit.
                       x-kubernetes-preserve-unknown-fields: true
               steps:
                 description: The steps, which run one after another.
@@ -1056,6 +1077,9 @@ spec:
                       description: The step that runs instead if `when` is false.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
+                    search:
+                      description: Renamed. Use bisect.
+                      x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-validations:
                   - rule: has(self.scenario) != has(self.faults)
                     message: one of scenario, faults and orchestration
@@ -1191,6 +1215,27 @@ spec:
                       type: integer
                       minimum: 0
                       maximum: 1000
+                    breakerOpensWithinSeconds:
+                      description: Renamed. Use maxBreakerTripSeconds.
+                      x-kubernetes-preserve-unknown-fields: true
+                    detectsWithinSeconds:
+                      description: Renamed. Use maxDetectionSeconds.
+                      x-kubernetes-preserve-unknown-fields: true
+                    drainsWithinSeconds:
+                      description: Renamed. Use maxDrainSeconds.
+                      x-kubernetes-preserve-unknown-fields: true
+                    holdsForShare:
+                      description: Renamed. Use minSuccessRate.
+                      x-kubernetes-preserve-unknown-fields: true
+                    recoversWithinSeconds:
+                      description: Renamed. Use maxRecoverySeconds.
+                      x-kubernetes-preserve-unknown-fields: true
+                    retryAmplificationBelow:
+                      description: Renamed. Use maxRetryAmplification.
+                      x-kubernetes-preserve-unknown-fields: true
+                    unexpectedAnomaliesAtMost:
+                      description: Renamed. Use maxUnexpectedAnomalies.
+                      x-kubernetes-preserve-unknown-fields: true
               safety:
                 description: Safety limits.
                 type: object
@@ -1244,6 +1289,9 @@ spec:
                       enum:
                       - selfHarm
                       - kubeletProbes
+                  disarm:
+                    description: Renamed. Use disableSafeguards.
+                    x-kubernetes-preserve-unknown-fields: true
               schedule:
                 description: 'When the cluster runs the experiment automatically: a cron expression, or {cron, at, meanSecondsBetween,
                   …}.'
@@ -1440,6 +1488,9 @@ spec:
                   x-kubernetes-validations:
                   - rule: '!has(self.count) || !has(self.percent)'
                     message: count or percent, not both
+              recoverWithinSeconds:
+                description: Renamed. Use recoveryTimeoutSeconds.
+                x-kubernetes-preserve-unknown-fields: true
               explore:
                 description: Removed. Use steps instead of explore; to find weaknesses automatically, run `raftchaos scan`.
                 type: object
@@ -1563,10 +1614,14 @@ spec:
                       format: date-time
         x-kubernetes-validations:
         - rule: size(self.metadata.name) <= 63 && self.metadata.name.matches('^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$')
-          message: a name of at most 63 lower-case letters, digits and inner hyphens
+          message: expected a name of at most 63 lower-case letters, digits and inner hyphens
+          fieldPath: .metadata.name
+          reason: FieldValueForbidden
         - rule: '!has(oldSelf.status) || !has(oldSelf.status.taskId) || self.spec == oldSelf.spec || (has(oldSelf.status.phase)
             && oldSelf.status.phase == ''Scheduled'')'
           message: it was started, so it cannot be changed; `kubectl replace --force -f FILE` ends it and starts FILE again
+          fieldPath: .spec
+          reason: FieldValueForbidden
     subresources:
       status: {}
     additionalPrinterColumns:
@@ -1635,6 +1690,9 @@ spec:
             type: string
           metadata:
             type: object
+            properties:
+              name:
+                type: string
           spec:
             description: Faults that are injected together.
             type: object
@@ -1668,4 +1726,6 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
         x-kubernetes-validations:
         - rule: size(self.metadata.name) <= 63 && self.metadata.name.matches('^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$')
-          message: a name of at most 63 lower-case letters, digits and inner hyphens
+          message: expected a name of at most 63 lower-case letters, digits and inner hyphens
+          fieldPath: .metadata.name
+          reason: FieldValueForbidden

@@ -35,6 +35,11 @@ _NEW_NAMES: Final = {
 }
 
 
+def former_names(valid_keys: Collection[str]) -> dict[str, str]:
+    """Return the names that any of the valid fields once had, each mapped to the new name."""
+    return {old: new for old, new in _NEW_NAMES.items() if new in valid_keys and old not in valid_keys}
+
+
 def replacement_of(key: str, valid_keys: Collection[str]) -> str | None:
     """Return the new name of an unknown field, or None unless one of the valid fields once had that name."""
     new_name = _NEW_NAMES.get(key)

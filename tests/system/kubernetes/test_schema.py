@@ -109,3 +109,4 @@ def test_the_name_is_one_that_a_cluster_takes(operator: OperatorDriver) -> None:
     for name in ("a.b", "a" * 64):
         assert "lower-case letters" in _model_error(spec, name)
         assert "lower-case letters" in _server_error(operator, spec, name)
+        assert "<nil>" not in _server_error(operator, spec, name)

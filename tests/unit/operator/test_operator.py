@@ -11,11 +11,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.api.task_views import find_task
 from raftchaos.client import Client
 from raftchaos.errors import Conflict, HostEnvironmentError, NoQuorum, Refused
 from raftchaos.model.api.schedules import FiringView, FreezeView, ScheduleView
 from raftchaos.model.api.tasks import Tasks
-from raftchaos.model.state.statuses import ConcurrencyPolicy
+from raftchaos.model.state.statuses import ConcurrencyPolicy, Verdict
 from raftchaos.network.kubernetes import Json
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.controller import ExperimentController
@@ -26,6 +27,8 @@ from raftchaos.operator.policy import OperatorPolicy
 from raftchaos.operator.reconcile import FINALIZER, TASK_ANNOTATION, ExperimentResource
 from raftchaos.operator.schedules import ScheduleReconciler
 from raftchaos.system.clock import Clock, SystemClock
+from tests.support.core.state_machine_driver import StateMachineDriver, orchestration
+from tests.support.core_tasks import pod_step
 from tests.support.waiting import until
 
 UID = "0d3b0f3a-6b0e-4f5e-9f5e-3a8d3f1c2b4a"
@@ -200,3 +203,21 @@ async def test_https_is_verified_however_it_is_spelled(tmp_path: Path) -> None:
     with pytest.raises(HostEnvironmentError, match="cannot be used"):
         async with ApiServerClient("HTTPS://kubernetes:6443", tmp_path):
             pass
+
+
+@pytest.mark.parametrize(("verdict", "is_warning"), [(Verdict.FAILED, True), (Verdict.PASSED, False)])
+async def test_a_failed_verdict_is_a_warning_although_the_task_has_completed(
+    monkeypatch: pytest.MonkeyPatch, verdict: Verdict, is_warning: bool
+) -> None:
+    driver = StateMachineDriver(1)
+    driver.accept("t", orchestration("parallel", pod_step("a", "n1")))
+    driver.finish("t")
+    task = replace(find_task(driver.state, "t", driver.now_ms), verdict=verdict)
+    stub_client(monkeypatch, status=None, tasks=Tasks((), ""), task=task)
+    metadata = {**METADATA, "annotations": {TASK_ANNOTATION: f"slow-web-{UID}"}}
+    status = {"phase": "Running", "taskId": f"slow-web-{UID}"}
+    server = FakeApiServer({"metadata": metadata, "spec": {"steps": []}, "status": status})
+    async with running_operator(server, FrozenClock()):
+        await until(lambda: server.events, 60.0)
+    assert [(reason, warning) for reason, _, warning in server.events] == [("Completed", is_warning)]
+    assert server.resource["status"]["affectedPods"] == ["shop/web-n1"]
