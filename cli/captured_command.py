@@ -53,9 +53,10 @@ async def run_compose_service(
     from raftchaos.cli.runner import cancel_on_signal
     from raftchaos.compose.project import Project
     from raftchaos.compose.session import ComposeCapture
+    from raftchaos.compose.volumes import VolumePolicy
 
     async def run() -> int:
-        capture = ComposeCapture(client, await Project.load(options), hosts, ca_files, _print_event)
+        capture = ComposeCapture(client, await Project.load(options), hosts, ca_files, _print_event, VolumePolicy.KEEP)
         async with capture.running(checks_health=True):
             note(f"Starting {options.service}. Each dependency gets a proxy at its first connection. Ctrl-C ends this.")
             return await capture.serve()

@@ -11,7 +11,7 @@ On this machine:
 - `docker` runs the client, `project` reads and checks the user's project, and `replacement` defines our containers.
 - `sidecar_client` starts the sidecar and renews its lease. `router` chooses the proxy for each connection.
 - `trust` makes the copy trust the proxies for HTTPS, and `placeholders` keeps the service's addresses.
-- `watchdog` keeps the undo record, and carries it out.
+- `watchdog` keeps the undo record, and carries it out. `volumes` decides which volumes it may remove.
 
 In the sidecar, which has only the standard library:
 

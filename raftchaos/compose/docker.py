@@ -53,6 +53,11 @@ class State(_Inspected):
     started_at: str
     health: Health | None = None
 
+    @property
+    def has_ever_started(self) -> bool:
+        """Whether the container runs or has run. Otherwise the engine reports the year 1 as its start."""
+        return not self.started_at.startswith("0001-")
+
 
 class Config(_Inspected):
     labels: dict[str, str] | None = None
@@ -199,6 +204,10 @@ class Docker:
         options = ("--all", "--no-trunc") if kind == "container" else ()
         filters = (f"--filter=label={label}" for label in labels)
         return (await self.run(kind, "ls", "--quiet", *options, *filters)).decode().split()
+
+    async def unused_volumes(self) -> list[str]:
+        """Return the names of the volumes that no container has, whether it is running or not."""
+        return (await self.run("volume", "ls", "--quiet", "--filter=dangling=true")).decode().split()
 
     async def containers(self, *labels: str) -> list[Container]:
         """Return the containers that have these labels, in the order of their names."""

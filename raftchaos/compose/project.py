@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from subprocess import STDOUT
+from subprocess import PIPE, STDOUT
 from typing import Any, Final
 
 from raftchaos.compose.docker import SLOW_COMMAND_SECONDS, Config, Container, Docker, DockerFailed, Mount
@@ -288,13 +288,13 @@ class Project:
                 "or apply the files with `docker compose up --detach --force-recreate`",
             )
 
-    async def up(self, services: Collection[str], *options: str) -> None:
+    async def up(self, services: Collection[str], *options: str, stderr: int = PIPE) -> None:
         """Create or start services. Existing containers keep their settings and their number."""
         counts = Counter(container.service for container in await self.containers())
         scales = [f"--scale={name}={counts[name]}" for name in services if counts[name]]
         if services:
             command = ("compose", *self.options.arguments, "up", *_KEEP_CONTAINERS, *scales, *options, *services)
-            await self.engine.docker.run(*command, timeout=SLOW_COMMAND_SECONDS)
+            await self.engine.docker.run(*command, timeout=SLOW_COMMAND_SECONDS, stderr=stderr)
 
     async def wait_for_dependencies(self, started: Collection[str]) -> None:
         """Wait until the started services meet the `depends_on` of all others. Raises as `wait_for_condition`."""

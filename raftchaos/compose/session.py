@@ -29,6 +29,7 @@ from raftchaos.compose.replacement import Additions, Replacement
 from raftchaos.compose.router import Router
 from raftchaos.compose.sidecar_client import SidecarClient, check_sidecar, sidecar_command, sidecar_image
 from raftchaos.compose.supervision import Supervision
+from raftchaos.compose.volumes import VolumePolicy
 from raftchaos.compose.watchdog import Watchdog
 from raftchaos.errors import UsageError
 from raftchaos.model.untouched import UntouchedDestination
@@ -53,6 +54,7 @@ class ComposeCapture:
         hosts: The destinations outside the project that get faults, as for `Capture`.
         ca_files: The CA bundles on this machine that the service uses for them.
         on_event: Receives each new dependency, each new untouched destination, and each step that may take long.
+        volume_policy: What becomes of the volumes that are created to start the project.
 
     Raises:
         UsageError: One of the hosts is invalid, or the peer is on another machine.
@@ -67,6 +69,7 @@ class ComposeCapture:
         hosts: Sequence[str],
         ca_files: Sequence[Path],
         on_event: Callable[[CaptureEvent | ComposeStep], None],
+        volume_policy: VolumePolicy,
     ) -> None:
         if any(host.startswith(UNIX_PREFIX) for host in hosts):
             raise UsageError("a Unix socket in a container cannot get faults", hint="let the service connect over TCP")
@@ -82,7 +85,7 @@ class ComposeCapture:
         self._docker = project.engine.docker
         self._ca_files = ca_files
         self._on_event = on_event
-        self._watchdog = Watchdog(project)
+        self._watchdog = Watchdog(project, volume_policy)
         self._sidecar = SidecarClient(project.engine, self.supervision)
         patterns = list(map(HostPattern.parse, hosts))
         self.router = Router(project, self._sidecar, self.proxies, patterns, on_event)
@@ -277,8 +280,7 @@ async def _take_project(
     if originals := await running_originals(project):
         return originals
     await project.check_networks()
-    async with watchdog.recording_creation():
-        await project.up(project.services, "--no-start", "--no-build", "--pull=missing")
+    await watchdog.create_project()
     containers = [container for container in await project.containers() if container.service in project.services]
     watchdog.record.started = [container.id for container in containers if not container.state.running]
     watchdog.save()
@@ -289,7 +291,7 @@ async def _take_project(
 async def project_running(options: ComposeOptions) -> AsyncIterator[None]:
     """Run a project without capture during a block, unless its service is already running."""
     project = await Project.load(options)
-    watchdog = Watchdog(project)
+    watchdog = Watchdog(project, VolumePolicy.REMOVE)
     await check_sidecar(project.engine.docker)
     async with watchdog.guarding(has_lease=False):
         if not await _take_project(project, watchdog, lambda _: None):

@@ -28,6 +28,7 @@ from raftchaos.compose.docker import SLOW_COMMAND_SECONDS, Container, Docker, Do
 from raftchaos.compose.project import NOT_ONE_OFF, Project
 from raftchaos.compose.sidecar import LEASE_SECONDS
 from raftchaos.compose.sidecar_client import sidecar_image
+from raftchaos.compose.volumes import VolumeCleanup, VolumePolicy, created_volumes, describe_cleanup, plan_cleanup
 from raftchaos.config import state_home
 from raftchaos.errors import Conflict, HostEnvironmentError, RaftchaosError
 from raftchaos.network.container_engine import COMPOSE_PROJECT_LABEL, COMPOSE_SERVICE_LABEL, REPLACED_PROJECT_LABEL
@@ -35,13 +36,15 @@ from raftchaos.subprocesses import spawn
 from raftchaos.system.files import open_lock, write_atomically
 
 _RECORD_NAME: Final = "undo.json"
+_CREATION_LOG_NAME: Final = "creation.log"
+"""What Compose has printed while it created the project. It is a file, so that it outlasts a killed capture."""
 _START_SECONDS: Final = 60.0
 _EXIT_POLL_SECONDS: Final = 0.05
 _ATTEMPTS: Final = 3
 """The engine may still be carrying out the last command of a client that was killed."""
 _RETRY_SECONDS: Final = 1.0
-_REMOVE_CONTAINERS: Final = ["rm", "--force", "--volumes"]
-"""`--volumes` removes only the anonymous volumes that the engine has created for the container itself."""
+_STDERR: Final = 2
+_REMOVE_CONTAINERS: Final = ["rm", "--force"]
 
 Inventory = dict[str, list[str]]
 """The IDs of containers, networks and volumes, by these kinds."""
@@ -54,6 +57,9 @@ class UndoRecord(msgspec.Struct):
     project_label: str
     replacement: str
     """The name of the project that has the sidecar and the copy."""
+    volume_policy: VolumePolicy = VolumePolicy.KEEP
+    services: list[str] = []
+    """The services whose containers the capture may create."""
     before_creation: Inventory | None = None
     """What the project had before, for as long as Compose is creating the rest."""
     created: Inventory = {}
@@ -65,13 +71,19 @@ class UndoRecord(msgspec.Struct):
 class Watchdog:
     """The undo record of a project, and the process that carries it out."""
 
-    def __init__(self, project: Project) -> None:
+    def __init__(self, project: Project, volume_policy: VolumePolicy) -> None:
         self._project = project
         self._docker = project.engine.docker
         digest = hashlib.sha256(f"{project.engine.address} {project.name}".encode()).hexdigest()
         self.folder = state_home() / "raftchaos-compose" / digest[:16]
         """A folder that only this user can enter. It is removed with the record."""
-        self.record = UndoRecord(project.engine.address, project.label, f"raftchaos-{secrets.token_hex(4)}")
+        self.record = UndoRecord(
+            engine=project.engine.address,
+            project_label=project.label,
+            replacement=f"raftchaos-{secrets.token_hex(4)}",
+            volume_policy=volume_policy,
+            services=list(project.services),
+        )
 
     @contextlib.asynccontextmanager
     async def guarding(self, *, has_lease: bool = True) -> AsyncIterator[None]:
@@ -172,13 +184,18 @@ class Watchdog:
         except OSError as error:
             raise HostEnvironmentError(f"cannot write to {self.folder}: {error.strerror}") from None
 
-    @contextlib.asynccontextmanager
-    async def recording_creation(self) -> AsyncIterator[None]:
-        """Record the containers, networks and volumes that the project gains during a block."""
+    async def create_project(self) -> None:
+        """Create and record the containers, networks and volumes that are missing. Raises `DockerFailed`."""
         self.record.before_creation = await _inventory(self._docker, self.record)
         self.save()
-        yield
-        self.record.created = await _created(self._docker, self.record)
+        log_path = self.folder / _CREATION_LOG_NAME
+        try:
+            with log_path.open("wb") as log:
+                options = ("--no-start", "--no-build", "--pull=missing")
+                await self._project.up(self.record.services, *options, stderr=log.fileno())
+        except DockerFailed as error:
+            raise DockerFailed("compose", _creation_log(self.folder) or error.output, error.client_status) from None
+        self.record.created = await _created(self._docker, self.record, self.folder)
         self.record.before_creation = None
         self.save()
 
@@ -196,16 +213,34 @@ async def _inventory(docker: Docker, record: UndoRecord) -> Inventory:
     return {
         "container": await docker.labeled("container", record.project_label, NOT_ONE_OFF),
         "network": await docker.labeled("network", record.project_label),
-        "volume": await docker.labeled("volume", record.project_label),
+        "volume": await docker.labeled("volume"),  # Anonymous volumes do not have the project's label.
     }
 
 
-async def _created(docker: Docker, record: UndoRecord) -> Inventory:
+def _creation_log(folder: Path) -> str:
+    try:
+        return (folder / _CREATION_LOG_NAME).read_text(errors="replace")
+    except FileNotFoundError:  # Compose has not been started.
+        return ""
+
+
+async def _created(docker: Docker, record: UndoRecord, folder: Path) -> Inventory:
     """Return what the capture has added to the project, as far as it still exists."""
     current = await _inventory(docker, record)
-    if record.before_creation is not None:
-        return {kind: sorted(set(ids) - set(record.before_creation[kind])) for kind, ids in current.items()}
-    return {kind: sorted(set(ids) & set(record.created.get(kind, ()))) for kind, ids in current.items()}
+    if record.before_creation is None:
+        return {kind: sorted(set(ids) & set(record.created.get(kind, ()))) for kind, ids in current.items()}
+    new = {kind: sorted(set(ids) - set(record.before_creation[kind])) for kind, ids in current.items()}
+    # The user may have added something meanwhile. The capture has not started any container yet.
+    containers = [
+        container
+        for container in await docker.inspect(*new["container"])
+        if container.service in record.services and not container.state.has_ever_started
+    ]
+    return {
+        "container": [container.id for container in containers],
+        "network": new["network"],
+        "volume": created_volumes(new["volume"], containers, _creation_log(folder)),
+    }
 
 
 async def _apply(docker: Docker, command: list[str], ids: Collection[str]) -> None:
@@ -229,7 +264,7 @@ async def restore(folder: Path, *, is_late: bool = False) -> None:
         record = UndoRecord(record.engine, record.project_label, record.replacement, stopped=record.stopped)
     for remaining_attempts in reversed(range(_ATTEMPTS)):
         try:
-            await _undo(Docker(("--host", record.engine)), record, is_last_attempt=not remaining_attempts)
+            await _undo(Docker(("--host", record.engine)), record, folder, is_last_attempt=not remaining_attempts)
             break
         except DockerFailed as error:
             if not remaining_attempts:
@@ -242,36 +277,49 @@ async def restore(folder: Path, *, is_late: bool = False) -> None:
     shutil.rmtree(folder, ignore_errors=True)  # A container may have left files there that this user cannot remove.
 
 
-async def _undo(docker: Docker, record: UndoRecord, *, is_last_attempt: bool) -> None:
+async def _undo(docker: Docker, record: UndoRecord, folder: Path, *, is_last_attempt: bool) -> None:
     own_label = f"{COMPOSE_PROJECT_LABEL}={record.replacement}"
     replacements = await docker.containers(own_label, COMPOSE_SERVICE_LABEL)
     # A service with a grace period may need it to leave the user's volumes in order.
     await docker.stop([container for container in replacements if container.config.stop_timeout])
     try:
-        await _apply(docker, _REMOVE_CONTAINERS, [container.id for container in replacements])
+        # The original's anonymous volumes are mounted by name, so `--volumes` spares them.
+        options = ["--volumes"] if record.volume_policy is VolumePolicy.REMOVE else []
+        await _apply(docker, [*_REMOVE_CONTAINERS, *options], [container.id for container in replacements])
     except DockerFailed:  # Containers that have ended must not keep the originals down. They are tried again below.
         if any(container.state.running for container in await docker.containers(own_label, COMPOSE_SERVICE_LABEL)):
             raise
     will_retry = not is_last_attempt
     try:
-        await _undo_project_changes(docker, record)
+        await _undo_project_changes(docker, record, folder)
         will_retry = False
     finally:
         if not will_retry:  # Every attempt needs the lock and the placeholders.
             await _apply(docker, _REMOVE_CONTAINERS, await docker.labeled("container", own_label))
 
 
-async def _undo_project_changes(docker: Docker, record: UndoRecord) -> None:
+async def _undo_project_changes(docker: Docker, record: UndoRecord, folder: Path) -> None:
     existing = set(await docker.labeled("container", record.project_label))
     if record.is_stopping:  # The engine carries on with a stop whose client has died, and would ignore the start.
         await _apply(docker, ["stop"], existing.intersection(record.stopped))
     await _apply(docker, ["start"], [stopped for stopped in record.stopped if stopped in existing])
     await _apply(docker, ["stop"], existing.intersection(record.started))
     if record.created or record.before_creation is not None:
-        created = await _created(docker, record)
+        created = await _created(docker, record, folder)
+        record.created = created  # Another attempt could not tell the volumes of containers that are gone.
+        record.before_creation = None
         await _apply(docker, _REMOVE_CONTAINERS, created["container"])
+        cleanup = plan_cleanup(created["volume"], await docker.unused_volumes(), record.volume_policy)
+        await _apply(docker, ["volume", "rm"], cleanup.removed)
+        _report(cleanup)
         await _apply(docker, ["network", "rm"], created["network"])
-        await _apply(docker, ["volume", "rm"], created["volume"])
+
+
+def _report(cleanup: VolumeCleanup) -> None:
+    """Name the volumes on the standard error stream, which the watchdog still has after the capture was killed."""
+    with contextlib.suppress(OSError):  # A closed terminal must not stop the restoration.
+        for sentence in describe_cleanup(cleanup):
+            os.write(_STDERR, f"raftchaos: {sentence}\n".encode())
 
 
 def _main(folder: Path, lease_seconds: float | None) -> None:

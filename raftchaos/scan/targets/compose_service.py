@@ -21,6 +21,7 @@ from raftchaos.compose.options import ComposeStep
 from raftchaos.compose.project import Project
 from raftchaos.compose.replacement import DEFAULT_GRACE_SECONDS
 from raftchaos.compose.session import ComposeCapture
+from raftchaos.compose.volumes import VolumePolicy
 from raftchaos.compose.supervision import SidecarFailed
 from raftchaos.core.ports.scan import ScanSession
 from raftchaos.model.scan.trials import Trace, TrialFault
@@ -50,7 +51,7 @@ class ComposeService(LoggedProgram):
                 on_notice(event)
 
         super().__init__((), f"the service {project.options.service}")
-        self.capture = ComposeCapture(client, project, plan.hosts, plan.ca_files, on_event)
+        self.capture = ComposeCapture(client, project, plan.hosts, plan.ca_files, on_event, VolumePolicy.REMOVE)
         self._has_started = False
         self._project_variables: dict[str, str] = {}
 
