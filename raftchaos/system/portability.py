@@ -148,8 +148,13 @@ def private_socket_credentials(sock: socket.socket) -> PeerCredentials:
     POSIX has no call for this. The fallback relies on the file's mode, which admits only this user and root, and
     reports this user. It must therefore not be used for a socket that others can open.
     """
+    return peer_credentials(sock) if IS_LINUX else PeerCredentials(0, os.geteuid())
+
+
+def peer_credentials(sock: socket.socket) -> PeerCredentials:
+    """Return who is at the other end of a connection to any Unix socket. Raises OSError, as it does without Linux."""
     if not IS_LINUX:
-        return PeerCredentials(0, os.geteuid())
+        raise OSError("only Linux reports who is at the other end of a socket")
     pid, uid, _ = _UCRED.unpack(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED.size))
     return PeerCredentials(pid, uid)
 

@@ -21,6 +21,7 @@ import psutil
 
 from raftchaos.scan.evidence.stacks import Frame, Origin, Stack
 from raftchaos.subprocesses import spawn
+from raftchaos.system.portability import peer_credentials
 
 log = logging.getLogger(__name__)
 
@@ -33,6 +34,8 @@ _TIMEOUT_SECONDS: Final = 5.0
 _ATTACH_SOCKET: Final = "/tmp/.java_pid{}"
 _THREAD_DUMP_REQUEST: Final = b"1\0threaddump\0\0\0\0"
 """The version of the protocol, the operation, and its three empty arguments."""
+_MAX_DUMP_BYTES: Final = 16 * 1024 * 1024
+"""Enough for a thousand threads with 150 frames each. The threads after that are left out."""
 _MAX_JCMD_OUTPUT_BYTES: Final = 1_000
 _QUICK_START_OPTIONS: Final = ("-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC")
 _NO_ATTACH_OPTIONS: Final = ("-Xrs", "-XX:+ReduceSignalUsage", "-XX:+DisableAttachMechanism")
@@ -85,8 +88,24 @@ async def _thread_dump(process: psutil.Process) -> str:
             await _attach(program.with_name("jcmd"), process.pid)
             reader, writer = await asyncio.open_unix_connection(_ATTACH_SOCKET.format(process.pid))
         with contextlib.closing(writer):
+            _check_listener(writer, process)
             writer.write(_THREAD_DUMP_REQUEST)
-            return (await reader.read()).decode(errors="replace")
+            try:
+                dump = await reader.readexactly(_MAX_DUMP_BYTES)
+            except asyncio.IncompleteReadError as end:
+                dump = end.partial
+            return dump.decode(errors="replace")
+
+
+def _check_listener(connection: asyncio.StreamWriter, process: psutil.Process) -> None:
+    """Raise `PermissionError` unless the JVM's user is at the other end. Anybody can create a socket in /tmp.
+
+    The kernel reports who listens on this very connection, whereas the file could be replaced after a check.
+    """
+    listener_uid = peer_credentials(connection.get_extra_info("socket")).uid
+    jvm_uid = process.uids().effective
+    if listener_uid != jvm_uid:
+        raise PermissionError(f"its attach socket belongs to the user {listener_uid}, expected {jvm_uid}")
 
 
 async def _attach(jcmd: Path, pid: int) -> None:
