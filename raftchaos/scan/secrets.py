@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
@@ -14,20 +13,18 @@ from msgspec.structs import replace
 from raftchaos.core.ports.scan import ScanSession
 from raftchaos.model.http_requests import parse_json_body
 from raftchaos.model.scan.trials import Trace, TrialFault
-from raftchaos.scan.evidence.redaction import Redactor, secrets_in
+from raftchaos.scan.env_files import secrets_in_env_files
+from raftchaos.scan.evidence.redaction import Redactor, secrets_in, secrets_in_command
 from raftchaos.scan.plan import ScanPlan
 from raftchaos.scan.workloads.http.sources import DeclaredRequest
 
-_DOTENV_LINE: Final = re.compile(r"""(\w+) *= *["']?([^\s"']+)""")
 _MIN_VALUE_LENGTH: Final = 8
 """A shorter value of a request is usually a word such as `orders`. It counts only if it is named like a credential."""
 
 
 def known_secrets(plan: ScanPlan, requests: Iterable[DeclaredRequest]) -> list[str]:
     """Return the credentials in the environment, the command and the secret files, and the values of the requests."""
-    secrets = secrets_in(os.environ) + secrets_in({"command": " ".join(plan.command)})
-    if os.path.isfile(".env") and os.access(".env", os.R_OK):
-        secrets += secrets_in(dict(_DOTENV_LINE.findall(Path(".env").read_text(errors="replace"))))
+    secrets = secrets_in(os.environ) + secrets_in_command(plan.command) + secrets_in_env_files(Path(), plan.command)
     data: list[object] = [dict(plan.openapi_headers), dict(plan.operations.path_values)]
     if plan.application is not None:
         data.append(plan.application.spec.headers)

@@ -984,6 +984,27 @@ MUTANTS = (
         "return response",
     ),
     Mutant(
+        "a known secret is masked even if it is escaped",
+        "scan.evidence.escapes:find_all",
+        "layers strings",
+        "unit/scan/test_secrets.py",
+        "True",
+    ),
+    Mutant(
+        "only the JVM's user can supply its stacks",
+        "scan.targets.jvm_stacks:_check_listener",
+        "",
+        "unit/scan/test_jvm_stacks.py",
+        "return",
+    ),
+    Mutant(
+        "a volume that the user has created is never removed",
+        "compose.volumes:_is_reported",
+        "",
+        "unit/compose/test_volumes.py",
+        "return True",
+    ),
+    Mutant(
         "init writes no password into a document",
         "onboarding.credentials:Secrets.protect_data",
         "_EMBEDDED_PASSWORD",

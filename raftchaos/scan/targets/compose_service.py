@@ -21,12 +21,14 @@ from raftchaos.compose.options import ComposeStep
 from raftchaos.compose.project import Project
 from raftchaos.compose.replacement import DEFAULT_GRACE_SECONDS
 from raftchaos.compose.session import ComposeCapture
-from raftchaos.compose.volumes import VolumePolicy
 from raftchaos.compose.supervision import SidecarFailed
+from raftchaos.compose.volumes import VolumePolicy
 from raftchaos.core.ports.scan import ScanSession
 from raftchaos.model.scan.trials import Trace, TrialFault
+from raftchaos.network.container_engine import COMPOSE_PROJECT_LABEL
 from raftchaos.scan.cases import Gap, ScanStopped
-from raftchaos.scan.evidence.redaction import secrets_in
+from raftchaos.scan.env_files import secrets_in_env_files
+from raftchaos.scan.evidence.redaction import secrets_in, secrets_in_command
 from raftchaos.scan.plan import ScanNotice, ScanNotStarted, ScanPlan
 from raftchaos.scan.settings import ScanSettings
 from raftchaos.scan.targets.process import LoggedProgram, ScannedCommand
@@ -83,15 +85,19 @@ class ComposeService(LoggedProgram):
         return settings
 
     def secrets(self) -> list[str]:
-        """Return the credentials in the variables and the command, and the project's `secrets`."""
-        values = self.capture.copy.settings.config.environment | {"command": " ".join(self.arguments)}
-        texts = secrets_in(values) + secrets_in(self._project_variables)
+        """Return the credentials in the command, the env files and the variables of all services, and the `secrets`."""
+        copy = self.capture.copy.settings
+        texts = secrets_in(copy.config.environment) + secrets_in(self._project_variables)
+        texts += secrets_in_command(self.arguments)
+        texts += secrets_in_env_files(Path(copy.label(f"{COMPOSE_PROJECT_LABEL}.working_dir")))
+        for definition in self.capture.project.services.values():  # Compose has merged `env_file` into these.
+            texts += secrets_in({name: value for name, value in definition.get("environment", {}).items() if value})
         for secret in self.capture.project.model.get("secrets", {}).values():
             file = Path(secret.get("file", ""))
             if os.path.isfile(file) and os.access(file, os.R_OK):
                 texts.append(file.read_text(errors="replace"))
             texts.append(self._project_variables.get(secret.get("environment", ""), ""))
-        return [line.strip() for text in texts for line in text.splitlines() if line.strip()]
+        return texts
 
     @contextlib.contextmanager
     def _stopping_scan_on_failure(self) -> Iterator[None]:

@@ -17,7 +17,8 @@ import psutil
 from raftchaos.capture.process import ProcessOptions, SupervisedProcess, start_process
 from raftchaos.capture.unavailable import CaptureUnavailable
 from raftchaos.client import Client
-from raftchaos.scan.evidence.redaction import Redactor, secrets_in
+from raftchaos.scan.env_files import secrets_in_env_files
+from raftchaos.scan.evidence.redaction import Redactor, secrets_in, secrets_in_command
 from raftchaos.scan.plan import CaptureSkipped, ScanNotice, ScanPlan
 from raftchaos.scan.targets.process_tree import command_lines, is_alive, main_processes
 from raftchaos.scan.workloads.http import readiness
@@ -74,7 +75,9 @@ class LoggedProgram(ABC):
         self.arguments = tuple(arguments)
         self.subject = subject
         """The words by which messages refer to it."""
-        self.redactor = Redactor(secrets_in({**os.environ, "command": " ".join(arguments)}))
+        self.redactor = Redactor(
+            secrets_in(os.environ) + secrets_in_command(arguments) + secrets_in_env_files(Path(), arguments)
+        )
         """Masks the output that errors quote, since those end up in the logs of CI."""
         self._read_offset = 0
         self._keeps_log = False
