@@ -175,7 +175,7 @@ def measure(end: str, count: int) -> dict[str, float]:
             node = Node(cluster, first, toxiproxy)
             node.inject(count)
             ends: dict[str, Callable[[], object]] = {
-                "halt": lambda: first.post("/api/v1/halt", {"reason": "benchmark"}, 30),
+                "halt": lambda: first.post("/api/v1/halt", {"reason": "benchmark", "confirm": False}, 30),
                 "main": first.kill,
                 "all": lambda: _kill_all(node),
                 "majority": lambda: _kill_the_majority(cluster, node),

@@ -146,7 +146,7 @@ def _unknown_command_hint(word: str) -> Hint:
     cls=LazyGroup,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
     epilog="Exit codes: 0 passed or observed, 1 failed, 2 usage or an invalid file, 3 no cluster or no quorum, 4 no "
-    "verdict, 5 refused, 6 something could not be reverted.",
+    "verdict, 5 refused, 6 a revert failed or is unconfirmed.",
 )
 @click.version_option(VERSION, "-V", "--version", prog_name="raftchaos", message="%(prog)s %(version)s")
 def cli() -> None:

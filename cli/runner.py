@@ -21,8 +21,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 from raftchaos.cli.files import check_report, scenarios_of, write_reports
 from raftchaos.cli.views.output import colorize, escape, print_note, quoted_command, table
 from raftchaos.errors import ErrorSpec, RaftchaosError, RevertFailed, Unreachable, UsageError
+from raftchaos.hints import RunCommand
 from raftchaos.model.explanations import explain_verdict
-from raftchaos.model.state.statuses import InterruptReason
 
 if TYPE_CHECKING:
     from raftchaos.cli.views.output import TableContent
@@ -35,8 +35,10 @@ if TYPE_CHECKING:
     TaskSubmission = Coroutine[Any, Any, list[TaskView]]
 
 T = TypeVar("T")
-_CANCEL_TIMEOUT_SECONDS: Final = 60.0
-"""The time to wait for a cancelled task to end. Reverting its faults has separate timeouts and is much faster."""
+_END_TIMEOUT_SECONDS: Final = 60.0
+"""The time to wait for a cancelled task to end after its faults are reverted. Its end hooks may still have to run."""
+_UNCONFIRMED_END_SECONDS: Final = 2.0
+"""The same after an incomplete confirmation. It suffices if a node is lost; a failing revert would take a minute."""
 _CLEANUP_GRACE_SECONDS: Final = 2.0
 """How long cleanup may continue after a second Ctrl-C. This is enough to finish a submission and cancel its task."""
 _SIGNAL_EXIT_BASE: Final = 128
@@ -135,7 +137,7 @@ async def owned_tasks(client: Client, submission: TaskSubmission, task_ids: list
 
     The caller removes each task from the yielded list once the task has ended. If asyncio cancels the caller during the
     submission or inside the `async with` block, the tasks still in the list are cancelled on the cluster. The
-    `CancelledError` propagates only after their faults have been reverted.
+    `CancelledError` propagates only after their faults have been reverted; otherwise `RevertFailed` replaces it.
     """
     current_asyncio_task = asyncio.current_task()
     assert current_asyncio_task is not None
@@ -150,10 +152,10 @@ async def owned_tasks(client: Client, submission: TaskSubmission, task_ids: list
         if not task_ids:
             views += await _finish_submission(submission_future)
             task_ids += [view.id for view in views]
-        if not await cancel_tasks(
-            client, [view.id for view in views], success_suffix=f"; to run it again: {quoted_command()}"
-        ):
-            raise SystemExit(RevertFailed.spec.exit_code) from None
+        rerun_hint = f"; to run it again: {quoted_command()}"
+        await cancel_tasks(
+            client, [view.id for view in views], "the command was interrupted", success_suffix=rerun_hint
+        )
         raise
 
 
@@ -164,7 +166,7 @@ async def submit_and_wait(
 
     The tasks do not outlive the wait. They are cancelled if one of them exceeds `timeout` seconds, if this coroutine is
     cancelled, or if the progress can no longer be written. The exception propagates only after their faults have been
-    reverted.
+    reverted; otherwise `RevertFailed` replaces it.
     """
     from raftchaos.cli.views.progress import task_display
 
@@ -177,9 +179,10 @@ async def submit_and_wait(
                 del pending[0]
     except TimeoutError:
         overdue_id = task_ids[len(finished)]
-        await cancel_tasks(client, task_ids[len(finished) :])
+        cause = f"the task {overdue_id} had not ended after {timeout:g} s"
+        await cancel_tasks(client, task_ids[len(finished) :], cause)
         raise WaitTimeoutError(
-            f"the task {overdue_id} had not ended after {timeout:g} s, and was cancelled",
+            f"{cause}, and was cancelled",
             hint="give it more time with --timeout, or let it continue with --keep-running",
             details={"task": overdue_id},
         ) from None
@@ -190,7 +193,7 @@ async def submit_and_wait(
             error.message, hint=_still_running_hint(task_ids[len(finished)], task_ids[len(finished) + 1 :])
         ) from error
     except OSError:  # The progress can no longer be written.
-        await cancel_tasks(client, task_ids[len(finished) :])
+        await cancel_tasks(client, task_ids[len(finished) :], "the output was closed")
         raise
     return finished
 
@@ -199,6 +202,8 @@ async def _finish_submission(submission: Awaitable[list[TaskView]]) -> list[Task
     """Wait for a submission that is in flight, because it may still start tasks, and return those tasks."""
     try:
         return await submission
+    except RevertFailed:
+        raise
     except RaftchaosError:
         return []
     except asyncio.CancelledError:
@@ -208,45 +213,53 @@ async def _finish_submission(submission: Awaitable[list[TaskView]]) -> list[Task
         raise
 
 
-async def cancel_tasks(client: Client, tasks: Sequence[str], *, success_suffix: str = "") -> bool:
-    """Cancel tasks and wait until they have ended.
+async def cancel_tasks(client: Client, tasks: Sequence[str], cause: str, *, success_suffix: str = "") -> None:
+    """Cancel tasks, have the nodes confirm that their faults are reverted, and wait until the tasks have ended.
 
-    If that fails or is interrupted, print which tasks are still running. On success, print "all faults are reverted",
-    followed by `success_suffix`.
+    If all nodes confirm, print "all faults are reverted", followed by `success_suffix`. If the wait is interrupted,
+    print which tasks are still running.
 
-    Returns:
-        False if a node failed during a task, in which case its faults may still be active. True otherwise.
+    Args:
+        cause: Why the tasks are cancelled, as the first clause of the error.
+
+    Raises:
+        RevertFailed: A node has not confirmed its reverts, or the tasks could not be cancelled.
     """
+    from raftchaos.model.revert_confirmation import combine_tasks
+    from raftchaos.model.revert_text import unconfirmed_error
+
     if not tasks:
-        return True
+        return
     pending = list(tasks)
-    lost_nodes = set[str]()
     try:
         print_note(
             f"cancelling {', '.join(tasks)} and reverting all faults (press Ctrl-C again to exit within "
             f"{_CLEANUP_GRACE_SECONDS:g} s)"
         )
-        for task in tasks:
-            await client.cancel(task, reason="the command that started it has ended")
-        for task in tasks:
-            view = await client.wait(task, timeout=_CANCEL_TIMEOUT_SECONDS)
-            pending.remove(task)
-            lost_nodes |= {
-                node
-                for node, node_outcome in (view.nodes or {}).items()
-                if node_outcome.reason == InterruptReason.NODE_FAILED
-            }
-        if lost_nodes:
-            print_note(f"lost: {', '.join(sorted(lost_nodes))}. Faults may be active there until the peer restarts.")
-            print_note("run `raftchaos fault revert --all` there to revert them now; all other faults are reverted")
-        else:
+        try:
+            for task in tasks:
+                await client.cancel(task, reason="the command that started it has ended")
+            confirmation = combine_tasks(await asyncio.gather(*map(client.confirm_reverts, tasks)))
+        except RaftchaosError as error:
+            raise RevertFailed(
+                f"{cause}, and no revert is confirmed: {error.message}",
+                hint=RunCommand("to stop all faults, even without a quorum", "raftchaos halt"),
+                details={"tasks": list(tasks)},
+            ) from error
+        if confirmation.reverted:
             print_note(f"all faults are reverted{success_suffix}")
-    except (RaftchaosError, TimeoutError) as error:
-        print_note(f"error: {error}")
+        # A report needs the end of its task. If that does not come, the note below says so.
+        with contextlib.suppress(RaftchaosError, TimeoutError):
+            async with asyncio.timeout(_END_TIMEOUT_SECONDS if confirmation.reverted else _UNCONFIRMED_END_SECONDS):
+                for task in tasks:
+                    await client.wait(task)
+                    pending.remove(task)
+        if not confirmation.reverted:
+            pending.clear()  # The error says why they have not ended, and cancelling again would not help.
+            raise unconfirmed_error(cause, confirmation)
     finally:
         if pending:
             print_note(f"{pending[0]} had not ended yet; {_still_running_hint(pending[0], pending[1:])}")
-    return not lost_nodes
 
 
 class WaitOptions(NamedTuple):
@@ -379,7 +392,7 @@ async def submit_experiments(
         except RaftchaosError as error:
             submitted_ids = [view.id for view in views]
             if submitted_ids and cancel_on_error:
-                await cancel_tasks(client, submitted_ids)
+                await cancel_tasks(client, submitted_ids, f"{experiment.name} was not accepted ({error.message})")
             elif submitted_ids:
                 error.message += f" (already submitted: {', '.join(submitted_ids)})"
             raise

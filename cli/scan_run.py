@@ -14,6 +14,7 @@ from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import duration_seconds
 from raftchaos.cli.views.output import print_note
 from raftchaos.compose.options import ComposeStep
+from raftchaos.errors import RaftchaosError, RevertFailed
 
 if TYPE_CHECKING:
     from raftchaos.scan.plan import ScanNotice, ScanPlan
@@ -77,12 +78,34 @@ def run_scan(
             # Many users press Ctrl-C twice, which must not cut the findings short.
             previous_handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
             try:
-                print_note("interrupted; the scan's faults are reverted")
+                print_note("interrupted")
                 if scan.result is not None:
                     show_partial_result(scan, scan.result)
+                if scan.task_id:
+                    _confirm_reverts(scan.task_id, addresses)
             finally:
                 signal.signal(signal.SIGINT, previous_handler)
             raise
+
+
+def _confirm_reverts(task: str, peers: str) -> None:
+    """Say whether the node of an interrupted scan confirms its reverts, and exit with 6 if it does not.
+
+    An error would add a second document to the JSON of the partial result.
+    """
+    from raftchaos.model.revert_text import advise, describe_unconfirmed
+
+    try:
+        confirmation = call_peer(peers, lambda client: client.confirm_reverts(task), allow_fallback=False)
+    except RaftchaosError as error:
+        problems = [error.message, "To revert them without the peer, run `raftchaos fault revert --all`."]
+    else:
+        if confirmation.reverted:
+            print_note("the scan's faults are reverted")
+            return
+        problems = [*describe_unconfirmed(confirmation), *advise(confirmation)]
+    print_note("\n  ".join(["error: it is not confirmed that the scan's faults are reverted:", *problems]))
+    raise SystemExit(RevertFailed.spec.exit_code)
 
 
 def print_scan_notes(scan: Scan) -> None:

@@ -36,7 +36,7 @@ from raftchaos.network.address import (
     parse_service,
 )
 from raftchaos.system import portability
-from raftchaos.system.files import absolute_path, read_text
+from raftchaos.system.files import absolute_path, read_text, state_home
 
 if TYPE_CHECKING:
     from raftchaos.model.notifiers import NotifierSettings
@@ -296,11 +296,6 @@ def default_name() -> str:
 def sanitize_name(text: str) -> str:
     """Turn arbitrary text into a valid peer name, or into an empty string if it has no ASCII letters or digits."""
     return re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")[: limits.MAX_NAME_LENGTH].strip("-")
-
-
-def state_home() -> Path:
-    """Return the user's XDG state directory. Raises `HostEnvironmentError` if the user has no home directory."""
-    return absolute_path(os.environ.get("XDG_STATE_HOME") or "~/.local/state")
 
 
 def default_data_dir(name: str, project_config: Path | None = None) -> Path:

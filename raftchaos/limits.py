@@ -37,6 +37,8 @@ MAX_RUN_OVERRUN: Final = 20.0
 """A node gets no more leases once one of its runs exceeds its duration by this time."""
 OFFER_TIMEOUT: Final = 8.0
 """The time for which the leader offers a planned run. The run is skipped if no node asks to start it by then."""
+REVERT_CONFIRMATION_TIMEOUT: Final = 5
+"""The time for all nodes to confirm their reverts. A halt has taken effect everywhere by then (guarantee G6)."""
 REVERT_FAILURE_TIMEOUT: Final = 60.0
 """A run becomes `revertFailed` if its revert keeps failing for this long."""
 REAPER_LOCK_TIMEOUT: Final = 0.3

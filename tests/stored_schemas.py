@@ -37,6 +37,7 @@ from raftchaos.core.fsm.task_summary import FinishedTask
 from raftchaos.core.ports.proxy_spec import AnnouncedServers
 from raftchaos.faults.journal import plan
 from raftchaos.faults.journal import records as journal_records
+from raftchaos.identity.address_book import AddressBook
 from raftchaos.model import probes
 from raftchaos.model.api.access import AuditLine
 from raftchaos.model.faults.catalog import FAULTS
@@ -238,6 +239,7 @@ def current_schemas() -> dict[str, Schema]:
         formats.RAFT_SNAPSHOT: describe("snapshot", Snapshot) | entry_payloads,
         formats.RAFT_VOTE: describe("slot", HardState),
         formats.HALTS: describe("halts", list[HaltRecord]),
+        formats.ADDRESS_BOOK: describe("book", AddressBook),
         formats.PROXIES: describe("proxies", list[ProxyConfig]),
         formats.CLUSTER_SERVERS: describe("servers", AnnouncedServers),
         formats.TASK_REPORT: describe("report", TaskRecord) | contains_snapshot,  # for the names of faults

@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from raftchaos.cli.completion import complete_fault_type, complete_node, complete_task, with_task_id
+from raftchaos.cli.completion import complete_fault_type, complete_node, complete_task
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options, duration_seconds, output_option, parse_value
+from raftchaos.cli.stop_task import stop_task
 from raftchaos.cli.task_reports import report_to_show
 from raftchaos.cli.views.dry_run import preview_parts
 from raftchaos.cli.views.output import escape, show, table, to_builtins
@@ -198,7 +199,7 @@ def inject(
     help="Data directory of the peer; optional if this machine has only one.",
 )
 @client_options
-def revert(id_: str | None, everything: bool, data_dir: Path | None, peers: str, output: str) -> None:
+def revert(id_: str | None, everything: bool, data_dir: Path | None, peers: str, output: str) -> int:
     """Revert the faults of the task or run ID: the task is cancelled on all its nodes.
 
     With --all, revert every fault that a peer on this machine left behind. This needs no cluster and no running peer,
@@ -213,15 +214,11 @@ def revert(id_: str | None, everything: bool, data_dir: Path | None, peers: str,
     """
     if everything and id_ is None:
         _revert_offline(data_dir, output)
-    elif id_ is not None and not everything:
-        task = id_.partition("/")[0]
-        view = call_peer(
-            peers,
-            lambda client: with_task_id(client, task, lambda task_id: client.cancel(task_id, reason="fault revert")),
-        )
-        show(output, view, f"{escape(view.id)} is {escape(view.status)}")
-    else:
+        return 0
+    if id_ is None or everything:
         raise UsageError("expected either an ID or --all", hint="give the ID of a task or run, or --all")
+    task = id_.partition("/")[0]
+    return stop_task(peers, output, task, lambda client, task_id: client.cancel(task_id, reason="fault revert"))
 
 
 def _revert_offline(data_dir: Path | None, output: str) -> None:

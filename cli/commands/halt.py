@@ -14,80 +14,148 @@ from raftchaos.cli import AUTO_PEER
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import client_options, is_peer_named
 from raftchaos.cli.views.output import escape, print_note, show
-from raftchaos.errors import RaftchaosError, Unreachable
+from raftchaos.cli.views.reverts import revert_exit_code, revert_parts
+from raftchaos.errors import RaftchaosError, RevertFailed, Unreachable
 from raftchaos.hints import RunCommand
 
 if TYPE_CHECKING:
-    from raftchaos.identity.unix_socket import LocalPeer
+    from concurrent.futures import Future
+
+    from raftchaos.cli.other_members import AbsentPeer
     from raftchaos.model.api.cluster import HaltResponse
 
 
 @click.command("halt")
 @click.option("--reason", default="", help="The reason; shown to all users.")
 @client_options
-def command(reason: str, peers: str, output: str) -> None:
+def command(reason: str, peers: str, output: str) -> int:
     """Revert every fault at once and start nothing more, until `raftchaos resume`.
 
+    Waits up to five seconds for each node to confirm its reverts. If one does not, it is named, and the exit code is 6.
+
     Works without a quorum too: the contacted peer reverts its own faults and notifies all peers that it reaches. If the
-    network is split, name several peers with --peer.
+    network is split, name several peers with --peer. If the peer of this machine is down or frozen, the other members
+    that it knew are called.
 
     \b
     Example:
       raftchaos halt --reason "customers complain"
     """
+    from concurrent.futures import ThreadPoolExecutor
+
     from raftchaos.identity.unix_socket import local_peers
 
     running_peers = [] if is_peer_named(peers) else local_peers()
     addresses = [peer.address for peer in running_peers]
+    # The user has not chosen the addresses of scans, and may not know them. They are halted in parallel, so that no
+    # halt waits for the confirmation of another, and even if the choice of the user's peer is ambiguous.
+    scan_addresses = [peer.address for peer in running_peers if peer.is_temporary]
+    with ThreadPoolExecutor(max(len(scan_addresses), 1)) as pool:
+        scan_halts = {address: pool.submit(_halt_as_local_user, address, reason) for address in scan_addresses}
+        try:
+            response = _halt_cluster(peers, reason, scan_halts, has_local_peer=bool(running_peers))
+        finally:
+            scan_exit_codes = [_report_scan(address, halt) for address, halt in scan_halts.items()]
+    show(output, response, *_halt_parts(response))
+    if len(addresses) > 1:
+        print_note(f"note: you run peers at {', '.join(addresses)}; halt those of other clusters with --peer")
+    return max([revert_exit_code(response.reverts), *scan_exit_codes])
+
+
+def _halt_parts(response: HaltResponse) -> list[str]:
+    from raftchaos.model.explanations import format_names
+
+    reverts = response.reverts
+    parts = revert_parts("halted", reverts, "every fault is reverted")
+    if reverts is not None and reverts.confirmed_nodes:
+        parts.append(f"Confirmed by {escape(format_names(reverts.confirmed_nodes))}.")
+    halt_id = escape(response.id)
+    if response.committed:
+        return [*parts, f"{halt_id} is in the log, so nothing starts until `raftchaos resume`."]
+    return [
+        *parts,
+        f"[yellow]{halt_id} is not in the log yet, because no quorum has accepted it.[/] Until then, it binds only the "
+        f"peers that it reaches: {escape(format_names(response.notified_peers))}.",
+    ]
+
+
+def _halt_cluster(
+    peers: str, reason: str, scan_halts: dict[str, Future[HaltResponse]], *, has_local_peer: bool
+) -> HaltResponse:
+    """Halt the user's cluster. If its peer is that of a scan, take over that entry of `scan_halts`."""
+    from raftchaos.cli.contexts import local_address
+    from raftchaos.cli.other_members import call_peer_or_members
+
+    def halt_own_peer() -> HaltResponse:
+        if not has_local_peer:
+            return call_peer(peers, lambda client: client.halt(reason))
+        address = local_address()
+        _mention_other_logins(address)
+        return scan_halts.pop(address).result() if address in scan_halts else _halt_local_peer(address, reason)
+
     try:
-        response = (
-            _halt_peer_and_scans(running_peers, reason)
-            if addresses
-            else call_peer(peers, lambda client: client.halt(reason))
-        )
+        response, absent_peer = call_peer_or_members(peers, halt_own_peer, lambda client: client.halt(reason))
     except Unreachable as error:
         hint_text = f"{error.hint}; to revert the faults of a machine without its peer"
         error.hint = RunCommand(hint_text, "raftchaos fault revert --all")
         raise
-    notified_peers = ", ".join(response.notified_peers)
-    log_status = (
-        "the halt is in the log, so every peer obeys it"
-        if response.committed
-        else "[yellow]there is no quorum: the halt will be logged as soon as the quorum is back[/]"
-    )
-    headline = "halted: every fault is reverted, and nothing starts until `raftchaos resume`"
-    show(output, response, headline, f"{escape(response.id)} was sent to {escape(notified_peers)}; {log_status}")
-    if len(addresses) > 1:
-        print_note(f"note: you run peers at {', '.join(addresses)}; halt those of other clusters with --peer")
+    if absent_peer is None or absent_peer.is_running:
+        return response
+    return _with_undo_journal(response, absent_peer)
 
 
-def _halt_peer_and_scans(running_peers: list[LocalPeer], reason: str) -> HaltResponse:
-    """Halt the user's peer, and also those of all scans, whose addresses the user has not chosen and may not know."""
-    from raftchaos.cli.contexts import local_address
+def _with_undo_journal(response: HaltResponse, peer: AbsentPeer) -> HaltResponse:
+    """Add what the undo journal of this machine's peer says, since that peer is down and cannot confirm anything."""
+    from msgspec.structs import replace
 
-    address = None
+    from raftchaos.faults.journal.offline_revert import open_runs
+    from raftchaos.model.revert_confirmation import with_undo_journal
+
+    if response.reverts is None:
+        return response
     try:
-        address = local_address()
-        return _halt_local_peer(address, reason)
-    finally:  # The scans must stop even if the choice of the peer is ambiguous, or its halt fails.
-        for peer in running_peers:
-            if peer.is_temporary and peer.address != address:
-                try:
-                    _halt_as_local_user(peer.address, reason)
-                except RaftchaosError as error:
-                    print_note(f"warning: could not halt the scan at {peer.address}: {error.message}")
-                else:
-                    print_note(f"note: halted the scan at {peer.address}")
+        runs = open_runs(peer.data_dir)
+    except RaftchaosError as error:
+        print_note(f"warning: the faults of {peer.book.node} are unknown: {error.message}")
+        return response
+    print_note(f"note: for {peer.book.node}, the undo journal in {peer.data_dir} was checked instead")
+    return replace(response, reverts=with_undo_journal(response.reverts, peer.book.node, runs))
+
+
+def _report_scan(address: str, halt: Future[HaltResponse]) -> int:
+    """Print the outcome of halting a scan, and return its exit code."""
+    from raftchaos.model.revert_text import describe_unconfirmed
+
+    try:
+        reverts = halt.result().reverts
+    except RaftchaosError as error:
+        print_note(f"warning: could not halt the scan at {address}: {error.message}")
+        return RevertFailed.spec.exit_code
+    if exit_code := revert_exit_code(reverts):
+        problems = "its peer stopped responding" if reverts is None else "; ".join(describe_unconfirmed(reverts))
+        print_note(f"warning: the scan at {address} is halted, but not every revert is confirmed: {problems}")
+    else:
+        print_note(f"note: halted the scan at {address}")
+    return exit_code
+
+
+def _mention_other_logins(address: str) -> None:
+    from raftchaos.cli.contexts import read_contexts
+
+    try:
+        logins = read_contexts()
+    except RaftchaosError:  # `_halt_local_peer` reports this, and a scan's peer needs no login.
+        return
+    for login in logins.values():
+        if address not in login.peers:
+            print_note(f"note: halting your peer at {address}; for your login, add --peer {','.join(login.peers)}")
 
 
 def _halt_local_peer(address: str, reason: str) -> HaltResponse:
     """Halt the cluster of the user's running peer, even if a login or a token is unusable: its socket needs neither."""
-    from raftchaos.cli.contexts import credentials_for, read_contexts
+    from raftchaos.cli.contexts import credentials_for
 
     try:
-        for login in read_contexts().values():
-            if address not in login.peers:
-                print_note(f"note: halting your peer at {address}; for your login, add --peer {','.join(login.peers)}")
         _, credentials = credentials_for(AUTO_PEER)
         if credentials is not None:  # A login names the user in the log, and may reach further peers.
             return call_peer(AUTO_PEER, lambda client: client.halt(reason))

@@ -19,6 +19,7 @@ from raftchaos.cli.options import CommandGroup, client_options, output_option
 from raftchaos.cli.views.nodes import nodes_table
 from raftchaos.cli.views.output import escape, format_value, show, split_camel_case, table, to_builtins
 from raftchaos.errors import Refused
+from raftchaos.model.state.nodes import NodeStatus
 from raftchaos.system.files import absolute_path
 
 if TYPE_CHECKING:
@@ -170,7 +171,11 @@ def drain(name: str, wait: bool, peers: str, output: str) -> None:
         return node
 
     node = call_peer(peers, request)
-    suffix = ", and has no active runs" if wait else ""
+    suffix = ""
+    if wait:
+        # The cluster ends the runs of a failed node without hearing from it.
+        has_failed = node.status is NodeStatus.FAILED
+        suffix = ", but has failed, so its faults are unknown" if has_failed else ", and has no active runs"
     show(output, node, f"{escape(name)} accepts no new runs{suffix}")
 
 

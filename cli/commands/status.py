@@ -7,6 +7,7 @@ stop that keeps experiments from starting.
 from __future__ import annotations
 
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -42,6 +43,7 @@ def command(strong: bool, wait: bool, node: str | None, peers: str, output: str)
       raftchaos status --node node-2
       raftchaos status --wait
     """
+    from raftchaos.cli.other_members import call_peer_or_members
 
     async def request(client: Client) -> tuple[ClusterStatus, tuple[NodeView, ...]]:
         status = await client.status(strong=strong)
@@ -49,10 +51,12 @@ def command(strong: bool, wait: bool, node: str | None, peers: str, output: str)
             return status, status.with_reachability(await client.nodes())
         return _with_warnings_of(node, status), status.with_reachability([await client.node(node)])
 
+    call_own_peer = partial(call_peer, peers, request, warn_if_stale=False)
     deadline = time.monotonic() + (_STARTUP_TIMEOUT_SECONDS if wait else 0)
     while True:
         try:
-            status, nodes = call_peer(peers, request, warn_if_stale=False)
+            # With --wait, the peer of this machine is expected to be absent at first.
+            status, nodes = call_own_peer() if wait else call_peer_or_members(peers, call_own_peer, request)[0]
             if status.ready or time.monotonic() >= deadline:
                 break
         except Unreachable:

@@ -17,6 +17,7 @@ from raftchaos import limits
 from raftchaos.cli.completion import complete_task, with_task_id
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
+from raftchaos.cli.stop_task import stop_task
 from raftchaos.cli.task_reports import report_to_show
 from raftchaos.cli.views.output import emit, escape, show, to_builtins
 from raftchaos.cli.views.task import task_exit_code, task_parts, tasks_table
@@ -127,14 +128,16 @@ async def _stream_events(client: Client, timeout: float | None, task: str) -> Ta
 @TASK_ARGUMENT
 @click.option("--reason", default="", help="The reason; stored with the task.")
 @client_options
-def cancel(task: str, reason: str, peers: str, output: str) -> None:
+def cancel(task: str, reason: str, peers: str, output: str) -> int:
     """Revert the faults of the task TASK and end it.
+
+    The exit code is 6 if a node does not confirm its reverts within five seconds.
 
     \b
     Example:
       raftchaos task cancel checkout-resilience-1a2b3c4d --reason "wrong service"
     """
-    _change_task(peers, output, task, lambda client, task_id: client.cancel(task_id, reason=reason))
+    return stop_task(peers, output, task, lambda client, task_id: client.cancel(task_id, reason=reason))
 
 
 @command.command("rerun")
@@ -160,14 +163,16 @@ def rerun(task: str, seed: str, peers: str, output: str) -> None:
 @command.command("pause")
 @TASK_ARGUMENT
 @client_options
-def pause(task: str, peers: str, output: str) -> None:
+def pause(task: str, peers: str, output: str) -> int:
     """Pause the task TASK and revert its faults.
+
+    The exit code is 6 if a node does not confirm its reverts within five seconds.
 
     \b
     Example:
       raftchaos task pause checkout-resilience-1a2b3c4d
     """
-    _change_task(peers, output, task, lambda client, task_id: client.pause(task_id))
+    return stop_task(peers, output, task, lambda client, task_id: client.pause(task_id))
 
 
 @command.command("resume")

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.output import colorize, escape, format_age, table
 from raftchaos.model.explanations import explain_run_reason, explain_task, explain_verdict, format_names, status_label
+from raftchaos.model.revert_text import describe_lost_nodes
 from raftchaos.model.state.coverage import Coverage
 from raftchaos.model.state.runs import AFFECTED_COUNTER
 from raftchaos.model.state.statuses import (
@@ -48,7 +49,7 @@ NO_VERDICT_HINT = "add `steadyState` to the experiment to get a verdict"
 _ASSERTION_VERDICTS = {True: Verdict.PASSED, False: Verdict.FAILED, None: Verdict.INCONCLUSIVE}
 _WAITING_DESCRIPTIONS = {
     TaskStatus.PENDING: "checking that the service is healthy, and waiting to start",
-    TaskStatus.RECOVERING: "its faults are reverted; waiting for the service to recover",
+    TaskStatus.RECOVERING: "waiting for the service to recover",
 }
 _PHASE_LABELS = {"before": "before the faults", "faults": "during the faults", "after": "afterwards"}
 
@@ -60,7 +61,10 @@ def task_exit_code(view: TaskView) -> int:
 
 def current_activity(view: TaskRow) -> str:
     """Describe what an unfinished task is waiting for and, if the task is ending, the reason."""
-    return "; ".join(filter(None, (explain_task(view), _WAITING_DESCRIPTIONS.get(view.status))))
+    reverts = None
+    if view.status is TaskStatus.RECOVERING:
+        reverts = describe_lost_nodes(view.lost_nodes) if view.lost_nodes else "its faults are reverted"
+    return "; ".join(filter(None, (explain_task(view), reverts, _WAITING_DESCRIPTIONS.get(view.status))))
 
 
 def tasks_table(tasks: Sequence[TaskRow]) -> TableContent:

@@ -29,6 +29,7 @@ from raftchaos.core.planning.blast_radius import fault_keys
 from raftchaos.core.ports.components import Lease, RevertResult, RunExecutor
 from raftchaos.errors import ApiServerFailed, NotFound, RaftchaosError, Refused
 from raftchaos.model.api.faults import ActiveFault
+from raftchaos.model.api.reverts import UnrevertedFault
 from raftchaos.model.state.resolved import ResolvedStep
 from raftchaos.model.state.runs import AFFECTED_COUNTER, RunId, RunStatus
 from raftchaos.model.state.statuses import InterruptReason
@@ -95,6 +96,22 @@ class Agent:
             if local.may_be_active
             for fault, target in self._executor.injections(str(run))
         )
+
+    def unreverted_faults(self) -> list[UnrevertedFault]:
+        """Return every fault on this node that is not known to be reverted.
+
+        Besides the runs of this process, the undo journal lists the faults of the toxiproxy API, and those that were
+        left over when the peer restarted.
+        """
+        problems = {str(run): local.problem for run, local in self._runs.items() if local.may_be_active}
+        faults = []
+        for run in sorted(self._executor.unfinished_runs() | problems.keys()):
+            problem = problems.get(run, "")[: limits.MAX_REASON_LENGTH] or None
+            injections = self._executor.injections(run)
+            faults += [UnrevertedFault(run, fault, target, problem) for fault, target in injections]
+            if not injections:
+                faults.append(UnrevertedFault(run, problem=problem))
+        return faults
 
     def uses_target(self, target: str) -> bool:
         """Return whether a run on this node uses, or is about to use, a target such as `proxy:payments`."""

@@ -161,7 +161,7 @@ class CapabilityChecker:
         response = self._responses[request_id]
         was_sent = False
         while not response.done() and self._is_expected_to_respond(node):
-            was_sent = was_sent or self._send(node, message)
+            was_sent = was_sent or self._peer.bus.send_or_relay(node, message)
             await asyncio.wait([response], timeout=limits.CAPABILITY_POLL_INTERVAL)
 
     def _is_expected_to_respond(self, node: str, node_status: NodeStatus = NodeStatus.ACTIVE) -> bool:
@@ -191,16 +191,9 @@ class CapabilityChecker:
             )
         return StepCapability(actions=clip("; ".join(actions), limits.MAX_REASON_LENGTH))
 
-    def _send(self, node: str, message: CapabilityRequest | CapabilityResponse) -> bool:
-        """Send a message directly or else through the leader, and return whether it was sent."""
-        leader = self._peer.log.status().leader
-        if self._peer.bus.send(node, message):
-            return True
-        return leader not in (None, self._peer.name) and self._peer.bus.send(str(leader), message)
-
     def _on_request(self, sender: str, message: CapabilityRequest) -> None:
         if message.to != self._peer.name:
-            self._forward(message)
+            self._peer.bus.relay(message.to, message)
             return
         with contextlib.suppress(asyncio.QueueFull):  # The requester then times out.
             self._incoming.put_nowait(message)
@@ -218,19 +211,14 @@ class CapabilityChecker:
                 steps = unpack(message.steps, list[ResolvedStep])
             except ValueError:  # The request is corrupt or comes from another release.
                 continue
-            self._send(
+            self._peer.bus.send_or_relay(
                 message.requester, CapabilityResponse(message.id, message.requester, await self._dry_run_steps(steps))
             )
 
     def _on_response(self, sender: str, message: CapabilityResponse) -> None:
         if message.to != self._peer.name:
-            self._forward(message)
+            self._peer.bus.relay(message.to, message)
             return
         future = self._responses.get(message.id)
         if future is not None and not future.done():
             future.set_result(message.capabilities)
-
-    def _forward(self, message: CapabilityRequest | CapabilityResponse) -> None:
-        """Relay a message between two other peers. Only the leader does so, which prevents forwarding loops."""
-        if self._peer.log.status().role == "leader":
-            self._peer.bus.send(message.to, message)

@@ -34,6 +34,18 @@ class MessageBus:
         """Send a message to a peer without guaranteeing delivery. Return False if it cannot be sent now."""
         return self._log.send(peer, msgspec.to_builtins(message, builtin_types=(bytes,)))
 
+    def send_or_relay(self, peer: str, message: PeerMessage) -> bool:
+        """Send a message directly or else through the leader, whose handler of the message must call `relay`."""
+        status = self._log.status()
+        if self.send(peer, message):
+            return True
+        return status.leader is not None and status.leader != status.name and self.send(status.leader, message)
+
+    def relay(self, peer: str, message: PeerMessage) -> None:
+        """Pass on a message between two other peers. Only the leader does so, which prevents forwarding loops."""
+        if self._log.status().role == "leader":
+            self.send(peer, message)
+
     def _on_message(self, sender: str, message: dict[str, Any]) -> None:
         registration = self._handlers.get(str(message.get("type")))
         if registration is None:

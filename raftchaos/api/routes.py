@@ -37,6 +37,7 @@ from raftchaos.model.api import scans as scan_types
 from raftchaos.model.api import scenarios as scenario_types
 from raftchaos.model.api import schedules as schedule_types
 from raftchaos.model.api.report import TaskReport
+from raftchaos.model.api.reverts import RevertConfirmation
 from raftchaos.model.api.temporary_proxies import OwnedProxies, RedirectBody, TemporaryProxyBody
 from raftchaos.model.state.roles import Role
 
@@ -57,6 +58,7 @@ _STATUS_QUERY: Final = {
 _LIMIT_QUERY: Final = {"limit": f"the maximum number of results, 1 to {limits.MAX_PAGE_SIZE}"}
 _PAGE_QUERY: Final = {**_LIMIT_QUERY, "after": "the id of the last task on the previous page", **_CONSISTENCY_QUERY}
 _EVENTS_QUERY: Final = {"task": "only the events of this task", "after": "start after this event id or Raft index"}
+_REVERTS_QUERY: Final = {"task": "only the faults of this task", **_CONSISTENCY_QUERY}
 _AUDIT_QUERY: Final = {**_LIMIT_QUERY, "after": "start after this Raft index"}
 _NODE_QUERY: Final = {"node": "the node to query; default: this peer's node"}
 _SINCE_QUERY: Final = {
@@ -179,6 +181,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("GET", "/events", Role.VIEWER, events.events, query=_EVENTS_QUERY, media_type="text/event-stream"),
     _api("GET", "/audit", Role.ADMIN, queries.audit, access_types.AuditTrail, query=_AUDIT_QUERY),
     _api("POST", "/halt", Role.OPERATOR, mutations.halt, cluster.HaltResponse, body=cluster.HaltBody),
+    _api("GET", "/reverts", Role.VIEWER, queries.reverts, RevertConfirmation, query=_REVERTS_QUERY),
     _api("POST", "/resume", Role.ADMIN, mutations.resume, cluster.ResumeResponse, body=cluster.ResumeBody),
     _api("GET", "/proxies", Role.VIEWER, forward_to_node(queries.proxies), faults.Proxies, query=_NODE_QUERY),
     _api(

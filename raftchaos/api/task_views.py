@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import asdict, replace
 
 from raftchaos.core.evaluation.verdict import Conclusion
+from raftchaos.core.fsm.open_reverts import lost_nodes, lost_nodes_of_summary
 from raftchaos.core.fsm.progress import Progress
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.fsm.task_history import TaskWithRuns
@@ -218,6 +219,7 @@ def _summary_row(task: FinishedTask) -> TaskRow:
         current_step=0 if steps_omitted else max(started_step_numbers, default=0),
         progress=1.0,
         failed_steps=tuple(step.name for step in task.steps if step.status in FAILED_STATUSES),
+        lost_nodes=lost_nodes_of_summary(task),
         nodes={
             name: NodeOutcome(node.outcome, node.reason, node.runs, node.affected_count, node.effects)
             for name, node in task.nodes.items()
@@ -311,6 +313,7 @@ def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
         url=first_url(task.orchestration),
         progress=round(completed_fraction(task, runs, now_ms), 4),
         failed_steps=tuple(task.orchestration.steps[step].name for step in sorted(failed_step_indexes)),
+        lost_nodes=lost_nodes(runs),
         approved_by=task.approved_by,
         breach=_breach_point(task.evaluation),
     )

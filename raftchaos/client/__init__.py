@@ -28,8 +28,9 @@ from __future__ import annotations
 import asyncio
 import math
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
+from typing import Any
 
 from raftchaos import limits
 from raftchaos.client.access import AccessCalls
@@ -63,7 +64,9 @@ from raftchaos.model.api.faults import (
     ProxyBody,
     ProxyView,
 )
+from raftchaos.model.api.reverts import RevertConfirmation
 from raftchaos.model.api.scans import ScanBody
+from raftchaos.model.revert_confirmation import merge
 
 HALT_GRACE_SECONDS = 1.0
 """The time that `Client.halt` waits for the remaining peers after the first peer has responded."""
@@ -228,27 +231,42 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
 
     # ---- Halts and faults
 
-    async def halt(self, reason: str, halt_id: str = "") -> HaltResponse:
-        """Revert all faults and start no new ones. All peers are contacted in parallel; one response suffices."""
-        body = HaltBody(reason, halt_id or f"halt-{os.urandom(8).hex()}")
-        requests = [asyncio.create_task(self._post("/halt", HaltResponse, body, peer=peer)) for peer in self.peers]
-        try:
-            for request in asyncio.as_completed(requests):
-                with suppress(RaftchaosError):
-                    await request
-                    # Do not wait long for a hung peer.
-                    await asyncio.wait(requests, timeout=HALT_GRACE_SECONDS)
-                    break
-        finally:
-            for request in requests:
-                request.cancel()
-            outcomes = await asyncio.gather(*requests, return_exceptions=True)
-        acknowledgments = [response for response in outcomes if isinstance(response, HaltResponse)]
-        if not acknowledgments:
-            raise next(error for error in outcomes if isinstance(error, BaseException))
-        notified_nodes = sorted({name for response in acknowledgments for name in response.notified_peers})
-        is_logged = any(response.committed for response in acknowledgments)
-        return HaltResponse(body.id, is_logged, tuple(notified_nodes))
+    async def halt(self, reason: str, halt_id: str = "", *, confirm: bool = True) -> HaltResponse:
+        """Revert all faults and start no new ones. All peers are contacted in parallel; one response suffices.
+
+        The faults are known to be reverted only if the result's `reverts.reverted` is true.
+
+        Args:
+            confirm: Whether to wait a few seconds for the nodes' confirmations. `reverts` is None without them, and
+                also if the peers stop responding after they have accepted the halt.
+        """
+        body = HaltBody(reason, halt_id or f"halt-{os.urandom(8).hex()}", confirm=False)
+        responses = await _gather_responses(
+            {peer: self._post("/halt", HaltResponse, body, peer=peer) for peer in self.peers}
+        )
+        notified_nodes: set[str] = set()
+        # A peer can ask the nodes that it has notified, so one peer on each side of a partition is enough.
+        peers_to_ask = []
+        for peer, response in sorted(responses.items(), key=lambda item: -len(item[1].notified_peers)):
+            if not notified_nodes.issuperset(response.notified_peers):
+                peers_to_ask.append(peer)
+                notified_nodes.update(response.notified_peers)
+        return HaltResponse(
+            id=body.id,
+            committed=any(response.committed for response in responses.values()),
+            notified_peers=tuple(sorted(notified_nodes)),
+            reverts=await self._confirm_halt(peers_to_ask) if confirm else None,
+        )
+
+    async def _confirm_halt(self, peers: Sequence[str]) -> RevertConfirmation | None:
+        async def ask(peer: str) -> RevertConfirmation | None:
+            try:
+                return await self.confirm_reverts(peer=peer)
+            except RaftchaosError:  # The halt is in force all the same, so the caller must get its ID.
+                return None
+
+        confirmations = [confirmation for confirmation in await asyncio.gather(*map(ask, peers)) if confirmation]
+        return merge(confirmations) if confirmations else None
 
     async def resume(self, halts: Sequence[str] | None = None) -> ResumeResponse:
         """Lift the given halts, or all of them. This needs a quorum."""
@@ -337,3 +355,25 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
             Refused: The proxy has an active fault.
         """
         await self._delete(f"/proxies/{path_segment(name)}", RemovalResponse, peer=peer or self.peers[0])
+
+
+async def _gather_responses(calls: Mapping[str, Coroutine[Any, Any, HaltResponse]]) -> dict[str, HaltResponse]:
+    """Make the calls in parallel, and return the response of each peer that gave one. If none did, raise an error."""
+    requests = [asyncio.create_task(call) for call in calls.values()]
+    try:
+        for request in asyncio.as_completed(requests):
+            with suppress(RaftchaosError):
+                await request
+                # Do not wait long for a hung peer.
+                await asyncio.wait(requests, timeout=HALT_GRACE_SECONDS)
+                break
+    finally:
+        for request in requests:
+            request.cancel()
+        outcomes = await asyncio.gather(*requests, return_exceptions=True)
+    responses = {
+        peer: outcome for peer, outcome in zip(calls, outcomes, strict=True) if isinstance(outcome, HaltResponse)
+    }
+    if not responses:
+        raise next(error for error in outcomes if isinstance(error, BaseException))
+    return responses

@@ -20,6 +20,7 @@ from raftchaos.client.transport import (
 )
 from raftchaos.errors import Busy, OutcomeUnknown, RaftchaosError, Unreachable
 from raftchaos.hints import InspectWith
+from raftchaos.model.api.reverts import RevertConfirmation
 from raftchaos.model.api.tasks import CancelBody, PreviewBody, PreviewResponse, RerunBody, TaskBody, Tasks, TaskView
 from raftchaos.model.sse import ServerSentEvent
 from raftchaos.model.state.impersonation import Impersonation
@@ -133,12 +134,28 @@ class TaskCalls(ClientBase):
         return report
 
     async def cancel(self, task: str, *, reason: str = "") -> TaskView:
-        """Cancel a task and revert its faults. Return the task."""
+        """Cancel a task and begin to revert its faults (see `confirm_reverts`). Return the task."""
         return await self._post(f"/tasks/{path_segment(task)}/cancel", TaskView, CancelBody(reason))
 
     async def pause(self, task: str) -> TaskView:
         """Pause a task, and return it. Its faults are reverted and stay inactive until the task is resumed."""
         return await self._post(f"/tasks/{path_segment(task)}/pause", TaskView)
+
+    async def confirm_reverts(self, task: str | None = None, *, peer: str | None = None) -> RevertConfirmation:
+        """Wait a few seconds for the nodes to confirm that faults are reverted, and return which of them have.
+
+        Args:
+            task: A task that was cancelled or paused, or has ended. The default is all faults, after a halt.
+            peer: The peer that asks the nodes. The default is the first that responds.
+        """
+        query = {} if task is None else {"task": task, "atLeast": str(self._transport.highest_seen_index)}
+        request = ApiRequest("GET", f"{PREFIX}/reverts", query, response_type=RevertConfirmation)
+        attempt_timeout = limits.REVERT_CONFIRMATION_TIMEOUT + ATTEMPT_TIMEOUT_SECONDS
+        peer_count = len(self._transport.peers) if peer is None else 1
+        confirmation: RevertConfirmation = await self._transport.call(
+            request, peer=peer, attempt_timeout=attempt_timeout, timeout=attempt_timeout * peer_count
+        )
+        return confirmation
 
     async def resume_task(self, task: str) -> TaskView:
         """Resume a paused task for its remaining time. Return the task."""

@@ -29,11 +29,10 @@ from raftchaos.compose.project import NOT_ONE_OFF, Project
 from raftchaos.compose.sidecar import LEASE_SECONDS
 from raftchaos.compose.sidecar_client import sidecar_image
 from raftchaos.compose.volumes import VolumeCleanup, VolumePolicy, created_volumes, describe_cleanup, plan_cleanup
-from raftchaos.config import state_home
 from raftchaos.errors import Conflict, HostEnvironmentError, RaftchaosError
 from raftchaos.network.container_engine import COMPOSE_PROJECT_LABEL, COMPOSE_SERVICE_LABEL, REPLACED_PROJECT_LABEL
 from raftchaos.subprocesses import spawn
-from raftchaos.system.files import open_lock, write_atomically
+from raftchaos.system.files import open_lock, state_home, write_atomically
 
 _RECORD_NAME: Final = "undo.json"
 _CREATION_LOG_NAME: Final = "creation.log"

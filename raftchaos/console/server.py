@@ -135,7 +135,7 @@ class ConsoleServer:
         await self._check_origin_and_user(request)
         self._check_session(request)
         body = await parse_body(request, HaltBody)
-        return json_response(await self._client.halt(body.reason, body.id))
+        return json_response(await self._client.halt(body.reason, body.id, confirm=body.confirm))
 
     async def _events(self, request: web.Request) -> web.StreamResponse:
         """Relay the cluster's event stream. If the current peer fails, the stream continues from another peer."""

@@ -47,6 +47,7 @@ class _Description(Record, frozen=True):
 
     address: str
     belongs_to_project: bool
+    data_dir: str | None = None
 
 
 class LocalPeer(NamedTuple):
@@ -186,11 +187,12 @@ def publish_socket(temporary_path: Path, socket_path: Path) -> None:
     _update_alias(_alias_path(socket_path))
 
 
-def describe_peer(address: str, *, belongs_to_project: bool) -> None:
+def describe_peer(address: str, *, belongs_to_project: bool, data_dir: Path | None = None) -> None:
     """Record what the name of a published socket does not tell. Raises HostEnvironmentError."""
     file = server_socket_path(address).with_suffix(_DESCRIPTION_SUFFIX)
     host, port = parse_address(address)
-    description = _Description(format_address(_canonical_host(host), port), belongs_to_project)
+    stored_dir = None if data_dir is None else str(data_dir.absolute())
+    description = _Description(format_address(_canonical_host(host), port), belongs_to_project, stored_dir)
     try:
         file.write_bytes(pack(description))
     except OSError as error:
@@ -330,14 +332,33 @@ def local_peers() -> list[LocalPeer]:
     )
 
 
-def killed_machine_peer() -> str | None:
-    """Return the address of this machine's peer if it `was_killed`.
+def described_data_dirs() -> list[Path]:
+    """Return the data directories of this user's running and killed peers, in any network namespace."""
+    return [Path(description.data_dir) for _, description in _descriptions() if description.data_dir is not None]
+
+
+def is_own_socket(address: str, socket_path: Path) -> bool:
+    """Return whether this process would look for the peer with this API address at this path."""
+    try:
+        return socket_path.parent in _candidate_directories() and socket_path.name == _socket_file_name(address)
+    except OSError:
+        return False
+
+
+def is_killed_machine_peer(address: str) -> bool:
+    """Return whether an address is that of this machine's peer, and the peer `was_killed`.
 
     On loopback, only the default address counts, because demos and tests kill peers on other ports.
     """
+    host, port = parse_address(address)
+    host = _canonical_host(host)
+    return (format_address(host, port) == DEFAULT_API or not is_loopback(host)) and was_killed(address)
+
+
+def killed_machine_peer() -> str | None:
+    """Return the address for which `is_killed_machine_peer` holds, if any."""
     addresses = (description.address for _, description in _descriptions())
-    external_addresses = [address for address in addresses if not is_loopback(parse_address(address)[0])]
-    return next(filter(was_killed, [DEFAULT_API, *external_addresses]), None)
+    return next(filter(is_killed_machine_peer, [DEFAULT_API, *addresses]), None)
 
 
 def choose_peer(peers: Sequence[LocalPeer]) -> str:

@@ -12,8 +12,10 @@ from typing import Any
 from raftchaos.model.api.analytics import InsightWarning
 from raftchaos.model.api.cluster import NodeView
 from raftchaos.model.api.faults import FaultTypeView
+from raftchaos.model.api.reverts import RevertConfirmation
 from raftchaos.model.api.tasks import PlannedStep, PreviewResponse, TaskRow, TaskView
 from raftchaos.model.explanations import explain_task, explain_verdict
+from raftchaos.model.revert_text import advise, describe_unconfirmed
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 
 
@@ -237,9 +239,37 @@ class Status:
 
 
 @dataclass(frozen=True)
+class Reverts:
+    """Whether the nodes have confirmed that the faults are reverted."""
+
+    reverted: bool
+    """If false, faults may still be active: tell a person."""
+    unconfirmed_nodes: list[str]
+    problems: list[str]
+    """The nodes and faults that are not confirmed, and why."""
+    advice: list[str]
+
+    @classmethod
+    def from_view(cls, view: RevertConfirmation | None) -> Reverts:
+        if view is None:
+            return cls(False, [], ["the peer stopped responding before the nodes had confirmed"], ["Try again."])
+        nodes = [node.name for node in view.unconfirmed_nodes]
+        return cls(view.reverted, nodes, describe_unconfirmed(view), advise(view))
+
+
+@dataclass(frozen=True)
+class Cancelled:
+    """A task that was cancelled."""
+
+    task: Task
+    reverts: Reverts
+
+
+@dataclass(frozen=True)
 class Halted:
-    """A halt is in force: all faults are being reverted, and nothing starts until a person resumes."""
+    """A halt is in force: on the peers that know of it, nothing starts until a person resumes."""
 
     id: str
     notified_peers: list[str]
-    """The peers that have already received the halt."""
+    """The peers to which the halt was sent."""
+    reverts: Reverts

@@ -22,6 +22,7 @@ from raftchaos._version import VERSION
 from raftchaos.client import Client
 from raftchaos.errors import InvalidDocument, NotFound, RaftchaosError, UsageError
 from raftchaos.mcp.answers import (
+    Cancelled,
     DocumentProblem,
     FaultExplained,
     FaultSummary,
@@ -30,6 +31,7 @@ from raftchaos.mcp.answers import (
     NodeWarning,
     Parameter,
     Preview,
+    Reverts,
     Scenario,
     Status,
     Task,
@@ -218,14 +220,19 @@ class Tools:
         """Return a finished task's report as Markdown: what clients saw, what was done, and what to do next."""
         return render_reports(await self._client.report(task), form="markdown")
 
-    async def cancel(self, task: TaskId, reason: Reason) -> Task:
-        """Revert the faults of a task and end it."""
-        return Task.from_view(await self._client.cancel(task, reason=reason))
+    async def cancel(self, task: TaskId, reason: Reason) -> Cancelled:
+        """Revert the faults of a task and end it. `reverts` says whether the nodes have confirmed that."""
+        await self._client.cancel(task, reason=reason)
+        reverts = Reverts.from_view(await self._client.confirm_reverts(task))
+        return Cancelled(Task.from_view(await self._client.task(task)), reverts)
 
     async def halt(self, reason: Reason) -> Halted:
-        """Revert all faults in the cluster at once, and block new ones until a person resumes it."""
+        """Revert all faults in the cluster at once, and block new ones until a person resumes it.
+
+        `reverts` says whether the nodes have confirmed that.
+        """
         answer = await self._client.halt(reason)
-        return Halted(answer.id, list(answer.notified_peers))
+        return Halted(answer.id, list(answer.notified_peers), Reverts.from_view(answer.reverts))
 
 
 def _load_experiment(text: str, variables: dict[str, Any] | None) -> tuple[dict[str, Any], list[dict[str, Any]]]:

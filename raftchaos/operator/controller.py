@@ -33,6 +33,7 @@ from raftchaos.errors import (
     UsageError,
 )
 from raftchaos.model.api.tasks import TaskRow
+from raftchaos.model.revert_text import describe_lost_nodes
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, TaskStatus, Verdict
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.authorization import ExperimentAuthorizer
@@ -375,14 +376,15 @@ class ExperimentController:
         if task.status not in FINAL_TASK_STATUSES:
             await self._mirror_task(resource, task)
             return
-        revert_failed = task.status is TaskStatus.REVERT_FAILED
-        message = (
-            "some of its faults could not be reverted: see `raftchaos fault list`"
-            if revert_failed
-            else "its faults are reverted"
-        )
-        phase = ResourcePhase.REVERT_FAILED if revert_failed else ResourcePhase.CANCELLED
-        await self._emit_event(resource, phase, f"task {resource.task_id}: {message}", warning=revert_failed)
+        phase = ResourcePhase.CANCELLED
+        problem = None
+        if task.status is TaskStatus.REVERT_FAILED:
+            phase = ResourcePhase.REVERT_FAILED
+            problem = "some of its faults could not be reverted"
+        elif task.lost_nodes:
+            problem = describe_lost_nodes(task.lost_nodes)
+        message = "its faults are reverted" if problem is None else f"{problem}: see `raftchaos fault list`"
+        await self._emit_event(resource, phase, f"task {resource.task_id}: {message}", warning=problem is not None)
         await self._remove_finalizer(resource)
 
     async def _consume_task_id(self, resource: ExperimentResource) -> bool:

@@ -88,8 +88,9 @@ class Condition(SpecModel):
 
     type: Annotated[
         _ConditionType,
-        "Valid: the cluster has accepted the experiment. Progressing: the experiment has not ended. Reverted: none of "
-        "its faults is still active. Complete: the experiment has ended with any verdict, or will never start.",
+        "Valid: the cluster has accepted the experiment. Progressing: the experiment has not ended. Reverted: all "
+        "nodes have confirmed that its faults are reverted. Complete: the experiment has ended with any verdict, or "
+        "will never start.",
     ]
     status: Annotated[Literal["True", "False"], "Whether the condition holds."]
     reason: Annotated[str, "The phase that caused the last transition."]
@@ -119,6 +120,9 @@ class ResourceStatus(SpecModel):
     start_time: Annotated[Timestamp | None, "When the experiment started."] = None
     end_time: Annotated[Timestamp | None, "When the experiment ended."] = None
     failed_steps: Annotated[list[str] | None, "Names of the steps that failed."] = None
+    lost_nodes: Annotated[
+        list[str] | None, "The nodes that fell silent during a fault, and did not confirm its revert."
+    ] = None
     affected_pods: Annotated[list[str] | None, "The targeted pods, as NAMESPACE/NAME."] = None
     conditions: Annotated[list[Condition], "The conditions, for use with `kubectl wait`."] = []
 
@@ -143,6 +147,7 @@ class ResourceStatus(SpecModel):
             start_time=format_timestamp(task.started_ms / 1000) if task.started_ms else None,
             end_time=format_timestamp(task.ended_ms / 1000) if phase.is_final else None,
             failed_steps=list(task.failed_steps) or None,
+            lost_nodes=list(task.lost_nodes) or None,
             affected_pods=list(task.pods) or self.affected_pods,
         )
 
@@ -162,7 +167,7 @@ def _derive_conditions(status: ResourceStatus, now: float) -> list[Condition]:
     truth_values: dict[_ConditionType, bool | None] = {
         "Valid": None if phase is ResourcePhase.NOT_STARTED else phase is not ResourcePhase.REFUSED,
         "Progressing": not phase.is_final,
-        "Reverted": phase is ResourcePhase.RECOVERING or has_ended_cleanly,
+        "Reverted": (phase is ResourcePhase.RECOVERING or has_ended_cleanly) and not status.lost_nodes,
         "Complete": phase.is_final,
     }
     old_conditions: dict[str, Condition] = {condition.type: condition for condition in status.conditions}

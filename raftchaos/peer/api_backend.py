@@ -20,6 +20,7 @@ from raftchaos.agent.context import PeerContext
 from raftchaos.agent.halts import LocalHalts
 from raftchaos.agent.membership import MembershipManager
 from raftchaos.agent.proxy_manager import ProxyManager
+from raftchaos.agent.revert_check import RevertChecker
 from raftchaos.agent.scans import ScanRelay
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.api.events import EventFeed
@@ -66,6 +67,7 @@ class PeerBackend:
     replica: Replica
     agent: Agent
     halts: LocalHalts
+    revert_checker: RevertChecker
     proxy_manager: ProxyManager
     membership: MembershipManager
     capability_checker: CapabilityChecker
@@ -110,6 +112,7 @@ class PeerBackend:
         self.metrics_text = self.render_metrics
         self.execute = self.peer.write
         self.halt = self.halts.halt
+        self.confirm_reverts = self.revert_checker.confirm
         self.remove_node = self.membership.remove
         self.promote_node = self.membership.promote
         self.proxies = SingleFlight(self.proxy_manager.records)

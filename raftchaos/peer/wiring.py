@@ -30,6 +30,7 @@ from raftchaos.agent.lease_renewer import LeaseRenewer
 from raftchaos.agent.membership import MembershipManager
 from raftchaos.agent.pod_replacements import PodReplacementFinder
 from raftchaos.agent.registration import Registration
+from raftchaos.agent.revert_check import RevertChecker
 from raftchaos.agent.scans import ScanRelay
 from raftchaos.agent.scheduler import Scheduler
 from raftchaos.api.auth import ListenerPolicy
@@ -43,6 +44,7 @@ from raftchaos.errors import Halted, HostEnvironmentError
 from raftchaos.identity.unix_socket import describe_peer, server_socket_path
 from raftchaos.network.address import parse_address
 from raftchaos.network.kubernetes import NODE_LABEL
+from raftchaos.peer.address_book import keep_address_book
 from raftchaos.peer.api_backend import PeerBackend
 from raftchaos.peer.data_plane import DataPlane, ProxyLeaseListener
 from raftchaos.peer.drift_check import DriftChecker
@@ -96,7 +98,7 @@ class Peer:
         self._last_nodes: object = {}
         self._last_configuration_index = 0
         self.counts = PeerCounters()
-        peer_context = PeerContext(
+        self._context = peer_context = PeerContext(
             name,
             self._identity.incarnation,
             self._identity.directory_id,
@@ -183,6 +185,9 @@ class Peer:
             replica=replica,
             agent=self.agent,
             halts=self.halts,
+            revert_checker=RevertChecker(
+                peer_context, unreverted_faults=self.agent.unreverted_faults, is_halted=lambda: self.halts.halted
+            ),
             proxy_manager=self.proxies,
             membership=self.membership,
             capability_checker=self.capability_checker,
@@ -286,7 +291,11 @@ class Peer:
         await self.api.start(host, port, access_policy, tls)
         try:
             await self.api.start_local(server_socket_path(self._settings.listen), replace(access_policy, local=True))
-            describe_peer(self._settings.listen, belongs_to_project=self._settings.belongs_to_project)
+            describe_peer(
+                self._settings.listen,
+                belongs_to_project=self._settings.belongs_to_project,
+                data_dir=self._settings.data_dir,
+            )
         # Any local user can cause this error by occupying the socket's path in /tmp, so the error is not fatal.
         except HostEnvironmentError as error:
             LOGGER.warning(
@@ -315,6 +324,7 @@ class Peer:
                 self.readiness.run(),
                 self.drift_checker.run(),
                 self.reporting.run(),
+                keep_address_book(self._settings, self._context),
                 self._join_and_register(),
             ):
                 group.create_task(coroutine)
@@ -349,7 +359,9 @@ class Peer:
     async def stop(self) -> None:
         """Revert all faults, hand over the leadership, and stop the reaper. `run` must still be running."""
         await self.data_plane.toxics.stop()
-        await self.agent.stop()
+        if not await self.agent.stop():
+            runs = ", ".join(sorted({fault.run for fault in self.agent.unreverted_faults()}))
+            LOGGER.warning("not reverted yet: %s; to try again, run `raftchaos fault revert --all`", runs)
         if self.replica.status().leader_ready:
             await self.replica.transfer_leadership(timeout=limits.HANDOVER_TIMEOUT)
         # If a fault could not be reverted, the reaper outlives this process and keeps trying.

@@ -112,6 +112,8 @@ the Raft log.
 """
 HALTS: Final = Format("halts", 1, "move the file away, which discards any halts that only this peer knows about")
 """The emergency stops (halts) that are in effect on this peer."""
+ADDRESS_BOOK: Final = Format("address-book", 1, "delete the file; the peer writes it again at its next start")
+"""The addresses of the other members, for commands that run while the peer is down."""
 PROXIES: Final = Format("proxies", 2, "move the file away and add the proxies again")
 CLUSTER_SERVERS: Final = Format("cluster-servers", 1, "move the file away; the servers then get new proxy ports")
 """The servers of a proxied cluster, in the order of the proxy ports that were assigned to them."""
@@ -143,5 +145,5 @@ DATA_DIRECTORY_FILES: Final = {
 }
 """The formats of a data directory's files by glob pattern, in the order in which a starting peer checks them.
 
-Reports and the recording are left out, because a peer can run without them.
+Reports, the recording and the address book are left out, because a peer can run without them.
 """

@@ -18,6 +18,11 @@ DISK_FULL_ERRNOS: Final = (errno.ENOSPC, errno.EDQUOT)
 """The error numbers for a full disk (no blocks or no inodes) and for an exhausted quota."""
 
 
+def state_home() -> Path:
+    """Return the user's XDG state directory. Raises `HostEnvironmentError` if the user has no home directory."""
+    return absolute_path(os.environ.get("XDG_STATE_HOME") or "~/.local/state")
+
+
 def absolute_path(path: Path | str) -> Path:
     """Return the absolute path, with `~` expanded.
 

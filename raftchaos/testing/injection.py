@@ -15,7 +15,7 @@ import time
 import warnings
 from collections.abc import Callable, Coroutine, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, ContextDecorator, closing, contextmanager
+from contextlib import AbstractContextManager, ContextDecorator, closing, contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -25,6 +25,7 @@ from raftchaos.client import Client
 from raftchaos.errors import Halted, InjectionFailed, InvalidDocument, RaftchaosError, Refused
 from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
 from raftchaos.model.reasons.coverage_text import describe_misses
+from raftchaos.model.revert_text import unconfirmed_error
 from raftchaos.model.schema.errors import closest_match
 from raftchaos.model.state.coverage import Coverage
 from raftchaos.model.state.runs import AFFECTED_COUNTER
@@ -321,6 +322,11 @@ async def _withdraw(client: Client, document: dict[str, Any], task: str) -> None
 
 
 async def _revert(client: Client, task: str) -> TaskView:
-    """Cancel the fault's task and wait until the fault is reverted."""
+    """Cancel the fault's task and wait until the fault is reverted. Raises `RevertFailed` if it is not."""
     await client.cancel(task, reason=_BLOCK_ENDED_REASON)
+    with suppress(TimeoutError):  # The confirmation says what is in the way.
+        await client.wait(task, timeout=TRANSITION_TIMEOUT_SECONDS)
+    confirmation = await client.confirm_reverts(task)
+    if not confirmation.reverted:
+        raise unconfirmed_error(f"the block of {task} has ended", confirmation)
     return await client.wait(task, timeout=TRANSITION_TIMEOUT_SECONDS)

@@ -164,6 +164,20 @@ MUTANTS = (
         "request_id",
         "unit/core/test_core_machine.py",
     ),
+    Mutant(
+        "a revert is confirmed only if no node is missing",
+        "model.revert_confirmation:_confirmation",
+        "",
+        "unit/agent/test_revert_check.py",
+        "return RevertConfirmation(True, tuple(sorted(confirmed)), tuple(unconfirmed), knows_all_nodes)",
+    ),
+    Mutant(
+        "a node confirms only if its undo journal has no open record",
+        "agent.agent:Agent.unreverted_faults",
+        "",
+        "unit/agent/test_revert_check.py",
+        "return []",
+    ),
     Mutant("no run starts during a halt", "core.apply.runs:_check_start_request", "halts", CORE),
     Mutant(
         "the limit on affected nodes is enforced",

@@ -1572,6 +1572,11 @@ spec:
                 type: array
                 items:
                   type: string
+              lostNodes:
+                description: The nodes that fell silent during a fault, and did not confirm its revert.
+                type: array
+                items:
+                  type: string
               affectedPods:
                 description: The targeted pods, as NAMESPACE/NAME.
                 type: array
@@ -1591,8 +1596,8 @@ spec:
                   properties:
                     type:
                       description: 'Valid: the cluster has accepted the experiment. Progressing: the experiment has not ended.
-                        Reverted: none of its faults is still active. Complete: the experiment has ended with any verdict,
-                        or will never start.'
+                        Reverted: all nodes have confirmed that its faults are reverted. Complete: the experiment has ended
+                        with any verdict, or will never start.'
                       type: string
                       enum:
                       - Valid

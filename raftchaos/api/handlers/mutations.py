@@ -16,6 +16,7 @@ from typing import Final
 from aiohttp import web
 from msgspec.structs import replace
 
+from raftchaos import limits
 from raftchaos.api.context import Context, await_write, json_response
 from raftchaos.api.handlers.queries import node_not_found
 from raftchaos.api.requests import decode_body, parse_body, read_json_body, validate_task_id
@@ -110,7 +111,7 @@ def _refusal(error: Refused) -> RefusalView:
 
 
 async def cancel(context: Context, request: web.Request) -> web.StreamResponse:
-    """Cancel a task and revert its faults."""
+    """Cancel a task and begin to revert its faults. `GET /reverts` confirms the result."""
     reason = (await parse_body(request, CancelBody)).reason
     task_id = _task_id_from_path(context, request)
     await await_write(context, context.services.execute(CancelTask(task_id, reason)))
@@ -207,9 +208,14 @@ def _check_may_join(context: Context, body: JoinBody) -> None:
 
 
 async def halt(context: Context, request: web.Request) -> web.StreamResponse:
-    """Revert all faults and start no new ones. This works even without a quorum."""
+    """Revert all faults and start no new ones. This works even without a quorum. `reverts` says which nodes have
+    confirmed.
+    """
     body = await parse_body(request, HaltBody)
     outcome = await context.services.halt(body.reason or "no reason given", body.id)
+    if body.confirm:
+        reverts = await context.services.confirm_reverts(None, limits.REVERT_CONFIRMATION_TIMEOUT)
+        outcome = replace(outcome, reverts=reverts)
     return json_response(replace(outcome, **context.envelope_after_write))
 
 

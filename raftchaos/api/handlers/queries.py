@@ -116,6 +116,18 @@ async def active_faults(context: Context, request: web.Request) -> web.StreamRes
     return json_response(ObservedFaults(context.services.name, fault_states, **_local_envelope(context)))
 
 
+async def reverts(context: Context, request: web.Request) -> web.StreamResponse:
+    """Ask the nodes whether their faults are reverted after a halt, or those of a cancelled or paused task. Waits up to
+    five seconds for their confirmations, and needs no quorum.
+    """
+    read = await read_state(context, request)
+    task_id = request.query.get("task")
+    if task_id is not None:
+        find_task(read.state, task_id, context.now_ms())  # Raises NotFound.
+    confirmation = await context.services.confirm_reverts(task_id, limits.REVERT_CONFIRMATION_TIMEOUT)
+    return json_response(msgspec.structs.replace(confirmation, **_local_envelope(context)))
+
+
 async def audit(context: Context, request: web.Request) -> web.StreamResponse:
     """Return lines of this peer's audit trail, oldest first."""
     limit = int_parameter(request, "limit", limits.DEFAULT_PAGE_SIZE, minimum=1, maximum=limits.MAX_PAGE_SIZE)

@@ -83,7 +83,8 @@ const COMMAND_LINE_HINT =
  * take over. Throws ApiError if the halt is refused or the time runs out.
  */
 export async function halt(reason) {
-  const body = { id: newId("console"), reason };
+  // The banner of the halt asks for the nodes' confirmations, and keeps them up to date.
+  const body = { id: newId("console"), reason, confirm: false };
   const deadlineMs = Date.now() + SHORT_TIMEOUT_MS;
   for (;;) {
     try {

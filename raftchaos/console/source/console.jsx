@@ -11,12 +11,13 @@ import { Nodes } from "./nodes.jsx";
 import { Overview } from "./overview.jsx";
 import { ActionButton, ApiMessage, ProblemAlert, RelativeTime } from "./components.jsx";
 import { Proxies } from "./proxies.jsx";
+import { UnconfirmedReverts, useReverts } from "./reverts.jsx";
 import { Schedules } from "./schedules.jsx";
 import { Session, clearCredential, requestCredentialFromTabs, saveCredential, useHasRole } from "./session.js";
 import { SignIn } from "./signin.jsx";
 import { Task } from "./task.jsx";
 import { Tasks } from "./tasks.jsx";
-import { capitalize, formatNames, formatTime, hasEnded } from "./format.js";
+import { capitalize, formatTime, hasEnded } from "./format.js";
 
 /** The pages by the first segment of their route, as `[navigation label, main page, optional detail page]`. */
 const PAGES = {
@@ -231,7 +232,7 @@ function StaleDataBanner({ status, connectionProblem, lacksQuorum, staleSinceMs 
           <ApiMessage text="This page reconnects automatically. To revert all faults, run `raftchaos halt` on the machine of a peer." />
         )}
         {lacksQuorum &&
-          `Nothing can start, and every fault ends by itself within seconds: ${localFaults} at ${status.name}.`}
+          `Nothing can start here, and this peer reverts its faults: ${localFaults} at ${status.name}. Peers that have a majority continue.`}
       </p>
       {lacksQuorum && <p class="soft">{capitalize(status.staleReason)}.</p>}
     </aside>
@@ -256,8 +257,9 @@ function BrokenServicesBanner({ exceptTaskId }) {
 }
 
 /** A banner that says that the cluster is halted and why, and lets an admin resume. */
-function HaltBanner({ status: { name, quorum, halts, nodesWithFaults } }) {
+function HaltBanner({ status: { name, quorum, halts } }) {
   const isAdmin = useHasRole("admin");
+  const { reverts, problem } = useReverts();
   const confirmation = {
     title: "Resume experiments?",
     text: "New experiments may start again, and schedules continue. Those that were halted stay ended.",
@@ -268,12 +270,14 @@ function HaltBanner({ status: { name, quorum, halts, nodesWithFaults } }) {
     <aside class="halted" aria-label="Halt">
       <div>
         <p role="alert">
-          {quorum.hasQuorum ? (
+          {reverts?.reverted ? (
             <>
-              <strong>Everything is halted.</strong> No experiment can start, and{" "}
-              {nodesWithFaults.length
-                ? `faults are still active at ${formatNames(nodesWithFaults)}.`
-                : "all faults are reverted."}
+              <strong>Everything is halted.</strong> No experiment can start, and all faults are reverted.
+            </>
+          ) : quorum.hasQuorum ? (
+            <>
+              <strong>Halted, but not every revert is confirmed.</strong>{" "}
+              {!reverts && (problem ? "The nodes cannot be asked." : "Asking the nodes…")}
             </>
           ) : (
             <>
@@ -282,6 +286,7 @@ function HaltBanner({ status: { name, quorum, halts, nodesWithFaults } }) {
             </>
           )}
         </p>
+        {reverts && <UnconfirmedReverts reverts={reverts} />}
         <ul>
           {halts.map((activeHalt) => (
             <li key={activeHalt.id}>

@@ -27,7 +27,7 @@ export function Faults() {
   const groups = Map.groupBy(matchingFaults, (fault) => GROUPS.find(([, matches]) => matches(fault))[0]);
   return (
     <>
-      <PageTitle subtitle="What can be broken. Every fault is reverted automatically.">Faults</PageTitle>
+      <PageTitle subtitle="What can be broken. A fault that lasts is reverted when its step ends.">Faults</PageTitle>
       <input
         type="search"
         class="search"

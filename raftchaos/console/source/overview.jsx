@@ -70,9 +70,7 @@ function SafetySummary({ status, connectionProblem, scores }) {
         <h1 tabIndex={-1}>
           {unsafeReasons.length ? capitalize(unsafeReasons[0]) : "It is safe to start an experiment"}
         </h1>
-        <p>
-          {unsafeReasons.length ? "Do not start an experiment now." : "Nothing is under way, and no fault is active."}
-        </p>
+        <p>{unsafeReasons.length ? "Do not start an experiment now." : "No experiment is under way."}</p>
         <ul>
           {unsafeReasons.slice(1).map((reason) => (
             <li key={reason}>{capitalize(reason)}</li>

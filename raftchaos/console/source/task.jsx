@@ -142,13 +142,22 @@ function TaskActions({ task }) {
   );
 }
 
+const UNREVERTED_RUN_STATUSES = ["granted", "active", "reverting", "revertFailed"];
 const STATUS_EXPLANATIONS = {
   awaitingApproval: "It waits until another operator approves it.",
   pending: "It is waiting to start: its service has to be healthy first.",
-  paused: "Its faults are reverted until someone continues it.",
+  paused: "It injects nothing until someone continues it.",
   reverting: "Its faults are being reverted.",
-  recovering: "All faults are reverted. Waiting for the service to recover.",
+  recovering: "Waiting for the service to recover.",
 };
+
+/** Say whether the faults of a paused or recovering task are reverted. A node ends a run only after reverting it. */
+function describeReverts({ status, steps, lostNodes = [] }) {
+  if (status !== "paused" && status !== "recovering") return "";
+  const openRuns = steps.flatMap((step) => step.runs).filter((run) => UNREVERTED_RUN_STATUSES.includes(run.status));
+  const nodes = [...new Set([...lostNodes, ...openRuns.map((run) => run.node)])];
+  return nodes.length ? `The revert is not confirmed by ${formatNames(nodes)}. ` : "All faults are reverted. ";
+}
 
 /** Describe the steps that have active faults, or else the next step. */
 function describeCurrentStep({ steps }) {
@@ -167,7 +176,7 @@ function Verdict({ task, report }) {
   const { staleSinceMs } = useContext(Connectivity);
   const { breach, verdict } = task;
   const ended = hasEnded(task);
-  const progressText = STATUS_EXPLANATIONS[task.status] ?? describeCurrentStep(task);
+  const progressText = describeReverts(task) + (STATUS_EXPLANATIONS[task.status] ?? describeCurrentStep(task));
   const conclusion = report?.scan?.summary ?? (report?.summary && `${capitalize(report.summary)}.`);
   const stalePrefix = staleSinceMs > 0 && !ended ? `As of ${formatTime(staleSinceMs)}: ` : "";
   let headline;

@@ -226,7 +226,7 @@ def replace_pods(transaction: Transaction, command: commands.ReplacePods) -> Com
 def _already_ending(task: Task) -> CommandResult:
     """Return the refusal to pause or resume a task that is about to finish."""
     awaited = "its end hooks" if task.hook_phase is HookAt.END else "its service to recover"
-    message = f"the faults of the task {task.id} are already reverted; the task is only waiting for {awaited}"
+    message = f"the steps of the task {task.id} are over; the task is only waiting for {awaited}"
     if task.final_status is not None:
         message = f"the task {task.id} is ending as {task.final_status}"
     return results.refuse(results.REFUSED, message, hint=InspectWith(f"raftchaos task watch {task.id}", "how it ends"))

@@ -31,6 +31,7 @@ from raftchaos.model.api.access import AuditLine, IssuedToken
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.cluster import HaltResponse, JoinBody, JoinResponse
 from raftchaos.model.api.faults import ActiveFault, ObservedFault
+from raftchaos.model.api.reverts import RevertConfirmation
 from raftchaos.model.api.temporary_proxies import TemporaryProxyBody
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.model.state.events import Event
@@ -555,6 +556,13 @@ class PeerServices(Protocol):
 
         Args:
             halt_id: An ID that makes the request safe to retry. If it is empty, the peer generates one.
+        """
+        ...
+
+    async def confirm_reverts(self, task: str | None, timeout: float) -> RevertConfirmation:
+        """Ask the nodes whether they have reverted the faults of a task, or all faults if `task` is None.
+
+        This needs no quorum. It waits up to `timeout` seconds for the nodes that have not confirmed yet.
         """
         ...
 

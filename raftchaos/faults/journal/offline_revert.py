@@ -28,10 +28,12 @@ from typing import Any, Final
 from raftchaos import errors
 from raftchaos.errors import HostEnvironmentError, NotFound, RaftchaosError
 from raftchaos.faults.journal.mirror import JournalMirror
+from raftchaos.faults.journal.records import parse_journal
 from raftchaos.faults.journal.reverter import Reverter
 from raftchaos.faults.journal.store import LockTimeoutError, UndoJournal
 from raftchaos.hints import decode_hint, encode_hint
 from raftchaos.subprocesses import spawn
+from raftchaos.system.files import corruption_error
 
 RETRY_TIMEOUT_SECONDS: Final = 10.0
 """How long failed reverts are retried."""
@@ -96,6 +98,28 @@ def revert_all(data_dir: Path) -> OfflineRevertResult:
         )
     problem_by_run = report["problem_by_run"]
     return OfflineRevertResult(tuple(run for run in report["runs"] if run not in problem_by_run), problem_by_run)
+
+
+def open_runs(data_dir: Path) -> list[str]:
+    """Return the runs that have an open record in the journal or its mirror. No lock is taken, and nothing changes.
+
+    Raises:
+        DataCorrupt: If the journal is damaged.
+        UnsupportedFormat: If the journal or its mirror has another format version.
+        HostEnvironmentError: If the journal is missing, or if it or its mirror cannot be read.
+    """
+    path = data_dir / "undo" / "journal"
+    try:
+        # A peer that has never injected a fault has the directory, but no file.
+        data = path.read_bytes() if path.name in os.listdir(path.parent) else b""
+        contents = parse_journal(data, str(path))
+    except OSError as error:
+        raise HostEnvironmentError(f"cannot read {path}: {error.strerror}") from error
+    except ValueError as error:
+        raise corruption_error(path, str(error)) from error
+    mirror = JournalMirror(data_dir)
+    mirror.check_readable()
+    return sorted({*contents.unfinished, *({record.run for record in mirror.open_records()} - {*contents.records})})
 
 
 def _read_last_report(worker: spawn.Process) -> dict[str, Any]:

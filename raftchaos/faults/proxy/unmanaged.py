@@ -329,7 +329,7 @@ class UnmanagedFaults:
 
     def _schedule_revert_all(self, reason: str) -> None:
         if self._active:
-            log.warning("reverted the faults set through the toxiproxy API (%d): %s", len(self._active), reason)
+            log.warning("reverting the faults set through the toxiproxy API (%d): %s", len(self._active), reason)
         self._schedule_revert(list(self._active))
 
     def _schedule_revert(self, keys: Iterable[str]) -> None:

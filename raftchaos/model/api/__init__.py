@@ -11,6 +11,7 @@ A class whose name ends in `Body` is a request. A *view* is the public form of s
 - `diagnosis` defines the causes of a failure that a report can name, and `scan_report` the report of a scan.
 - `cluster` covers the status of the cluster, its nodes, joining, and halts (emergency stops).
 - `faults` covers active faults, fault types and proxies.
+- `reverts` covers the confirmation that faults are reverted.
 - `scans` covers starting, driving and finishing a scan.
 - `schedules` covers schedules and freezes (periods in which the cluster accepts no tasks).
 - `scenarios` covers the built-in experiment templates.

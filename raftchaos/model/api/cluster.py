@@ -26,6 +26,7 @@ from raftchaos.model.api.base import (
     ShortText,
 )
 from raftchaos.model.api.faults import ActiveFault
+from raftchaos.model.api.reverts import RevertConfirmation
 from raftchaos.model.state.nodes import NodeStatus
 from raftchaos.network.address import parse_address
 
@@ -265,10 +266,12 @@ class HaltBody(ApiRequestBody, frozen=True):
         ),
     ] = ""
     """An ID that the caller may choose, so that the request can be retried safely."""
+    confirm: Flag = True
+    """Whether the response waits, for five seconds at most, until all nodes have confirmed their reverts."""
 
 
 class HaltResponse(ApiResponse, frozen=True):
-    """The confirmation that a halt is in force."""
+    """A halt that is in force. Only `reverts` says whether it has ended the faults."""
 
     id: str
     committed: bool
@@ -281,6 +284,8 @@ class HaltResponse(ApiResponse, frozen=True):
 
     A peer whose process is suspended applies the halt as soon as the process continues.
     """
+    reverts: RevertConfirmation | None = None
+    """Which nodes have confirmed that their faults are reverted. It is omitted if the request has `confirm: false`."""
 
 
 class ResumeBody(ApiRequestBody, frozen=True):

@@ -356,6 +356,8 @@ class TaskRow(ApiResponse, frozen=True):
     """The completed fraction of the task, from 0 to 1."""
     failed_steps: tuple[str, ...] = ()
     """The names of the steps that failed on at least one node."""
+    lost_nodes: tuple[str, ...] = ()
+    """The nodes that fell silent during a fault of the task, and did not confirm its revert before the task ended."""
     nodes: dict[str, NodeOutcome] | None = None
     """The outcome on each node.
 

@@ -11,6 +11,7 @@ from typing import Any
 from raftchaos.agent.agent import Agent
 from raftchaos.agent.context import PeerContext
 from raftchaos.agent.halts import LocalHalts
+from raftchaos.agent.revert_check import RevertChecker
 from raftchaos.core.fsm.commands import Command, LeaderStarted, PlanRuns, RegisterNode, SubmitTask, encode
 from raftchaos.core.fsm.log_clock import LogClock
 from raftchaos.core.fsm.machine import ReplicatedState
@@ -145,6 +146,9 @@ class NodeDriver:
             host, node=name, clock=self.clock, reaper=FakeReaper(self.lease), proxies=lambda: ["web"], faults=faults
         )
         self.agent = Agent(peer, lease=self.lease, executor=self.executor, halts=self.halts)
+        self.revert_checker = RevertChecker(
+            peer, unreverted_faults=self.agent.unreverted_faults, is_halted=lambda: self.halts.halted
+        )
         self.tasks: list[asyncio.Task[None]] = []
 
     @property

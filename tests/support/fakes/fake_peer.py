@@ -19,6 +19,7 @@ from raftchaos.core.fsm.backup import encode as encode_backup
 from raftchaos.core.fsm.callers import CALLER, Caller
 from raftchaos.core.fsm.commands import Command
 from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.fsm.open_reverts import nodes_to_confirm
 from raftchaos.core.fsm.state import ClusterState, HaltRecord
 from raftchaos.core.fsm.task_history import TaskRecord
 from raftchaos.core.ports.analyst_report import AnalystReport
@@ -40,10 +41,12 @@ from raftchaos.model.api.access import AuditLine, IssuedToken
 from raftchaos.model.api.analytics import HealthScore, Insight, Insights
 from raftchaos.model.api.cluster import HaltResponse, JoinBody, JoinResponse, Quorum
 from raftchaos.model.api.faults import ActiveFault, ObservedFault
+from raftchaos.model.api.reverts import RevertConfirmation, UnrevertedFault
 from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.model.api.scans import ExchangeResponse
 from raftchaos.model.api.temporary_proxies import TemporaryProxyBody
 from raftchaos.model.proxy_statistics import ProxyStatistics
+from raftchaos.model.revert_confirmation import NodeReport, decide
 from raftchaos.model.scan.trials import Trace, TrialFault
 from raftchaos.model.state.events import Event
 from raftchaos.model.state.resolved import ResolvedOrchestration
@@ -141,6 +144,7 @@ class FakePeer:
         self.frozen = False
         self.lacking = ""
         self.seen: list[ObservedFault] = []
+        self.unreverted: list[UnrevertedFault] = []
         self.error: RaftchaosError | None = None
         self.crash: Exception | None = None
         self.writes = 0
@@ -352,6 +356,15 @@ class FakePeer:
         if self.quorum:
             self.write(commands.Halt(halt, reason, self._name))
         return HaltResponse(halt, self.quorum, (self._name,))
+
+    async def confirm_reverts(self, task: str | None, timeout: float) -> RevertConfirmation:
+        """Decide at once. A peer without a quorum reaches no other, and each reverts all but its `unreverted`."""
+        reports = {
+            peer.name: NodeReport.of(peer.unreverted, is_stopped=True)
+            for peer in self._log.peers
+            if peer is self or (self.quorum and peer.quorum)
+        }
+        return decide({self.name: [], **nodes_to_confirm(self.state, task)}, reports, knows_all_nodes=self.quorum)
 
     async def resume(self, halts: Sequence[str] | None) -> Sequence[str]:
         halt_ids = sorted(self.machine.state.halts) if halts is None else list(halts)

@@ -107,7 +107,7 @@ async def test_an_experiment_from_its_start_to_its_report(raftchaos: Chaos) -> N
 
         await client.call_tool("watch", {"task": long_task["id"], "seconds": 2.5}, progress_callback=on_progress)
         assert progress_values == [2.0], "programs stop waiting for a tool that is silent"
-        await call_tool(client, "cancel", task=long_task["id"], reason="enough")
+        assert (await call_tool(client, "cancel", task=long_task["id"], reason="enough"))["reverts"]["reverted"]
         assert (await call_tool(client, "watch", task=long_task["id"]))["status"] == "cancelled"
     async with Cluster([raftchaos.peer]) as cluster:
         cancellations = [line.fields for line in (await cluster.audit()).lines if line.kind == "cancelTask"]

@@ -45,7 +45,7 @@ def test_halt_works_without_a_quorum_and_reaches_the_log_later(cluster: Cluster,
     cluster["node-2"].kill()
     cluster["node-3"].kill()
     start = time.monotonic()
-    survivor.post("/api/v1/halt", {"reason": "enough"})
+    survivor.post("/api/v1/halt", {"reason": "enough", "confirm": False})
     wait_until(lambda: shop.samplers["node-1"].samples[-1][2] == 200, 3, "the fault is off at once")
     assert time.monotonic() - start < 3.0
     assert survivor.status()["halted"] is True

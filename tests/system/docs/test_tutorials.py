@@ -161,5 +161,8 @@ def test_three_peers_with_a_failover_prometheus_and_a_forecast(shell: Shell) -> 
     shell.run(kill_leader)
     shell.repeat_until(status, rf"leader +(?!{old_leader})node-\d.*\n.*2 of 3 voters reachable")
     assert "passed" in shell.run(list_tasks)
-    assert "lifted: halt-" in shell.run(halt, resume)
+    halt_output = shell.run(f'{halt} || echo "exit code $?"')
+    assert f"{old_leader}: no response" in halt_output
+    assert "exit code 6" in halt_output
+    assert "lifted: halt-" in shell.run(resume)
     shell.run(*clean_up)

@@ -100,7 +100,8 @@ def test_every_toxic_is_restored_after_the_proxy_or_the_reaper_is_killed(api: To
 
 def test_a_halt_removes_toxics_permanently(api: ToxiproxyDriver) -> None:
     proxies = ToxicProxies(api)
-    proxies.peer.post("/api/v1/halt", {"reason": "stop"})
+    assert proxies.peer.post("/api/v1/halt", {"reason": "stop"}, timeout=30)["reverts"]["reverted"]
+    assert not proxies.peer.injected_faults()
     wait_until(proxies.relaying, 3, "all proxies relay")
     wait_until(lambda: not proxies.affected_in_api(), 3, "nothing is said to be on")
     assert api.refusal("POST", "/proxies/clean/toxics", {"type": "latency"}) == (

@@ -107,6 +107,7 @@ def test_an_interrupted_scan_leaves_nothing_running(project: Project, signals: l
         wait_until(lambda: not project.processes(), 30, "the service and the peer have ended")
         return
     assert scan.returncode == 128 + signals[0], project.errors.read_text()
+    assert "the scan's faults are reverted" in project.errors.read_text()
     result = json.loads(output)["result"]
     assert [finding["check"] for finding in result["findings"]] == ["wrong_status"]
     assert result["stoppedBy"] == "cancelled"

@@ -274,7 +274,7 @@ class Nemesis:
         machine = self._machines[number]
         order = HaltOrder(f"halt-{disturbance.at:g}", machine.name, now())
         self._history.halts.append(order)
-        answer = _request_locally(machine, "POST", "/halt", {"id": order.id, "reason": "torture"})
+        answer = _request_locally(machine, "POST", "/halt", {"id": order.id, "reason": "torture", "confirm": False})
         order.answered = now()
         order.logged = answer.outcome == OK and bool(answer.body["committed"])
         self.record(f"halted at {machine.name}: {answer.problem or f'logged={order.logged}'}")

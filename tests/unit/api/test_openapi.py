@@ -83,6 +83,7 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("DELETE", "/freezes/{id}"): ("sale", None),
         ("GET", "/status"): ("", None),
         ("POST", "/tasks/{id}/cancel"): ("new", {"reason": "enough"}),
+        ("GET", "/reverts"): ("", None),
         ("POST", "/halt"): ("", {"reason": "customers complain"}),
         ("POST", "/resume"): ("", {}),
         ("GET", "/audit"): ("?all=true", None),

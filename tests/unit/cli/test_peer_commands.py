@@ -196,7 +196,7 @@ async def test_without_a_quorum_reads_and_halts_succeed_and_writes_fail(
     assert result.code == 3
     assert json.loads(result.out)["code"] == "no-quorum"
     result = await ask("halt", "--reason", "now")
-    assert result.code == 0
+    assert result.code == 6
     assert "no quorum" in result.out
 
 

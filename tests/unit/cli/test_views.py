@@ -213,6 +213,8 @@ def test_a_task_that_recovers_says_what_it_waits_for(capsys: pytest.CaptureFixtu
     bars.update(task(status="recovering"))
     render(bars.render())
     assert capsys.readouterr().out.count("its faults are reverted; waiting for the service to recover") == 2
+    render(*task_parts(task(status="recovering", lostNodes=["node-2"])))
+    assert "(the revert is not confirmed by node-2; waiting" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(

@@ -30,6 +30,11 @@ def test_a_condition_keeps_its_time_while_it_holds() -> None:
     }
 
 
+def test_a_lost_node_keeps_the_condition_reverted_false() -> None:
+    status = ResourceStatus(task_id="a").updated(0.0, phase=ResourcePhase.CANCELLED, lost_nodes=["node-2"])
+    assert {condition.type: condition.status for condition in status.conditions}["Reverted"] == "False"
+
+
 def test_a_written_status_is_read_back() -> None:
     status = ResourceStatus(task_id="a", phase=ResourcePhase.RUNNING, progress=5).updated(0.0)
     assert from_plain(to_plain(status) | {"ofALaterRelease": 1}, ResourceStatus) == status

@@ -1,0 +1,144 @@
+"""The way into the cluster for `halt` and `status` while the peer of this machine is down or frozen.
+
+These commands then call the other members in the peer's address book (see `raftchaos.identity.address_book`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import http.client
+from collections.abc import Callable, Coroutine, Iterator
+from pathlib import Path
+from typing import Any, Final, NamedTuple, TypeVar
+
+from raftchaos.cli.options import is_peer_named
+from raftchaos.cli.views.output import print_note
+from raftchaos.client import Client, Credentials
+from raftchaos.errors import HostEnvironmentError, RaftchaosError, Unauthenticated, Unreachable
+from raftchaos.identity import unix_socket
+from raftchaos.identity.address_book import AddressBook, read_address_book
+from raftchaos.network.blocking_http import BlockingConnection, HttpEndpoint
+from raftchaos.system.files import state_home
+
+T = TypeVar("T")
+
+_FROZEN_AFTER_SECONDS: Final = 2.0
+"""A peer that takes longer to answer a health check counts as frozen. If it is not, more peers are called."""
+_SERVICE_DATA_DIR: Final = Path("/var/lib/raftchaos")
+"""The data directory of the systemd service. When that stops, systemd removes the file that would point to it."""
+
+
+class AbsentPeer(NamedTuple):
+    """A peer of this user that cannot serve a command, and that knew other members."""
+
+    data_dir: Path
+    book: AddressBook
+    is_running: bool
+    """Whether the peer is frozen rather than down."""
+
+
+def call_peer_or_members(
+    peers: str, call_own_peer: Callable[[], T], request: Callable[[Client], Coroutine[Any, Any, T]]
+) -> tuple[T, AbsentPeer | None]:
+    """Return the result of `call_own_peer`, or else that of `request` at the other members, with the absent peer.
+
+    The other members are an option only if `peers`, the value of `--peer`, names no peer.
+    """
+    if is_peer_named(peers):
+        return call_own_peer(), None
+    absent_peer = _absent_machine_peer()
+    if absent_peer is None:
+        try:
+            return call_own_peer(), None
+        except Unreachable:
+            absent_peer = next((peer for peer in _peers_with_members() if not peer.is_running), None)
+            if absent_peer is None:
+                raise
+    return _call_members(absent_peer, request), absent_peer
+
+
+def _absent_machine_peer() -> AbsentPeer | None:
+    """Return the peer of this machine if it was killed or is frozen. A scan's temporary peer does not replace it."""
+    permanent_peers = [peer for peer in unix_socket.local_peers() if not peer.is_temporary]
+    if len(permanent_peers) > 1:
+        return None
+    for peer in _peers_with_members():
+        if peer.is_running:
+            if _is_frozen(peer.book.address):
+                return peer
+        elif not permanent_peers and unix_socket.is_killed_machine_peer(peer.book.address):
+            return peer
+    return None
+
+
+def _peers_with_members() -> Iterator[AbsentPeer]:
+    """Yield this user's peers in this network namespace that knew other members, the latest to change first."""
+    for data_dir in _data_dirs():
+        try:
+            book = read_address_book(data_dir)
+        except HostEnvironmentError:  # The directory belongs to another user.
+            continue
+        except RaftchaosError as error:
+            print_note(f"warning: {error.message}")
+            continue
+        if book and book.members and book.socket and unix_socket.is_own_socket(book.address, Path(book.socket)):
+            socket = Path(book.socket)
+            # A scan's temporary peer may have taken the address.
+            is_running = unix_socket.is_listening(socket) and not unix_socket.usage_lock_path(socket).exists()
+            yield AbsentPeer(data_dir, book, is_running)
+
+
+def _data_dirs() -> list[Path]:
+    candidates = {_SERVICE_DATA_DIR, *unix_socket.described_data_dirs()}
+    with contextlib.suppress(HostEnvironmentError, OSError):  # The user has no home, or has never run a peer.
+        candidates.update(path for path in (state_home() / "raftchaos").iterdir() if path.is_dir())
+    change_times = {}
+    for data_dir in candidates:
+        with contextlib.suppress(OSError):
+            change_times[data_dir] = data_dir.stat().st_mtime
+    return sorted(change_times, key=change_times.__getitem__, reverse=True)
+
+
+def _is_frozen(address: str) -> bool:
+    endpoint = HttpEndpoint(address, unix_socket=unix_socket.find_socket(address))
+    with contextlib.closing(BlockingConnection(endpoint, _FROZEN_AFTER_SECONDS)) as connection:
+        try:
+            connection.request("GET", "/healthz")
+            connection.getresponse().close()
+        except (OSError, http.client.HTTPException):
+            return True
+    return False
+
+
+def _call_members(peer: AbsentPeer, request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
+    book = peer.book
+    situation = f"the peer {book.node} of this machine {'does not respond' if peer.is_running else 'is not running'}"
+    print_note(f"note: {situation}; calling the other members that it knew")
+    # A peer that seems frozen may only be slow, and it may be the only one that can be reached.
+    addresses = [*book.members.values(), *([book.address] if peer.is_running else [])]
+
+    async def run_request() -> T:
+        async with Client(addresses, credentials=_credentials(book)) as client:
+            return await request(client)
+
+    try:
+        return asyncio.run(run_request())
+    except (Unreachable, Unauthenticated) as error:
+        raise Unreachable(
+            f"{situation}, and the other members cannot be called: {error.message}",
+            hint="start the peer again, or run this command on the machine of another member",
+        ) from error
+
+
+def _credentials(book: AddressBook) -> Credentials:
+    from raftchaos.identity.tls import client_context
+
+    if book.tls is None:
+        return Credentials(insecure=True)
+    try:
+        authorities = Path(book.tls.authorities).read_bytes()
+    except OSError as error:
+        raise HostEnvironmentError(f"cannot read {book.tls.authorities}: {error.strerror}") from error
+    key = None if book.tls.key is None else Path(book.tls.key)
+    return Credentials(context=client_context(authorities, Path(book.tls.chain), key))

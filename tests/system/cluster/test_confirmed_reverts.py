@@ -1,0 +1,160 @@
+"""Tests that `halt` and `run --wait` say only what real peers have confirmed, also if this machine's peer is gone."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+import pytest
+
+from raftchaos.identity.address_book import read_address_book
+from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
+
+
+def obstacles(response: dict[str, Any]) -> dict[str, str]:
+    return {node["name"]: node["obstacle"] for node in response["reverts"]["unconfirmedNodes"]}
+
+
+def write_stuck_plugin(folder: Path) -> dict[str, Any]:
+    """Write a plug-in whose fault is the file `active`, and whose revert fails until the file `repaired` exists.
+
+    Returns:
+        An experiment with that fault on node-1.
+    """
+    plugin = folder / "plugins" / "stuck"
+    plugin.mkdir(parents=True, mode=0o755)
+    (plugin / "inject").write_text(f"#!/bin/sh\ntouch {folder}/active\n")
+    (plugin / "revert").write_text(f"#!/bin/sh\n[ -e {folder}/repaired ] && rm -f {folder}/active\n")
+    for script in plugin.iterdir():
+        script.chmod(0o755)
+    step = {"name": "stuck", "scenario": "custom", "durationSeconds": 300, "parameters": {"plugin": "stuck"}}
+    document = orchestration("parallel", [step])
+    document["spec"]["targetNodes"] = {"names": ["node-1"]}
+    return document
+
+
+def test_a_failed_revert_is_named_by_every_interface(cluster: Cluster, tmp_path: Path) -> None:
+    file = tmp_path / "stuck.yaml"
+    file.write_text(json.dumps(write_stuck_plugin(tmp_path)))
+    cluster.config["plugins"] = str(tmp_path / "plugins")
+    (peer,) = cluster.start(1).running()
+    result = peer.cli("run", str(file), "--wait", "--timeout", "10")
+    assert (tmp_path / "active").exists()
+    assert result.returncode == 6, result.stderr
+    assert "node-1: the revert failed: custom" in result.stderr
+    assert "are reverted" not in result.stderr
+    result = peer.cli("halt")
+    assert result.returncode == 6, result.stdout
+    assert "node-1: the revert failed: custom" in result.stdout
+    assert obstacles(peer.post("/api/v1/halt", timeout=30)) == {"node-1": "revertFailed"}
+    (tmp_path / "repaired").touch()
+    wait_until(lambda: peer.cli("halt").returncode == 0, 60, "the node has reverted the fault by itself")
+    assert not (tmp_path / "active").exists()
+
+
+@pytest.mark.gate
+def test_a_halt_is_confirmed_by_all_nodes_but_a_frozen_one(cluster: Cluster, shop: Shop) -> None:
+    shop.start(3)
+    cluster.submit(orchestration("parallel", [outage("long", 300)]))
+    wait_until(lambda: all(peer.injected_faults() for peer in cluster.running()), 60, "the faults are on")
+    result = cluster["node-1"].cli("halt")
+    assert result.returncode == 0, result.stdout
+    assert not any(peer.injected_faults() for peer in cluster.running())
+    cluster["node-3"].signal(signal.SIGSTOP)
+    result = cluster["node-1"].cli("halt", "-o", "json")
+    assert (result.returncode, obstacles(json.loads(result.stdout))) == (6, {"node-3": "unreachable"})
+
+
+def test_an_observer_confirms_through_the_leader(cluster: Cluster) -> None:
+    cluster.start(2)
+    cluster.extra = ("--observer",)
+    cluster.add("observer", cluster["node-1"])
+    cluster.wait_ready()
+    for peer in cluster.running():
+        reverts = peer.post("/api/v1/halt", timeout=30)["reverts"]
+        assert (reverts["reverted"], reverts["confirmedNodes"]) == (True, ["node-1", "node-2", "observer"])
+
+
+class Machine:
+    """A machine on which only node-1 runs. The other peers have another runtime directory, so only TLS reaches them."""
+
+    def __init__(self, cluster: Cluster, folder: Path, runtime_dir: str) -> None:
+        self._environment = {RUNTIME_DIR_VARIABLE: runtime_dir, "XDG_STATE_HOME": str(folder / "state")}
+        self._environment["XDG_CONFIG_HOME"] = str(folder / "config")
+        self.peer = PeerProcess("node-1", folder)
+        self.peer.data = folder / "state" / "raftchaos" / "node-1"
+        self.stuck_experiment = write_stuck_plugin(folder)
+        cluster.peers["node-1"] = self.peer
+
+    def start_peer(self, *options: str) -> None:
+        with pytest.MonkeyPatch.context() as patch:
+            for name, value in self._environment.items():
+                patch.setenv(name, value)
+            self.peer.start(extra=options)
+
+    def cli(self, *words: str) -> subprocess.CompletedProcess[str]:
+        command = [sys.executable, "-m", "raftchaos.cli.main", *words]
+        environment = os.environ | self._environment
+        return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120, check=False)
+
+
+@pytest.fixture
+def machine(cluster: Cluster, tmp_path: Path) -> Iterator[Machine]:
+    """Provide the machine of node-1, in a cluster of three."""
+    with TemporaryDirectory() as runtime_dir:  # The path of a socket must be short.
+        machine = Machine(cluster, tmp_path, runtime_dir)
+        other = cluster.add("node-2")
+        wait_until(other.ready, 60, "node-2 is ready")
+        wait_until(cluster.add("node-3", other).ready, 60, "node-3 is ready")
+        token_file = tmp_path / "token"
+        token_file.touch(0o600)
+        token_file.write_text(other.post("/api/v1/tokens/join")["token"])
+        options = ["--join", f"127.0.0.1:{other.api}", "--token-file", str(token_file)]
+        machine.start_peer(*options, "--plugins", str(tmp_path / "plugins"))
+        wait_until(lambda: machine.cli("status", "--wait").returncode == 0, 90, "node-1 is ready")
+        wait_until(lambda: other.get("/api/v1/nodes/node-1")["status"] == "active", 60, "node-1 has registered")
+        wait_until(lambda: len(other.status()["quorum"]["voters"]) == 3, 60, "all three vote")
+        wait_until(lambda: read_address_book(machine.peer.data), 60, "node-1 has stored the addresses")
+        yield machine
+        cluster.end()
+
+
+def test_halt_and_status_reach_the_other_members_if_the_peer_is_frozen_or_stopped(
+    cluster: Cluster, machine: Machine
+) -> None:
+    machine.peer.signal(signal.SIGSTOP)
+    status = machine.cli("status", "-o", "json")
+    assert json.loads(status.stdout)["name"] in ("node-2", "node-3")
+    assert "the peer node-1 of this machine does not respond" in status.stderr
+    halt = machine.cli("halt", "-o", "json")
+    assert (halt.returncode, obstacles(json.loads(halt.stdout))) == (6, {"node-1": "unreachable"})
+    assert cluster["node-2"].status()["halted"]
+
+    machine.peer.signal(signal.SIGCONT)
+    machine.peer.stop()
+    halt = machine.cli("halt")
+    assert halt.returncode == 0, halt.stdout + halt.stderr
+    assert "the peer node-1 of this machine is not running" in halt.stderr
+    assert machine.cli("status", "--peer", f"127.0.0.1:{machine.peer.api}").returncode == 3
+
+
+def test_halt_names_the_faults_that_a_killed_peer_has_left(cluster: Cluster, machine: Machine, tmp_path: Path) -> None:
+    task = cluster.submit(machine.stuck_experiment, cluster["node-2"])
+    wait_until((tmp_path / "active").exists, 60, "the fault is on")
+    machine.peer.kill()
+    assert machine.cli("status").returncode == 0
+    halt = machine.cli("halt")
+    assert halt.returncode == 6, halt.stdout + halt.stderr
+    assert f"node-1: the peer is not running, and its undo journal has open records: run {task}/" in halt.stdout
+    assert cluster["node-3"].status()["halted"]
+    (tmp_path / "repaired").touch()
+    assert machine.cli("fault", "revert", "--all").returncode == 0
+    assert machine.cli("halt").returncode == 0
