@@ -11,8 +11,9 @@ The method combines STL, the seasonal-trend decomposition using LOESS, with an A
 - A *forecast* is the ARIMA forecast plus the repeated last cycle of each seasonal component. Its *horizon* is the
   number of steps that it covers. `model` puts these parts together, and works on logarithms if the fluctuations of the
   series are proportional to its level.
-- A *backtest* forecasts the last third of the series from the first two thirds. Its errors, measured in predicted
-  standard deviations, are called *scores*. `backtest` uses them to widen prediction intervals that are too narrow.
+- An *excursion* is a departure from a steady level that has ended. `excursions` finds them, and the model ignores them.
+- A *backtest* forecasts from many past moments. Its errors, measured in predicted standard deviations, are called
+  *scores*. `backtest` computes them, and `calibration` derives the prediction intervals from them.
 - An *insight* is the last step of a forecast, with a recommendation and the probability of exceeding a limit.
 
 `model_cache` reuses a fitted model as new readings arrive. `results` converts arrays into the API's types, and

@@ -1,88 +1,98 @@
-"""Calibrates prediction intervals with the errors of past forecasts (split conformal prediction).
+"""Measures the errors that a model would have made in the past (evaluation on a rolling origin, Tashman 2000).
 
-The intervals of an ARIMA model are too narrow on real series. They assume normally distributed errors, and they treat
-the estimated coefficients and seasons as exact. A *backtest* measures how much wider they need to be: it makes
-forecasts from past moments, the *origins*, and compares these forecasts with the actual values. A *score* is the
-absolute error of such a forecast divided by its predicted standard deviation.
+A *backtest* makes forecasts from past moments, the *origins*, and compares them with the readings that followed, the
+*targets*. A *score* is the error of such a forecast divided by its predicted standard deviation.
+
+The level and the drift at an origin come from the readings before it, and the seasons from the cycles before the
+target. The order of the model, its few coefficients, and the smooth trend around which the seasons are measured come
+from the whole series: estimating them at every origin would take hundreds of fits.
 """
 
 from __future__ import annotations
 
-import math
-from collections.abc import Sequence
-from statistics import NormalDist
+from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
+import numpy.typing as npt
 
-from raftchaos.analytics.forecasts.arima import Arima, FitError, fit_arima
-from raftchaos.analytics.forecasts.decomposition import extend_seasons, readings_needed, split
-from raftchaos.analytics.forecasts.preparation import MIN_READINGS
-from raftchaos.analytics.series import Floats
+from raftchaos.analytics.forecasts.arima import Arima
+from raftchaos.analytics.forecasts.decomposition import Components, seasons_from_earlier_cycles
+from raftchaos.analytics.forecasts.seasonality import interpolated
+from raftchaos.analytics.series import Floats, Mask
 
-# With fewer scores, intervals are not widened, because the estimate would be unreliable.
-MIN_SCORES: Final = 8
-_ORIGINS: Final = 40  # the number of past moments from which a forecast is made
-_TRAINING_SHARE: Final = 0.65
-_MIN_DEVIATION_SHARE: Final = 0.5
-"""The lower bound on the standard deviation by which an error is divided.
-
-The bound is this fraction of the standard deviation predicted by the model that was fitted to the whole series. Without
-it, constant training data would make every score infinite, and the intervals unbounded.
-"""
+_MAX_SCORES: Final = 20_000  # bounds the cost; neighboring origins have nearly the same errors anyway
+_MIN_ORIGINS: Final = 40  # even if the horizon is so long that this exceeds `_MAX_SCORES`
+_WARM_UP_READINGS: Final = 5  # before the first origin, to determine the level and the slope
+_MIN_CYCLES: Final = 3  # a backtest covers this many cycles even if the latest regime is shorter
+_MIN_RECURRENCES: Final = 3  # an event that has occurred this often can be expected again
+_SIMILAR_SIZE_RATIO: Final = 3.0  # an event up to this many times as large as another is of the same kind
 
 
-def backtest(values: Floats, periods: Sequence[int], arima: Arima, horizon: int, start: int) -> Floats:
-    """Return the scores, |error| / predicted standard deviation, of forecasts within the last third of a series.
+@dataclass(frozen=True, eq=False)
+class Backtest:
+    """The errors of past forecasts. Both arrays have one row per origin, and one column per step ahead."""
 
-    The seasons and the coefficients are estimated again from the readings before that third. Only the model order (p,
-    d, q) is taken from the fit to the whole series.
+    scores: Floats
+    """Positive if the reading was above the forecast; NaN if there is no reading to compare with."""
+    targets: npt.NDArray[np.int_]
+    """The index of each predicted reading in the series."""
+
+
+def backtest(
+    readings: Floats, outliers: Mask, components: Components | None, arima: Arima, *, start: int, horizon: int
+) -> Backtest:
+    """Forecast a series from many origins, and return the errors.
 
     Args:
-        values: The series, of shape (n,), with NaN for gaps. The values are logarithms if the model was fitted to
-            logarithms. n must exceed `readings_needed(period)` for every period.
-        periods: The lengths of the model's seasons, in steps.
+        readings: The series with its outliers, of shape (n,), on the scale of the model, and with NaN for gaps.
+        outliers: The readings that the model ignores. They are still targets if they recur, as an interval has to
+            contain its share of all readings.
+        components: The decomposition of the series; None if it has no season.
         arima: The model that was fitted to the seasonally adjusted series.
+        start: The index at which the latest regime begins. No forecast reaches across it.
         horizon: The number of steps to forecast from each origin.
-        start: The index of the first value that `arima` describes.
 
     Returns:
-        A flat array with up to 40 × horizon scores. It is empty if the series has no noise, or is too short.
+        Scores for at most `horizon` steps ahead. There are none if the series has no noise, or is too short.
     """
-    count = len(values)
-    positions = start + np.flatnonzero(np.isfinite(values[start:]))
-    training_readings = int(_TRAINING_SHARE * len(positions))
-    if arima.sigma == 0 or training_readings < MIN_READINGS:
-        return np.zeros(0)
-    training_count = max([int(positions[training_readings]), *map(readings_needed, periods)])
-    adjusted = values
-    if periods:
-        training_components = split(values[:training_count], periods)
-        adjusted_test_values = values[training_count:] - extend_seasons(
-            training_components.seasonal, count - training_count
-        )
-        adjusted = np.concatenate([training_components.adjusted, adjusted_test_values])
-    try:
-        trained_model = fit_arima(adjusted[start:training_count], arima.order)
-    except FitError:
-        trained_model = arima
+    count = len(readings)
+    period = max(components.seasonal) if components else 0
+    adjusted = readings - seasons_from_earlier_cycles(components) if components else readings
+    known = np.where(outliers, np.nan, adjusted)
+    actual = np.where(_exceptional(adjusted, outliers), np.nan, adjusted)
 
-    origins = np.unique(np.linspace(training_count, count - 1, _ORIGINS).astype(int))
-    actual = np.concatenate([adjusted, np.full(horizon, np.nan)])[origins[:, None] + np.arange(horizon)]
-    predicted, trained_deviation = trained_model.predict_from(adjusted[start:], origins - start, horizon)
-    _, full_deviation = arima.predict(adjusted[start:], horizon)
-    scores = np.abs(actual - predicted) / np.maximum(trained_deviation, _MIN_DEVIATION_SHARE * full_deviation)
-    return np.asarray(scores[np.isfinite(scores)])
+    first = min(start, max(0, count - _MIN_CYCLES * period))
+    horizon = min(horizon, count - first)
+    origin_count = min(count - first, max(_MIN_ORIGINS, _MAX_SCORES // horizon))
+    all_origins = np.linspace(first, count - 1, origin_count).round().astype(int)
+    scores = [np.zeros((0, horizon))]
+    targets = [np.zeros((0, horizon), dtype=int)]
+    for begin, end in ((first, start), (start, count)):
+        positions = begin + np.flatnonzero(np.isfinite(known[begin:end]))
+        if arima.sigma == 0 or len(positions) <= _WARM_UP_READINGS:
+            continue
+        origins = all_origins[(all_origins >= max(period, positions[_WARM_UP_READINGS])) & (all_origins < end)]
+        predicted, deviation = arima.predict_from(known[begin:end], origins - begin, horizon)
+        indices = origins[:, None] + np.arange(horizon)
+        targets.append(np.minimum(indices, end - 1))
+        scores.append(np.where(indices < end, (actual[targets[-1]] - predicted) / deviation, np.nan))
+    return Backtest(np.concatenate(scores), np.concatenate(targets))
 
 
-def interval_multiplier(scores: Floats, level: float) -> float:
-    """Return the half-width, in standard deviations, of an interval that covers the fraction `level` of readings.
+def _exceptional(adjusted: Floats, outliers: Mask) -> Mask:
+    """Return a mask of the runs of outliers that have too few others of a similar size to be expected again.
 
-    This is the larger of the normal distribution's quantile and the conformal quantile. The conformal quantile is the
-    ⌈(n + 1) × level⌉-th smallest of the n scores (Lei et al. 2018).
+    The size of a run is its area: the sum of its distances from the neighboring readings.
     """
-    normal_quantile = NormalDist().inv_cdf(0.5 + level / 2)
-    if len(scores) < MIN_SCORES:
-        return normal_quantile
-    rank = min(math.ceil((len(scores) + 1) * level), len(scores))
-    return max(normal_quantile, float(np.sort(scores)[rank - 1]))
+    from scipy.ndimage import label
+
+    is_present = np.isfinite(adjusted)
+    distances = np.abs(adjusted - interpolated(np.where(outliers, np.nan, adjusted)))
+    runs, run_count = label(outliers[is_present])
+    if run_count < _MIN_RECURRENCES:
+        return outliers
+    sizes = np.bincount(runs, distances[is_present])
+    mask = np.zeros_like(outliers)
+    mask[is_present] = sizes[runs] > _SIMILAR_SIZE_RATIO * np.sort(sizes[1:])[-_MIN_RECURRENCES]
+    return mask & outliers

@@ -38,6 +38,7 @@ _SHARP_CONSISTENCY: Final = 2.0
 For an event that occurs only once, this ratio is about 1.
 """
 _MAX_EFFECTIVE_CYCLES: Final = 6  # roughly the number of cycles that STL averages at the end of a series
+_SEASONAL_WINDOW: Final = 11  # the cycles that MSTL weighs for its first season
 _LOWESS_SHARE: Final = 0.3  # the fraction of the readings in each local fit, for a series without seasons
 # LOWESS is evaluated at this many points and interpolated in between, so that it runs in linear time.
 _LOWESS_EVALUATIONS: Final = 100
@@ -156,6 +157,32 @@ def extend_seasons(seasonal: Mapping[int, Floats], steps: int) -> Floats:
     total = np.zeros(steps)
     for period, component in seasonal.items():
         total += np.resize(component[-period:], steps)
+    return total
+
+
+def seasons_from_earlier_cycles(components: Components) -> Floats:
+    """Return the sum of the seasons, each value estimated only from the cycles before it; shape (n,).
+
+    STL includes a reading in the estimate of its own season, so with few cycles the remainder is much smaller than the
+    errors of a forecast. This is the one-sided average, with tricube weights, that STL takes at the end of a series.
+    A phase without an earlier reading keeps the estimate of STL.
+    """
+    from scipy.signal import lfilter
+
+    lags = np.arange(_SEASONAL_WINDOW)
+    weights = np.where(lags > 0, (1 - (lags / _SEASONAL_WINDOW) ** 3) ** 3, 0.0)
+    remainder = components.remainder
+    total = np.zeros(len(remainder))
+    for period, season in components.seasonal.items():
+        cycles = by_cycle(season + remainder, period)
+        sums, weight_sums = (
+            lfilter(weights, 1.0, terms, axis=0).ravel()[: len(season)]
+            for terms in (np.nan_to_num(cycles), np.isfinite(cycles).astype(np.float64))
+        )
+        earlier = np.divide(sums, weight_sums, out=season.copy(), where=weight_sums > 0)
+        earlier = _smooth_season(earlier, np.nan_to_num(components.remainder), period)
+        total += earlier
+        remainder = remainder + season - earlier
     return total
 
 

@@ -1,7 +1,6 @@
 """The forecasting model: a seasonal decomposition, plus ARIMA for the seasonally adjusted series.
 
-A *period* is the length of a season in steps, and the *horizon* is the number of steps to forecast. A *score* is the
-error of a past forecast divided by its predicted standard deviation. The scores calibrate the prediction intervals.
+A *period* is the length of a season in steps, and the *horizon* is the number of steps to forecast.
 
 With one period, the result equals that of statsmodels' `STLForecast`. That class is not used because it supports only
 one period, and no gaps.
@@ -9,6 +8,7 @@ one period, and no gaps.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -21,11 +21,14 @@ from raftchaos.analytics.forecasts.arima import (
     Arima,
     FitError,
     Order,
+    Selection,
     fit_arima,
     select_arima,
 )
-from raftchaos.analytics.forecasts.backtest import MIN_SCORES, backtest, interval_multiplier
-from raftchaos.analytics.forecasts.decomposition import extend_seasons, readings_needed, split
+from raftchaos.analytics.forecasts.backtest import backtest
+from raftchaos.analytics.forecasts.calibration import Calibration, calibrate
+from raftchaos.analytics.forecasts.decomposition import Components, extend_seasons, readings_needed, split
+from raftchaos.analytics.forecasts.excursions import ended_excursions
 from raftchaos.analytics.forecasts.preparation import PreparedSeries, prepare, trim_gaps
 from raftchaos.analytics.forecasts.regimes import regime_start
 from raftchaos.analytics.forecasts.seasonality import has_recurring_jump, interpolated
@@ -37,12 +40,15 @@ MAX_HISTORY: Final = 20_160  # steps: two weeks of minutes, which keeps a fit wi
 
 _MIN_SEASONAL_STRENGTH: Final = 0.4  # a weaker season is mostly noise, which a forecast would repeat
 _LOG_SCALE_MARGIN: Final = 4.0  # in AICc; logarithms turn a drift into exponential growth, which needs clear evidence
+_MIN_BACKTEST_READINGS: Final = 8  # a season is used only if this many readings follow the two cycles that it needs
+_PLAUSIBLE_LOG_CHANGE: Final = math.log(2)  # any series may double or halve, even if it never has
+_Z_95: Final = 1.96  # the standard deviations to each end of a 95 % interval
 _MAX_EXPONENT: Final = 700.0  # exp() of this is still a finite float
 
 
 @dataclass(frozen=True, eq=False)
 class Prediction:
-    """The distribution of the next readings. All arrays except `scores` have the shape (horizon,)."""
+    """The distribution of the next readings. All arrays have the shape (horizon,)."""
 
     times: Floats
     """The start of each step, in seconds since the epoch."""
@@ -50,10 +56,12 @@ class Prediction:
     location: Floats
     """The predicted mean. It is a logarithm if `log_scale` is set."""
     deviation: Floats
-    """The standard deviation, on the same scale as `location` and before calibration by `scores`."""
+    """The standard deviation, on the same scale as `location` and before calibration."""
     log_scale: bool
-    scores: Floats
-    """The errors of past forecasts, in standard deviations; see `backtest`."""
+    degrees_of_freedom: int
+    """Those of the estimate of `deviation`."""
+    calibration: Calibration | None
+    """None if the series is too short for a backtest, or has no noise."""
 
     @property
     def median(self) -> Floats:
@@ -62,8 +70,14 @@ class Prediction:
 
     def interval(self, level: float) -> tuple[Floats, Floats]:
         """Return the lower and upper bounds that contain each reading with probability `level` (0 to 1)."""
-        margin = interval_multiplier(self.scores, level) * self.deviation
-        return self._in_original_unit(self.location - margin), self._in_original_unit(self.location + margin)
+        from scipy.special import stdtrit
+
+        quantile = float(stdtrit(self.degrees_of_freedom, (1 + level) / 2))
+        multipliers = np.full((2, 1), quantile)
+        if self.calibration:
+            multipliers = self.calibration.multipliers(level, quantile, len(self.times))
+        below, above = multipliers * self.deviation
+        return self._in_original_unit(self.location - below), self._in_original_unit(self.location + above)
 
     def _in_original_unit(self, values: Floats) -> Floats:
         if self.log_scale:
@@ -83,8 +97,7 @@ class ForecastModel:
     adjusted: Floats
     """The latest part of the seasonally adjusted series, to which `arima` was fitted."""
     arima: Arima
-    scores: Floats
-    """The errors of the backtest's forecasts, in predicted standard deviations."""
+    calibration: Calibration | None
     failures: dict[Order, str]
     """The error message for each candidate ARIMA order that could not be fitted."""
 
@@ -97,13 +110,15 @@ class ForecastModel:
         """Forecast the `horizon` steps after the end of the series, even if it ends with a gap."""
         series = self.history.series
         mean, deviation = self.arima.predict(self.adjusted, horizon)
+        order = self.arima.order
         return Prediction(
             times=series.times[-1] + series.step * np.arange(1, horizon + 1),
             step=series.step,
             location=mean + extend_seasons(self.seasonal, horizon),
-            deviation=deviation * self._small_sample_factor(),
+            deviation=deviation,
             log_scale=self.log_scale,
-            scores=self.scores,
+            degrees_of_freedom=int(np.isfinite(self.adjusted).sum()) - order.diffuse_states - order.p - order.q,
+            calibration=self.calibration,
         )
 
     def naive_forecast(self, horizon: int) -> Floats:
@@ -112,14 +127,6 @@ class ForecastModel:
         It repeats the last cycle of the longest season, or the last reading if there is no season.
         """
         return np.resize(interpolated(self.history.series.values)[-max(self.periods, default=1) :], horizon)
-
-    def _small_sample_factor(self) -> float:
-        """Return how much wider Student's 95 % interval is than the normal one, because the noise is an estimate."""
-        from scipy.special import ndtri, stdtrit
-
-        order = self.arima.order
-        degrees = np.isfinite(self.adjusted).sum() - order.diffuse_states - order.p - order.q
-        return float(stdtrit(degrees, 0.975) / ndtri(0.975))
 
 
 def fit_model(series: Series, horizon: int, periods: Sequence[int] | None = None) -> ForecastModel:
@@ -138,23 +145,36 @@ def fit_model(series: Series, horizon: int, periods: Sequence[int] | None = None
         raise UsageError(f"cannot forecast a horizon of {horizon} steps: it must be from 1 to {MAX_HORIZON}")
     series = _recent(series)
     history = prepare(series, None if periods is None else _usable_periods(periods, len(series)))
-    values = history.values
-    seasonal = _strong_seasons(values, _usable_periods(history.periods, len(series)))
-    periods = list(seasonal)
-    start = regime_start(_adjust(values, seasonal))
-    log_scale = False
-    if np.nanmin(values) > 0 and np.isfinite(values[start:]).sum() >= FEW_READINGS:
-        logarithms = np.log(values)
-        log_seasonal = _seasons(logarithms, periods)
-        log_adjusted = _adjust(logarithms, log_seasonal)
-        log_scale = _prefers_log_scale(_adjust(values, seasonal)[start:], log_adjusted[start:], logarithms[start:])
-        if log_scale:
-            values = logarithms
-            seasonal = log_seasonal
-    adjusted = _adjust(values, seasonal)[start:]
-    arima, failures = select_arima(adjusted)
-    scores = backtest(values, periods, arima, horizon, start)
-    return ForecastModel(history, log_scale, seasonal, adjusted, arima, scores, failures)
+    components = _strong_seasons(history)
+    excursions = ended_excursions(_adjust(series.values, components), history.outliers)
+    if excursions.any():
+        # An excursion distorts the outliers and the seasons, and may have hidden a season altogether.
+        without = Series(series.times, np.where(excursions, np.nan, series.values), series.step)
+        prepared = prepare(without, history.periods or (None if periods is None else ()))
+        history = PreparedSeries(series, prepared.periods, prepared.outliers | excursions)
+        components = _strong_seasons(history)
+    adjusted = _adjust(history.values, components)
+    start = regime_start(adjusted, excursions)
+
+    readings = series.values
+    log_fit = _fit_logarithms(history.values, components, start, horizon)
+    if log_fit:
+        components, selection = log_fit
+        readings = np.log(np.where(readings <= 0, np.nanmin(history.values), readings))  # only outliers can be 0
+        adjusted = _adjust(np.log(history.values), components)
+    else:
+        selection = select_arima(adjusted[start:])
+    seasonal = components.seasonal if components else {}
+    errors = backtest(readings, history.outliers, components, selection.best, start=start, horizon=horizon)
+    return ForecastModel(
+        history=history,
+        log_scale=log_fit is not None,
+        seasonal=seasonal,
+        adjusted=adjusted[start:],
+        arima=selection.best,
+        calibration=calibrate(errors, list(seasonal), len(series)),
+        failures=selection.failures,
+    )
 
 
 def _recent(series: Series) -> Series:
@@ -166,27 +186,29 @@ def _recent(series: Series) -> Series:
 
 def _usable_periods(periods: Sequence[int], length: int) -> list[int]:
     """Return the periods that a series of this length can both estimate and backtest."""
-    return [period for period in periods if period > 1 and readings_needed(period) + MIN_SCORES <= length]
+    return [period for period in periods if period > 1 and readings_needed(period) + _MIN_BACKTEST_READINGS <= length]
 
 
-def _seasons(values: Floats, periods: Sequence[int]) -> dict[int, Floats]:
-    return split(values, periods).seasonal if periods else {}
+def _split(values: Floats, periods: Sequence[int]) -> Components | None:
+    return split(values, periods) if periods else None
 
 
-def _adjust(values: Floats, seasonal: dict[int, Floats]) -> Floats:
+def _adjust(values: Floats, components: Components | None) -> Floats:
     """Return the seasonally adjusted series: the values minus their seasonal components."""
-    return values - sum(seasonal.values())
+    return values - sum(components.seasonal.values()) if components else values
 
 
-def _strong_seasons(values: Floats, periods: Sequence[int]) -> dict[int, Floats]:
-    """Return the seasonal components of those candidate periods that are worth modeling.
+def _strong_seasons(history: PreparedSeries) -> Components | None:
+    """Decompose a series with those of its periods that are worth modeling. Return None if there is none.
 
     A season is kept if it is strong, or if the values jump at the same point of most cycles. Strength is the fraction
     of the variance that the season explains. A short event adds little variance even if it recurs in every cycle, so
     only the test for jumps finds it.
     """
+    values = history.values
+    periods = _usable_periods(history.periods, len(values))
     if not periods:
-        return {}
+        return None
     components = split(values, periods)
     strong_periods = [
         period
@@ -194,8 +216,30 @@ def _strong_seasons(values: Floats, periods: Sequence[int]) -> dict[int, Floats]
         if components.strengths[period] >= _MIN_SEASONAL_STRENGTH or has_recurring_jump(values, period)
     ]
     if len(strong_periods) == len(periods):
-        return components.seasonal
-    return _seasons(values, strong_periods)
+        return components
+    return _split(values, strong_periods)
+
+
+def _fit_logarithms(
+    values: Floats, components: Components | None, start: int, horizon: int
+) -> tuple[Components | None, Selection] | None:
+    """Return the decomposition of the logarithms and their model, or None if the original scale is the better one.
+
+    The readings support the logarithms only within the range that they cover. An interval that is much wider grows
+    exponentially with no evidence for it, so such a model is rejected.
+    """
+    if np.nanmin(values) <= 0 or np.isfinite(values[start:]).sum() < FEW_READINGS:
+        return None
+    logarithms = np.log(values)
+    log_components = _split(logarithms, list(components.seasonal) if components else [])
+    log_adjusted = _adjust(logarithms, log_components)[start:]
+    if not _prefers_log_scale(_adjust(values, components)[start:], log_adjusted, logarithms[start:]):
+        return None
+    selection = select_arima(log_adjusted)
+    _, deviation = selection.best.predict(log_adjusted, horizon)
+    if _Z_95 * deviation[-1] > max(np.nanmax(logarithms) - np.nanmin(logarithms), _PLAUSIBLE_LOG_CHANGE):
+        return None
+    return log_components, selection
 
 
 def _prefers_log_scale(adjusted: Floats, log_adjusted: Floats, logarithms: Floats) -> bool:

@@ -45,11 +45,11 @@ def _gradual_end(values: Floats, outliers: Mask) -> Mask:
     """Return a mask of the final outliers that the series reached without a jump. They begin a rise or a fall."""
     trusted = np.flatnonzero(np.isfinite(values) & ~outliers)
     positions = trusted[-1] + np.flatnonzero(np.isfinite(values[trusted[-1] :]))
-    typical_change = max(_typical_change(values[trusted]), _typical_change(values[trusted[-_RECENT_READINGS:]]))
+    usual_change = max(typical_change(values[trusted]), typical_change(values[trusted[-_RECENT_READINGS:]]))
     mask = np.zeros_like(outliers)
     previous = positions[0]
     for position in positions[1:]:
-        if abs(values[position] - values[previous]) <= _THRESHOLD * typical_change * np.sqrt(position - previous):
+        if abs(values[position] - values[previous]) <= _THRESHOLD * usual_change * np.sqrt(position - previous):
             mask[position] = True
             previous = position
     return mask
@@ -83,7 +83,7 @@ def level_shifts(values: Floats) -> Floats:
     steps = np.diff(positions)
     changes = np.diff(readings)
     changes -= steps * np.median(changes / steps)
-    is_jump = np.abs(changes) > _THRESHOLD * _typical_change(readings) * np.sqrt(steps)
+    is_jump = np.abs(changes) > _THRESHOLD * typical_change(readings) * np.sqrt(steps)
     jumps = np.zeros(len(values))
     jumps[positions[1:][is_jump]] = changes[is_jump]
     return np.cumsum(jumps)
@@ -111,10 +111,10 @@ def _local_noise(readings: Floats, radius: int) -> Floats:
     last_change = min(float(np.mean(changes[-SUSTAINED_READINGS:])), departure)
     local_change = _running_median(changes, radius, 0.0, last_change)
     # The difference of two independent readings has twice their variance.
-    return np.asarray(np.maximum(local_change, _typical_change(readings) / np.sqrt(2)))
+    return np.asarray(np.maximum(local_change, typical_change(readings) / np.sqrt(2)))
 
 
-def _typical_change(readings: Floats) -> float:
+def typical_change(readings: Floats) -> float:
     """Return the robust standard deviation of the changes between readings.
 
     If most readings are equal, as those of an error ratio are, it is the typical size of the changes that do occur.

@@ -14,7 +14,7 @@ import numpy.typing as npt
 
 from raftchaos.analytics.forecasts.outliers import SUSTAINED_READINGS, level_shifts
 from raftchaos.analytics.forecasts.seasonality import detrended
-from raftchaos.analytics.series import Floats
+from raftchaos.analytics.series import Floats, Mask
 from raftchaos.analytics.trends.autocorrelation import estimate_autocorrelation, whiten
 from raftchaos.analytics.trends.changepoints import best_split
 
@@ -27,16 +27,20 @@ _MAX_RHO: Final = 0.6  # a series that wanders more than this around its lines h
 _SHIFT_DEVIATIONS: Final = 8.0  # a series could also have wandered as far as a smaller jump takes it
 _MAX_SHIFTS: Final = 3  # more jumps are normal for the series, and its intervals should allow for the next one
 _MIN_REMAINING_READINGS: Final = 40  # the search ends here, since two lines fit a short part of any smooth curve
+_LEVEL_READINGS: Final = 10  # on each side of an excursion; their means are the levels that are compared
+_MIN_LEVEL_CHANGE: Final = 2.0  # in standard deviations of those readings, which is 3.4 standard errors or more
 _ROUNDING_ERROR: Final = 1e-9  # relative to the largest reading
 
 
-def regime_start(values: Floats) -> int:
+def regime_start(values: Floats, excursions: Mask) -> int:
     """Return the index at which the latest regime begins, found by binary segmentation (Scott & Knott 1974).
 
-    `values` has the shape (n,), no seasons, and NaN for gaps and outliers. A break is a rare level shift, or
-    a significant change of a line with AR(1) errors. At least `SUSTAINED_READINGS` readings follow it.
+    `values` has the shape (n,), no seasons, and NaN for gaps and outliers. A break is a rare level shift, a
+    significant change of a line with AR(1) errors, or the end of one of the `excursions` at another level than it began
+    at. At least `SUSTAINED_READINGS` readings follow it.
     """
     positions = np.flatnonzero(np.isfinite(values))[-MAX_READINGS:]
+    positions = positions[_return_to_another_level(values, positions, excursions) :]
     positions = positions[_last_shift(values, positions) :]
     start = int(positions[0])
     min_length = np.clip(len(positions), 3 * SUSTAINED_READINGS, _MIN_REMAINING_READINGS)
@@ -63,6 +67,20 @@ def _is_break(values: Floats, index: int) -> bool:
     variance_ratio = _innovation_variance(detrended(values)) / _innovation_variance(residuals)
     deviance = (np.isfinite(values).sum() - _LINE_PARAMETERS) * np.log(variance_ratio)
     return bool(deviance > _MIN_DEVIANCE and estimate_autocorrelation(residuals).rho < _MAX_RHO)
+
+
+def _return_to_another_level(values: Floats, positions: npt.NDArray[np.int_], excursions: Mask) -> int:
+    """Return the index into `positions` at which the last excursion ends if the level has changed across it, or else 0.
+
+    Across the gap that an excursion leaves, a change of the level would look like a drift.
+    """
+    index = int(np.searchsorted(positions, np.flatnonzero(excursions).max(initial=-1)))
+    before = values[positions[:index][-_LEVEL_READINGS:]]
+    after = values[positions[index:][:_LEVEL_READINGS]]
+    if min(len(before), len(after)) < SUSTAINED_READINGS:
+        return 0
+    deviation = np.std(np.r_[before - before.mean(), after - after.mean()], ddof=2)
+    return index if abs(after.mean() - before.mean()) > _MIN_LEVEL_CHANGE * deviation else 0
 
 
 def _last_shift(values: Floats, positions: npt.NDArray[np.int_]) -> int:

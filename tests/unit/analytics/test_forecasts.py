@@ -10,7 +10,6 @@ import numpy as np
 import pytest
 
 from raftchaos.analytics.forecasts.arima import Order, differences_needed, fit_arima, select_arima
-from raftchaos.analytics.forecasts.backtest import interval_multiplier
 from raftchaos.analytics.forecasts.model import MAX_HISTORY, ForecastModel, Prediction, fit_model
 from raftchaos.analytics.forecasts.results import to_forecast
 from raftchaos.analytics.forecasts.wording import model_name
@@ -124,12 +123,6 @@ def test_the_first_errors_of_a_metric_do_not_make_its_intervals_endless() -> Non
     low, high = forecast(values, 30).interval(0.95)
     assert low.min() > -10
     assert high.max() < 10
-
-
-def test_an_interval_is_widened_only_by_eight_scores_and_never_narrowed() -> None:
-    assert interval_multiplier(np.full(7, 9.0), 0.8) == pytest.approx(1.2816, abs=1e-3)
-    assert interval_multiplier(np.full(8, 9.0), 0.8) == 9.0
-    assert interval_multiplier(np.full(50, 0.1), 0.8) == pytest.approx(1.2816, abs=1e-3)
 
 
 def test_ten_readings_with_a_gap_are_enough() -> None:
