@@ -2,10 +2,10 @@
 import { useMemo, useState } from "preact/hooks";
 import { encodePath } from "./api.js";
 import { Chart } from "./chart.jsx";
-import { Anomalies, Health, Insights } from "./findings.jsx";
+import { Anomalies, Health, Insights, useFindings } from "./findings.jsx";
 import { useQuery } from "./live.js";
 import { Card, Loading, PageTitle, ProblemAlert } from "./components.jsx";
-import { compareNames, formatDate, formatDuration, formatQuantity } from "./format.js";
+import { compareNames, formatDate, formatDuration, formatMetric, formatQuantity } from "./format.js";
 
 // Each refresh makes the peer fit models.
 const EVERY_MINUTE = { seconds: 60, events: false };
@@ -14,15 +14,23 @@ const HORIZON_MINUTES = 30;
 const HISTORY_SECONDS = 3 * 3600;
 const DEFAULT_METRIC = "requests";
 
-export function Analytics() {
-  const [chosenNode, setNode] = useState(null);
-  const [chosenMetric, setMetric] = useState(DEFAULT_METRIC);
-  const { data: status } = useQuery("/status", { seconds: 3 });
+/** The page. `name` is empty, or `NODE/METRIC`. Without it, the page opens on what is in most trouble. */
+export function Analytics({ name }) {
+  const [linkedNode, ...linkedMetric] = name.split("/");
+  const [chosenNode, setNode] = useState(linkedNode);
+  const [chosenMetric, setMetric] = useState(linkedMetric.join("/"));
+  // This is fetched only once, so that the page does not change its node while someone reads it.
+  const { data: status } = useQuery("/status", { seconds: Infinity, events: false });
   const { data: cluster } = useQuery("/nodes");
-  const node = chosenNode ?? status?.name;
+  const node = chosenNode || (status?.warnings?.[0].node ?? status?.name);
+  const { data: findings, problem: findingsProblem } = useFindings("insights", node);
+  const metricInTrouble = findings?.insights.find((insight) => insight.status !== "ok")?.metric;
+  const metric = chosenMetric || (metricInTrouble ?? DEFAULT_METRIC);
+  // Charts make the peer fit models, so they wait until it is known which metric to show.
+  const isMetricKnown = chosenMetric || findings || findingsProblem;
   const { data: recorded } = useQuery(node && encodePath`/analytics/metrics?node=${node}`, EVERY_MINUTE);
   const nodes = cluster?.nodes.map(({ name }) => name).toSorted(compareNames) ?? [];
-  const key = `${node} ${chosenMetric}`;
+  const labels = recorded?.labels;
   return (
     <>
       <PageTitle subtitle="Each peer analyzes what it has recorded: the traffic of its proxies, and its machine.">
@@ -33,32 +41,42 @@ export function Analytics() {
       </div>
       {node && (
         <>
-          <Insights node={node} />
+          <Insights node={node} labels={labels} />
           <div class="columns even">
-            <Anomalies node={node} />
+            <Anomalies node={node} labels={labels} />
             <Health node={node} />
           </div>
           <div class="inline choices">
-            <Dropdown label="Metric" value={chosenMetric} options={recorded?.metrics ?? []} onChange={setMetric} />
+            <Dropdown
+              label="Metric"
+              value={metric}
+              options={recorded?.metrics ?? []}
+              formatOption={(option) => formatMetric(option, labels)}
+              onChange={setMetric}
+            />
           </div>
-          <div class="columns halves" key={key}>
-            <Decomposition node={node} metric={chosenMetric} />
-            <Forecast node={node} metric={chosenMetric} />
-          </div>
+          {isMetricKnown && (
+            <div class="columns halves" key={`${node} ${metric}`}>
+              <Decomposition node={node} metric={metric} />
+              <Forecast node={node} metric={metric} />
+            </div>
+          )}
         </>
       )}
     </>
   );
 }
 
-function Dropdown({ label, value, options, onChange }) {
+function Dropdown({ label, value, options, formatOption = String, onChange }) {
   const shownOptions = !value || options.includes(value) ? options : [value, ...options];
   return (
     <label>
       {label}
       <select name={label.toLowerCase()} value={value} onChange={(event) => onChange(event.target.value)}>
         {shownOptions.map((option) => (
-          <option key={option}>{option}</option>
+          <option key={option} value={option}>
+            {formatOption(option)}
+          </option>
         ))}
       </select>
     </label>

@@ -13,7 +13,7 @@ const TIMEOUT_MS = 20_000;
 // These requests need no other peer, so they can time out sooner. `raftchaos console` gives up on a frozen peer before
 // that.
 const SHORT_TIMEOUT_MS = 8_000;
-const SHORT_TIMEOUT_PATHS = ["/status", "/halt"];
+const SHORT_TIMEOUT_PATHS = ["/status?otherNodes=false", "/halt"];
 
 const RETRY_HINT = "The page tries again by itself.";
 const SESSION_ENDED = { detail: "your session has ended", hint: "Your actions since then were not carried out." };

@@ -1,7 +1,7 @@
 // A time series chart, drawn by uPlot in the colors of the page.
 import { useEffect, useRef } from "preact/hooks";
 import uPlot from "uplot";
-import { formatDayAndTime, formatNumber, formatQuantity, formatTime } from "./format.js";
+import { formatDayAndTime, formatNumber, formatQuantity, formatTick, formatTime } from "./format.js";
 
 const DEFAULT_HEIGHT_PX = 120;
 const TIME_AXIS_PX = 26;
@@ -152,7 +152,8 @@ function plotOptions(container, latestProps, { showTimeAxis, height, bands, fitT
         gap: 6,
         space: 36,
         grid,
-        values: (plot, ticks) => ticks.map((tick) => (fitToValues ? formatQuantity(tick, unit) : formatNumber(tick))),
+        values: (plot, ticks) =>
+          ticks.map((tick) => (fitToValues ? formatQuantity(tick, unit, formatTick) : formatNumber(tick))),
       },
     ],
     hooks: {

@@ -4,9 +4,9 @@ import { useContext, useEffect, useErrorBoundary, useLayoutEffect, useRef, useSt
 import { Analytics } from "./analytics.jsx";
 import { Audit } from "./audit.jsx";
 import { ApiError, encodePath, halt, onSignedOut, post, request } from "./api.js";
-import { Composer } from "./composer.jsx";
 import { Fault, Faults } from "./faults.jsx";
 import { Connectivity, MAJORITY, PEER, subscribeToEvents, useQuery } from "./live.js";
+import { NewExperiment } from "./new-experiment.jsx";
 import { Nodes } from "./nodes.jsx";
 import { Overview } from "./overview.jsx";
 import { ActionButton, ApiMessage, ProblemAlert, RelativeTime } from "./components.jsx";
@@ -23,7 +23,7 @@ import { capitalize, formatTime, hasEnded } from "./format.js";
 const PAGES = {
   "": ["Overview", Overview],
   tasks: ["Experiments", Tasks, Task],
-  compose: ["Compose", Composer],
+  new: ["New experiment", NewExperiment],
   faults: ["Faults", Faults, Fault],
   nodes: ["Nodes", Nodes],
   proxies: ["Proxies", Proxies],
@@ -105,7 +105,7 @@ function Shell({ onSignOut }) {
   const [pageKey, ...detailSegments] = useRoute();
   const [isStreamOpen, setStreamOpen] = useState(true);
   const hasNavigated = useRef(false);
-  const { data: status, problem, atMs } = useQuery("/status", { seconds: 3 });
+  const { data: status, problem, atMs } = useQuery("/status?otherNodes=false", { seconds: 3 });
   useEffect(() => subscribeToEvents(setStreamOpen), []);
   const [title, MainPage, DetailPage] = PAGES[Object.hasOwn(PAGES, pageKey) ? pageKey : ""];
   const Page = detailSegments.length && DetailPage ? DetailPage : MainPage;

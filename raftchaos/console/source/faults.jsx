@@ -105,7 +105,7 @@ function StepForm({ fault }) {
     event.preventDefault();
     try {
       saveDraft(editorModule.appendStep(loadDraft(), step));
-      location.hash = "#/compose";
+      location.hash = "#/new";
     } catch (error) {
       setProblem(error);
     }

@@ -1,8 +1,9 @@
 // The cards of the analytics page that cover all metrics of a node: insights, anomalies and health.
 import { encodePath } from "./api.js";
 import { useQuery } from "./live.js";
-import { ApiMessage, Card, Loading, ProblemAlert, RelativeTime, StateBadge, Table } from "./components.jsx";
-import { capitalize, formatNames, formatNumber, formatQuantity } from "./format.js";
+import { Card, Loading, ProblemAlert, RelativeTime, StateBadge, Table } from "./components.jsx";
+import { capitalize, formatMetric, formatNames, formatNumber, formatQuantity } from "./format.js";
+import { InsightLine } from "./warnings.jsx";
 
 const POLLED = { seconds: 10, events: false };
 
@@ -13,9 +14,14 @@ const MISSING_REASONS = {
   modelFailed: "No model could be fitted (see the peer's log)",
 };
 
+const STATUS_LABELS = { breached: "act now", approaching: "act soon", uncertain: "watch", ok: "ok" };
+
+/** Return the result of `useQuery` for `/analytics/NAME` of a node, if there is one. */
+export const useFindings = (name, node) => useQuery(node && encodePath`/analytics/${name}?node=${node}`, POLLED);
+
 /** A card that calls `children` with the answer of `/analytics/NAME`. */
 function AnalyticsCard({ name, node, children }) {
-  const { data, problem } = useQuery(encodePath`/analytics/${name}?node=${node}`, POLLED);
+  const { data, problem } = useFindings(name, node);
   return (
     <Card title={capitalize(name)} class={name}>
       {data && <ProblemAlert problem={problem} variant="notice" />}
@@ -24,9 +30,9 @@ function AnalyticsCard({ name, node, children }) {
   );
 }
 
-const INSIGHT_COLUMNS = [
-  ["Metric", ({ metric }) => metric],
-  ["Status", ({ status }) => <StateBadge state={status} />],
+const insightColumns = (labels) => [
+  ["Metric", ({ metric }) => formatMetric(metric, labels)],
+  ["Status", ({ status }) => <StateBadge state={status}>{STATUS_LABELS[status]}</StateBadge>],
   ["Latest", ({ current, unit }) => formatQuantity(current, unit)],
   ["Forecast", ({ predicted, unit }) => formatQuantity(predicted, unit)],
   ["95 % interval", ({ low, high, unit }) => `${formatQuantity(low, unit)} to ${formatQuantity(high, unit)}`],
@@ -34,20 +40,18 @@ const INSIGHT_COLUMNS = [
   ["Limit", ({ limit, unit }) => `${limit.side === "upper" ? "≤" : "≥"} ${formatQuantity(limit.value, unit)}`],
 ];
 
-export const Insights = ({ node }) => (
+export const Insights = ({ node, labels }) => (
   <AnalyticsCard name="insights" node={node}>
-    {({ insights, missing = {} }) => (
+    {({ insights, missing = {}, nowMs }) => (
       <>
         {insights
           .filter(({ status }) => status !== "ok")
-          .map(({ metric, status, summary, recommendation }) => (
-            <p key={metric} class={status === "uncertain" ? "notice" : "trouble"}>
-              <b>{summary}</b> <ApiMessage text={recommendation} />
-            </p>
+          .map((insight) => (
+            <InsightLine key={insight.metric} insight={insight} ageSeconds={nowMs / 1000 - insight.madeAt} />
           ))}
         <Table
           label="Insights"
-          columns={INSIGHT_COLUMNS}
+          columns={insightColumns(labels)}
           rows={insights}
           rowKey={({ metric }) => metric}
           emptyMessage="No insights yet."
@@ -57,6 +61,7 @@ export const Insights = ({ node }) => (
             {MISSING_REASONS[reason]}:{" "}
             {Object.keys(missing)
               .filter((metric) => missing[metric] === reason)
+              .map((metric) => formatMetric(metric, labels))
               .join(", ")}
             .
           </p>
@@ -66,21 +71,25 @@ export const Insights = ({ node }) => (
   </AnalyticsCard>
 );
 
-const ANOMALY_COLUMNS = [
+const anomalyColumns = (labels) => [
   ["Type", ({ type }) => capitalize(type.replaceAll("_", " "))],
-  ["Affects", ({ metric, affected }) => formatNames(affected?.length ? affected : [metric])],
+  [
+    "Affects",
+    ({ metric, affected }) =>
+      formatNames((affected?.length ? affected : [metric]).map((name) => formatMetric(name, labels))),
+  ],
   ["Began", ({ openedAt }) => <RelativeTime ms={openedAt * 1000} />],
   ["Ended", ({ closedAt }) => (closedAt ? <RelativeTime ms={closedAt * 1000} /> : "not yet")],
   ["Severity", ({ severity }) => `${severity.toFixed(2)} of 1`],
   ["Cause", ({ expected }) => (expected ? "injected fault" : <StateBadge state="bad">unexplained</StateBadge>)],
 ];
 
-export const Anomalies = ({ node }) => (
+export const Anomalies = ({ node, labels }) => (
   <AnalyticsCard name="anomalies" node={node}>
     {({ anomalies }) => (
       <Table
         label="Anomalies of the last hour"
-        columns={ANOMALY_COLUMNS}
+        columns={anomalyColumns(labels)}
         rows={anomalies}
         rowKey={({ id }) => id}
         emptyMessage="No anomalies were found in the last hour."

@@ -2,6 +2,7 @@
 
 const oneDecimalFormat = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
 const integerFormat = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
+const twoDigitFormat = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
 const fourDigitFormat = new Intl.NumberFormat("en", { maximumSignificantDigits: 4, notation: "compact" });
 const dayAndTimeFormat = new Intl.DateTimeFormat("en-GB", {
   day: "numeric",
@@ -16,15 +17,28 @@ const dateFormat = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeS
 export const formatNumber = (value) =>
   value == null ? "–" : (value >= 10 ? integerFormat : oneDecimalFormat).format(value);
 
-/** Format a number with four significant digits, as "-0.0123" or "12.35K". An unknown value becomes a dash. */
-export const formatPrecise = (value) =>
-  value == null ? "–" : fourDigitFormat.format(Math.abs(value) < 1e-9 ? 0 : value);
+/** Format a measurement with no more digits than a reader can use, as "1,516", "-9.2" or "0.021". */
+function formatMeasurement(value) {
+  if (Math.abs(value) >= 1) return (Math.abs(value) >= 100 ? integerFormat : oneDecimalFormat).format(value);
+  return twoDigitFormat.format(Math.abs(value) < 5e-5 ? 0 : value);
+}
 
-/** Format a value with a unit of the analytics API, as "12.35 ms" or "240/min". A ratio becomes a percentage. */
-export function formatQuantity(value, unit = "") {
+/** Format the value of a tick, as "12.25" or "1.5K". Ticks are round numbers, but may be close to each other. */
+export const formatTick = (value) => fourDigitFormat.format(Math.abs(value) < 1e-9 ? 0 : value);
+
+/** Format a value with a unit of the analytics API, as "12.4 ms" or "240/min". A ratio becomes a percentage. */
+export function formatQuantity(value, unit = "", format = formatMeasurement) {
   if (value == null) return "–";
-  if (unit === "ratio") return formatQuantity(100 * value, "%");
-  return unit === "per minute" ? `${formatPrecise(value)}/min` : `${formatPrecise(value)}\u00a0${unit}`.trim();
+  if (unit === "ratio") return formatQuantity(100 * value, "%", format);
+  return unit === "per minute" ? `${format(value)}/min` : `${format(value)}\u00a0${unit}`.trim();
+}
+
+/** Return the name of a metric for readers. `labels` is the field of that name from `/analytics/metrics`. */
+export function formatMetric(metric, labels = {}) {
+  if (Object.hasOwn(labels, metric)) return labels[metric];
+  // The API does not list the latencies of each endpoint.
+  const [, name, endpoint] = metric.match(/^(\w+)\{endpoint="(.*)"\}$/s) ?? [];
+  return name ? `${formatMetric(name, labels)} of ${endpoint}` : metric;
 }
 
 /** Format a number with its noun, as "1 node" or "3 nodes". */
@@ -85,7 +99,7 @@ export const hasEnded = (task) => FINAL_STATUSES.includes(task.status);
 
 const STATES_BY_TONE = {
   good: ["passed", "succeeded", "done", "active node", "completed", "ok"],
-  bad: ["failed", "revertFailed", "aborted", "halted", "bad", "breached", "approaching"],
+  bad: ["failed", "revertFailed", "aborted", "halted", "bad", "breached"],
   doubt: [
     "inconclusive",
     "degraded",
@@ -94,7 +108,7 @@ const STATES_BY_TONE = {
     "paused",
     "awaitingApproval",
     "unreachable",
-    "uncertain",
+    "approaching",
   ],
   live: ["running", "active", "granted", "reverting", "recovering"],
 };

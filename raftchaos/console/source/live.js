@@ -125,6 +125,11 @@ const invalidateQueries = (includePolled) => {
     if (query.refreshesOnEvents || (includePolled && query.intervalSeconds < Infinity)) query.invalidate();
 };
 
+/** Fetch a path again, if a component shows it. */
+export function invalidate(path) {
+  activeQueries.get(path)?.invalidate();
+}
+
 /** Fetch again everything that can change. Call this after an action of the user. */
 export const invalidateAll = () => invalidateQueries(true);
 

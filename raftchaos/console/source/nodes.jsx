@@ -3,21 +3,22 @@ import { useContext } from "preact/hooks";
 import { encodePath, post, request } from "./api.js";
 import { Connectivity, useQuery } from "./live.js";
 import { ActionButton, Card, Loading, PageTitle, StateBadge, Table } from "./components.jsx";
-import { useHealthScores } from "./peers.js";
+import { nodeState, useClusterStatus } from "./peers.js";
 import { useHasRole } from "./session.js";
 import { compareNames, formatCount, formatNames } from "./format.js";
 
-export function Nodes() {
+export function Nodes({ status }) {
   const { data, problem } = useQuery("/nodes", { seconds: 5 });
-  const scores = useHealthScores(data?.nodes);
+  const { data: clusterStatus } = useClusterStatus(status);
+  const scores = new Map(Object.entries(clusterStatus?.healthScores ?? {}));
   // Stale data does not show runs, because they may have ended by now.
   const { staleSinceMs } = useContext(Connectivity);
   const isOperator = useHasRole("operator");
   const isAdmin = useHasRole("admin");
   // If all nodes have the same version, the footer already shows it.
   const versionCount = new Set(data?.nodes.map((node) => node.version)).size;
-  const healthOf = (node) => (scores[node.name] == null ? "–" : Math.round(scores[node.name]));
-  const stateOf = (node) => (node.status === "active" && !node.reachable ? "unreachable" : node.status);
+  const healthOf = (node) => (scores.has(node.name) ? Math.round(scores.get(node.name)) : "–");
+  const stateOf = (node) => nodeState(node, clusterStatus);
   const renderLabels = (node) =>
     Object.entries(node.labels).map(([name, value]) => (
       <span class="label" key={name}>

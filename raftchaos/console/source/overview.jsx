@@ -1,31 +1,38 @@
-// The overview page: whether it is safe to start an experiment, followed by the nodes and by running, scheduled and
-// recent experiments.
+// The overview page: whether it is safe to start an experiment, followed by the warnings, the nodes, and running,
+// scheduled and recent experiments.
 import { useContext } from "preact/hooks";
 import { encodePath } from "./api.js";
 import { Connectivity, useQuery } from "./live.js";
 import { Card, Loading, OutcomeBadge, RelativeTime } from "./components.jsx";
 import { TaskTable } from "./tasks.jsx";
-import { useHealthScores } from "./peers.js";
+import { nodeState, useClusterStatus } from "./peers.js";
 import { useHasRole } from "./session.js";
-import { capitalize, compareNames, formatCount, hasEnded } from "./format.js";
+import { Warnings } from "./warnings.jsx";
+import { capitalize, compareNames, formatCount, hasEnded, toneOf } from "./format.js";
+
+// This many tasks are fetched, so that a frequent schedule leaves room for others among those that are shown.
+const RECENT_TASKS = 40;
+const SHOWN_TASKS = 6;
 
 export function Overview({ status, connectionProblem }) {
   const { data: cluster, problem: nodesProblem } = useQuery("/nodes");
-  const scores = useHealthScores(cluster?.nodes);
-  const { data: taskList, problem: tasksProblem } = useQuery("/tasks?limit=12");
+  const { data: clusterStatus, problem: statusProblem } = useClusterStatus(status);
+  const { data: taskList, problem: tasksProblem } = useQuery(`/tasks?limit=${RECENT_TASKS}`);
   const { data: scheduleList, problem: schedulesProblem } = useQuery("/schedules", { seconds: 30 });
   if (!status) return <Loading problem={connectionProblem} />;
+  const isUnknown = Boolean(connectionProblem ?? statusProblem);
   const running = taskList?.tasks.filter((task) => !hasEnded(task)) ?? [];
-  const ended = taskList?.tasks.filter(hasEnded).slice(0, 6) ?? [];
+  const ended = withoutRepeats(taskList?.tasks.filter(hasEnded) ?? []).slice(0, SHOWN_TASKS);
   return (
     <>
-      <SafetySummary status={status} connectionProblem={connectionProblem} scores={scores} />
+      <SafetySummary status={status} clusterStatus={clusterStatus} nodes={cluster?.nodes} isUnknown={isUnknown} />
+      {clusterStatus && !isUnknown && <Warnings status={clusterStatus} />}
       {running.map((task) => (
         <RunningTask key={task.id} task={task} />
       ))}
       <div class="columns even">
         <Card title="Nodes" aside={<a href="#/nodes">All nodes</a>}>
-          {cluster ? <Zones nodes={cluster.nodes} scores={scores} /> : <Loading problem={nodesProblem} />}
+          {cluster ? <Zones nodes={cluster.nodes} status={clusterStatus} /> : <Loading problem={nodesProblem} />}
         </Card>
         <Card title="Scheduled" aside={<a href="#/schedules">All schedules</a>}>
           {scheduleList ? (
@@ -46,23 +53,26 @@ export function Overview({ status, connectionProblem }) {
   );
 }
 
-/**
- * Say whether it is safe to start an experiment, and if not, why. `scores` has the health of each node, because a
- * peer's status covers only its own. `connectionProblem` is set while no peer responds.
- */
-function SafetySummary({ status, connectionProblem, scores }) {
+/** Return the latest task for each experiment and outcome, with the number of earlier ones as `repeats`. */
+const withoutRepeats = (tasks) =>
+  [...Map.groupBy(tasks, (task) => `${task.verdict ?? task.status} ${task.name}`).values()].map(
+    ([latest, ...earlier]) => ({ ...latest, repeats: earlier.length }),
+  );
+
+/** Return the reasons not to start. The peer's own `status` is the newer one, but only `clusterStatus` is complete. */
+function reasonsNotToStart(status, clusterStatus) {
+  if (clusterStatus?.unsafeReasons.length) return clusterStatus.unsafeReasons;
+  if (status.unsafeReasons.length || clusterStatus) return status.unsafeReasons;
+  return ["the other nodes have not answered yet"];
+}
+
+/** Say whether it is safe to start an experiment, and if not, why. `isUnknown` is set while there is no status. */
+function SafetySummary({ status, clusterStatus, nodes, isUnknown }) {
   const isOperator = useHasRole("operator");
   const { quorum } = status;
-  const knownScores = Object.entries(scores).filter(([, score]) => score != null);
-  const faultsMayLowerHealth = status.tasksUnfinished > 0;
-  const unhealthyNodes = knownScores.filter(
-    ([name, score]) => score < MIN_HEALTHY_SCORE && name !== status.name && !faultsMayLowerHealth,
-  );
-  const unsafeReasons = [
-    ...status.unsafeReasons,
-    ...unhealthyNodes.map(([name, score]) => `the health of ${name} is ${Math.round(score)} of 100`),
-  ];
-  if (connectionProblem) unsafeReasons.splice(0, Infinity, "the state of the cluster is unknown");
+  const scores = Object.values(clusterStatus?.healthScores ?? {});
+  const unsafeReasons = isUnknown ? ["the state of the cluster is unknown"] : reasonsNotToStart(status, clusterStatus);
+  const activeCount = nodes?.filter((node) => nodeState(node, clusterStatus) === "active").length ?? "–";
   const spareVoters = quorum.reachable.length - Math.floor(quorum.voters.length / 2) - 1;
   return (
     <section class={`answer ${unsafeReasons.length ? "doubt" : "good"}`}>
@@ -78,11 +88,11 @@ function SafetySummary({ status, connectionProblem, scores }) {
         </ul>
       </div>
       {isOperator && (
-        <a class={`button ${unsafeReasons.length ? "" : "primary"}`} href="#/compose">
+        <a class={`button ${unsafeReasons.length ? "" : "primary"}`} href="#/new">
           New experiment
         </a>
       )}
-      <dl hidden={connectionProblem}>
+      <dl hidden={isUnknown}>
         <div>
           <dt>Leader</dt>
           <dd>{status.leader || "none"}</dd>
@@ -101,17 +111,13 @@ function SafetySummary({ status, connectionProblem, scores }) {
           <dt>Nodes</dt>
           <dd>
             {quorum.hasQuorum
-              ? `${status.nodes.active} of ${status.nodes.total} active`
+              ? `${activeCount} of ${status.nodes.total} active`
               : `${quorum.reachable.length} of ${formatCount(quorum.voters.length, "voter")} reachable`}
           </dd>
         </div>
         <div>
           <dt>Lowest health</dt>
-          <dd>
-            {knownScores.length
-              ? `${Math.round(Math.min(...knownScores.map(([, score]) => score)))} of 100`
-              : "not known yet"}
-          </dd>
+          <dd>{scores.length ? `${Math.round(Math.min(...scores))} of 100` : "not known yet"}</dd>
         </div>
       </dl>
     </section>
@@ -136,21 +142,21 @@ function RunningTask({ task }) {
 
 const FirstExperimentHint = () => (
   <>
-    None has run yet. <a href="#/compose">Start from a question</a>, or <a href="#/faults">choose a fault</a>.
+    None has run yet. <a href="#/new">Start from a question</a>, or <a href="#/faults">choose a fault</a>.
   </>
 );
 
-// Scores range from 0 to 100. Below this one, it is not safe to start an experiment.
-const MIN_HEALTHY_SCORE = 60;
+// Scores range from 0 to 100. A busy machine alone leaves a node above this one; errors or slow responses do not.
+const MIN_GOOD_SCORE = 80;
 // With more nodes than this, each is shown in less detail.
 const COMPACT_LAYOUT_THRESHOLD = 30;
 
 /** The nodes, grouped by zone. In a large cluster, those that need attention come first. */
-function Zones({ nodes, scores }) {
+function Zones({ nodes, status }) {
   const { staleSinceMs } = useContext(Connectivity);
   // If the data is stale, its runs may have ended by now.
   const withoutStaleRuns = (node) => (staleSinceMs ? { ...node, liveRuns: [] } : node);
-  const tiles = nodes.map((node) => ({ ...describeNode(withoutStaleRuns(node), scores[node.name]), name: node.name }));
+  const tiles = nodes.map((node) => ({ ...describeNode(withoutStaleRuns(node), status), name: node.name }));
   const zones = Map.groupBy(tiles, (_, index) => nodes[index].labels.zone ?? "");
   const isCompact = nodes.length > COMPACT_LAYOUT_THRESHOLD;
   const compareTiles = (a, b) =>
@@ -167,7 +173,12 @@ function Zones({ nodes, scores }) {
                 <li key={name} class={`node ${tone}`} title={[name, description].filter(Boolean).join(": ")}>
                   <span class="name">{name}</span>
                   <span class="soft">{description}</span>
-                  <span class="score">{score}</span>
+                  {score != null && (
+                    <span class="score">
+                      <span class="caption">health </span>
+                      {Math.round(score)}
+                    </span>
+                  )}
                 </li>
               ))}
             </ul>
@@ -179,22 +190,24 @@ function Zones({ nodes, scores }) {
 
 const TONES_BY_URGENCY = ["good", "calm", "live", "doubt", "bad"];
 
-/** Return the tone, the description and the rounded health score for the tile of a node. */
-function describeNode(node, score) {
-  const abnormalState = node.status !== "active" ? node.status : node.reachable ? "" : "unreachable";
+/** Return the tone, the description and the health score for the tile of a node. */
+function describeNode(node, status) {
+  const state = nodeState(node, status);
+  const scores = status?.healthScores ?? {};
+  const score = Object.hasOwn(scores, node.name) ? scores[node.name] : null;
+  const warnings = status?.warnings?.filter((warning) => warning.node === node.name) ?? [];
   const remarks = [
-    abnormalState,
-    node.leader && "leader",
-    node.role === "observer" && "observer",
+    state !== "active" && state,
+    node.leader ? "leader" : state === "active" && (node.role === "voter" ? "follower" : node.role),
     node.drained && "drained",
     node.liveRuns.length > 0 && "under a fault",
+    warnings.length > 0 && formatCount(warnings.length, "warning"),
   ];
-  const healthTone = score == null ? "calm" : score < MIN_HEALTHY_SCORE ? "doubt" : "good";
-  return {
-    tone: abnormalState ? "bad" : node.liveRuns.length ? "live" : healthTone,
-    description: remarks.filter(Boolean).join(", ") || "idle",
-    score: score == null ? "" : Math.round(score),
-  };
+  let tone = score == null ? "calm" : score < MIN_GOOD_SCORE ? "doubt" : "good";
+  if (node.liveRuns.length) tone = "live";
+  if (warnings.length) tone = toneOf(warnings[0].status);
+  if (state !== "active") tone = "bad";
+  return { tone, description: remarks.filter(Boolean).join(", "), score };
 }
 
 function UpcomingSchedules({ schedules }) {

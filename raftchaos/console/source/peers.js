@@ -1,11 +1,10 @@
-// Sends the same request to several peers. Each peer has its own analytics, so a view of the cluster has to ask them
-// all.
-import { useEffect, useState } from "preact/hooks";
+// Gets answers from several peers: by a request to each, or through the status of the cluster.
+import { useEffect } from "preact/hooks";
 import { encodePath, request } from "./api.js";
+import { invalidate, useQuery } from "./live.js";
 
 // A browser opens six connections to a host. Frozen peers must not occupy the one that the halt button needs.
 const MAX_PARALLEL = 2;
-const HEALTH_REFRESH_MS = 10_000;
 
 let runningCount = 0;
 const waiting = [];
@@ -39,23 +38,22 @@ export function requestFromNodes(names, apiPath, signal, onResponse) {
 export const reachableNames = (nodes = []) =>
   nodes.filter((node) => node.reachable && node.status !== "failed").map((node) => node.name);
 
-/** Return the health scores of the reachable nodes, by name. An unknown score is null or undefined. */
-export function useHealthScores(nodes) {
-  const [scores, setScores] = useState(new Map());
-  const names = reachableNames(nodes);
-  useEffect(() => {
-    const controller = new AbortController();
-    const record = (name, response) => setScores((previous) => new Map(previous).set(name, response?.health?.score));
-    let timer;
-    const refresh = async () => {
-      if (!document.hidden) await requestFromNodes(names, "/analytics/health", controller.signal, record);
-      if (!controller.signal.aborted) timer = setTimeout(refresh, HEALTH_REFRESH_MS);
-    };
-    refresh();
-    return () => {
-      controller.abort();
-      clearTimeout(timer);
-    };
-  }, [names.join()]);
-  return Object.fromEntries(names.map((name) => [name, scores.get(name)]));
+/**
+ * Return the result of `useQuery` for the status with the warnings and the health of all nodes.
+ *
+ * The peer asks every node for it, so it is not fetched after each event. It is polled, and fetched when `ownStatus`,
+ * the status that the peer knows by itself, has other reasons not to start.
+ */
+export function useClusterStatus(ownStatus) {
+  const result = useQuery("/status", { seconds: 5, events: false });
+  useEffect(() => invalidate("/status"), [ownStatus?.unsafeReasons.join()]);
+  return result;
+}
+
+/** Return the state of a node. One that has stopped answering is "unreachable" until it is declared failed. */
+export function nodeState(node, clusterStatus) {
+  const isSilent = clusterStatus?.uncheckedNodes?.some(
+    (unchecked) => unchecked.node === node.name && unchecked.cause === "unreachable",
+  );
+  return node.status !== "failed" && (isSilent || !node.reachable) ? "unreachable" : node.status;
 }

@@ -19,7 +19,7 @@ export function Tasks() {
       <PageTitle
         actions={
           isOperator && (
-            <a class="button primary" href="#/compose">
+            <a class="button primary" href="#/new">
               New experiment
             </a>
           )
@@ -65,7 +65,7 @@ function formatTargets(task) {
   return names.length === 1 ? names[0] : formatCount(names.length, task.pods ? "pod" : "node");
 }
 
-/** A table of tasks and their outcomes. */
+/** A table of tasks and their outcomes. A task with `repeats` stands for that many earlier ones too. */
 export const TaskTable = ({ tasks, emptyMessage }) => (
   <Table
     label="Experiments"
@@ -75,6 +75,7 @@ export const TaskTable = ({ tasks, emptyMessage }) => (
     columns={[
       ["Experiment", (task) => <a href={encodePath`#/tasks/${task.id}`}>{task.name}</a>],
       ["Outcome", (task) => <OutcomeBadge task={task} />],
+      ["Before that", (task) => (task.repeats ? `${task.repeats} more like it` : "–")],
       ["URL", (task) => (task.url ? <span class="soft">{task.url}</span> : "–")],
       ["Question", (task) => (task.description ? <span class="soft">{task.description}</span> : "–")],
       ["Targets", formatTargets],

@@ -69,7 +69,7 @@ async def test_a_metric_is_decomposed_beside_its_forecast(
     assert 130 < trend < 142
     assert await browser.value("document.querySelector('.forecast .key.p99 b').innerText.endsWith('ms')")
     await browser.until("document.querySelectorAll('.key.shade').length === 2")
-    await browser.sees("is already above its objective of 80 ms", 120)
+    await browser.sees("above its objective of 80 ms", 120)
 
     await browser.value((packages / "node_modules" / "axe-core" / "axe.min.js").read_text() + ";1")
     violations = "axe.run().then((result) => result.violations.map((rule) => [rule.id, rule.nodes[0].html]))"
@@ -80,3 +80,31 @@ async def test_a_metric_is_decomposed_beside_its_forecast(
         assert await browser.value(violations) == []
     # Chromium logs every refusal, such as that for the short series of node-1.
     browser.complaints[:] = [entry for entry in browser.complaints if entry.get("entry", {}).get("source") != "network"]
+
+
+async def test_the_first_page_shows_the_warning_of_another_node_and_leads_to_its_metric(
+    cluster: Cluster, browser: Browser, link: Callable[[Cluster], str], packages: Path
+) -> None:
+    await asyncio.to_thread(start_with_recording, cluster)
+    await browser.open(link(cluster))
+    await browser.sees("It is safe to start")
+    await browser.sees("follower")
+    await asyncio.to_thread(cluster["node-2"].get, "/api/v1/analytics/insights", 60)  # This starts the analyst.
+    await browser.sees("node-2 Act now: the p95 latency is", 120)
+    await browser.sees("Do not start an experiment now")
+    assert await browser.value("document.querySelector('.node.bad .name').innerText") == "node-2"
+    await browser.value((packages / "node_modules" / "axe-core" / "axe.min.js").read_text() + ";1")
+    await browser.value("document.querySelector('.insight').open = true")
+    assert await browser.value("axe.run().then((result) => result.violations.map((rule) => rule.id))") == []
+
+    chosen = "[...document.querySelectorAll('select')].map((select) => select.selectedOptions[0]?.text).join()"
+    for link_text in ("Show the charts", "Analytics"):
+        await browser.click(link_text)
+        await browser.until(f"{chosen} === 'node-2,p95 latency'")
+        await browser.until("/^\\d{3}\\sms$/.test(document.querySelector('.forecast .key.p99 b')?.innerText)", 120)
+        await browser.click("Overview")
+        await browser.sees("Warnings")
+
+    cluster["node-2"].kill()
+    await browser.sees("The warnings of node-2 are unknown")
+    await browser.sees("2 of 3 active")

@@ -21,7 +21,7 @@ FOCUSED = """(() => {
   while (one.shadowRoot?.activeElement) one = one.shadowRoot.activeElement;
   return one.innerText?.trim() || one.getAttribute("aria-label") || one.id;
 })()"""
-PAGES = ("", "tasks", "compose", "faults", "faults/latency", "nodes", "proxies", "schedules", "audit")
+PAGES = ("", "tasks", "new", "faults", "faults/latency", "nodes", "proxies", "schedules", "audit")
 HOSTILE = "<script>hacked=1</script><img src=x onerror=hacked=1>"
 
 
@@ -106,7 +106,7 @@ async def test_a_search_is_one_row_however_many_strengths_it_has(
     assert await browser.value("document.querySelectorAll('.plan > li').length") == 1
 
 
-async def test_an_experiment_is_composed_and_run(shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory) -> None:
+async def test_an_experiment_is_written_and_run(shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory) -> None:
     cluster = shared_shop.cluster
     await browser.open(link(cluster))
     await browser.click("New experiment")
@@ -182,10 +182,10 @@ async def test_an_experiment_is_written_and_run_by_keyboard(
     cluster = shared_shop.cluster
     await browser.open(link(cluster))
     await browser.sees("Peers that can fail")
-    await _tab_to(browser, "Compose")
+    await _tab_to(browser, "New experiment")
     await browser.press("Enter")
     await browser.until("document.querySelector('.editor')?.shadowRoot?.querySelector('.cm-content')")
-    assert await browser.value(FOCUSED) == "Compose an experiment", "a screen reader tells the new page"
+    assert await browser.value(FOCUSED) == "New experiment", "a screen reader tells the new page"
     await browser.value("document.querySelector('.editor').shadowRoot.querySelector('.cm-content').focus()")
     await browser.press("a", control=True)
     await browser.write(
@@ -218,7 +218,7 @@ async def test_a_checked_text_is_checked_again_and_submitted_once(
     documents = {**scenario, "spec": {"faults": faults}}, orchestration("parallel", [step])
     text = "\n---\n".join(map(json.dumps, documents))
     await browser.value(f"sessionStorage.setItem('raftchaos-draft', {json.dumps(text)})")
-    await browser.click("Compose")
+    await browser.click("New experiment")
     ready = "document.querySelector('button.large[aria-disabled=false]')"
     await browser.until(ready)
     peer.post("/api/v1/halt", {"id": "while-composing"})
@@ -307,7 +307,7 @@ async def test_a_token_signs_in_with_the_permissions_of_its_role(shared_shop: Sh
     assert not await browser.value("document.body.innerText.includes('Halt all')")
     text = json.dumps(orchestration("parallel", [outage("down", 1)]))
     await browser.value(f"sessionStorage.setItem('raftchaos-draft', {json.dumps(text)})")
-    await browser.click("Compose")
+    await browser.click("New experiment")
     await browser.sees("needs the role operator")
     assert await browser.value("document.querySelector('button.large').ariaDisabled") == "true"
     await browser.click("Overview")
@@ -457,3 +457,15 @@ async def test_the_page_survives_the_loss_of_the_leader_without_a_reload(
     await browser.until("document.querySelectorAll('.answer dd')[1].innerText === 'none'")
     assert await browser.value("window.same")
     wait_until(lambda: not other.status()["activeFaults"], 30, "no fault is left")
+
+
+async def test_a_repeated_experiment_is_one_row_of_the_first_page(
+    cluster: Cluster, browser: Browser, link: ConsoleLinkFactory
+) -> None:
+    cluster.start(1, lambda _: [{"name": "web", "listen": f"127.0.0.1:{free_port()}", "upstream": "127.0.0.1:1"}])
+    for _ in range(3):
+        task = await asyncio.to_thread(cluster.submit, orchestration("parallel", [outage("down", 1)]))
+        await asyncio.to_thread(cluster.wait_task, task, 90)
+    await browser.open(link(cluster))
+    await browser.sees("2 more like it")
+    assert await browser.value("document.querySelectorAll('table[aria-label=Experiments] tbody tr').length") == 1

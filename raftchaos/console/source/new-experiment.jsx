@@ -1,5 +1,4 @@
-// The compose page: a YAML editor for an experiment, beside its validation problems and a preview of what it would
-// affect.
+// The page for a new experiment: a YAML editor, beside its validation problems and a preview of what it would affect.
 import { useEffect, useRef, useState } from "preact/hooks";
 import { encodePath, newId, post } from "./api.js";
 import { EMPTY_DRAFT, loadDraft, saveDraft } from "./draft.js";
@@ -15,7 +14,7 @@ const DEBOUNCE_MS = 300;
 // The result can change without an edit: a halt may end, or a client may connect.
 const REVALIDATE_MS = 10_000;
 
-export function Composer() {
+export function NewExperiment() {
   const [text, setText] = useState(loadDraft);
   // This holds the latest result of `validate`.
   const [validation, setValidation] = useState(null);
@@ -47,9 +46,9 @@ export function Composer() {
         subtitle="It is checked as you type. No fault is injected until you run it."
         actions={<Toolbar onReplaceText={replaceText} text={text} />}
       >
-        Compose an experiment
+        New experiment
       </PageTitle>
-      <div class="columns composer">
+      <div class="columns new-experiment">
         <Editor
           text={text}
           onChange={setText}
