@@ -14,7 +14,7 @@ import os
 import shlex
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
@@ -32,7 +32,7 @@ from raftchaos.cli.views.output import checked_stdout, escape, format_utc, show,
 from raftchaos.cli.views.warnings import group_warnings, insight_line, unchecked_lines
 from raftchaos.errors import UsageError
 from raftchaos.model.api.analytics import AnomalyType, InsightStatus, NoInsightReason
-from raftchaos.model.recorded_metrics import metric_label, unit_of
+from raftchaos.model.recorded_metrics import format_number, metric_label, unit_of
 
 if TYPE_CHECKING:
     from raftchaos.cli.views.output import TableContent
@@ -48,6 +48,7 @@ _NO_INSIGHT_EXPLANATIONS = {
     NoInsightReason.UNKNOWN_ENDPOINT: "no request to this endpoint was recorded, so check its name in the objective",
     NoInsightReason.MODEL_FAILED: "the forecast failed, and the peer's log says why",
 }
+_MIN_RELATIVE_RANGE = 0.01
 _MAX_FORECAST_ROWS = 24
 _MAX_DECOMPOSITION_ROWS = 24  # This many rows fit on a screen.
 _MAX_ANOMALY_ROWS = 50
@@ -85,6 +86,7 @@ def _show_series_anomalies(source: SeriesSource, peers: str, output: str) -> Non
     _, decomposition = _decompose(source, peers)
     series_anomalies = find_anomalies(decomposition)
     rows = table("since", "until", "type", "value", "usual", right=("value", "usual"))
+    number = series_format(decomposition.observed)
     largest = sorted(series_anomalies, key=lambda anomaly: -abs(anomaly.value - anomaly.usual))[:_MAX_ANOMALY_ROWS]
     for anomaly in sorted(largest, key=lambda anomaly: anomaly.start):
         description = "outlier" if anomaly.type == "outlier" else "level shift"
@@ -92,8 +94,8 @@ def _show_series_anomalies(source: SeriesSource, peers: str, output: str) -> Non
             format_utc(anomaly.start),
             "" if anomaly.end is None else format_utc(anomaly.end),
             f"{description} during a fault" if anomaly.expected else description,
-            f"{anomaly.value:.5g}",
-            f"{anomaly.usual:.5g}",
+            number(anomaly.value),
+            number(anomaly.usual),
         )
     step = format_span(decomposition.step_seconds)
     summary = f"Anomalies in {len(decomposition.trend):,} steps of {step}: {len(series_anomalies) or 'none'}."
@@ -209,7 +211,7 @@ def health(node: str | None, peers: str, output: str) -> None:
         for factor in health_score.factors:
             points = f"{factor.points:.0f}"
             weight = f"{100 * factor.weight:.0f} %"
-            rows.add_row(factor.component, f"{factor.value:.4g}", points, weight, f"{factor.impact:+.2f}")
+            rows.add_row(factor.component, format_number(factor.value), points, weight, f"{factor.impact:+z.1f}")
         without_data = ", ".join(_MISSING_DATA_LABELS.get(name, name) for name in health_score.unmeasured_components)
         rows.title = f"{escape(health_score.target)}: {format_health(health_score)}"
         if without_data:
@@ -223,11 +225,11 @@ def format_health(health_score: HealthScore) -> str:
         return "unknown, because no request came through its proxies"
     value_by_component = {factor.component: factor.value for factor in health_score.factors}
     if value_by_component.get("availability") == 0:
-        return f"{health_score.score:.2f} of 100, no responses for {value_by_component['waiting']:.0f} s"
+        return f"{health_score.score:.0f} of 100, no responses for {value_by_component['waiting']:.0f} s"
     # The text says "in the last minute" to explain why a service that has just recovered still has a low score. The
     # phrase is omitted if every request fails, because the score then covers the time since the failures began.
     period_suffix = "" if value_by_component.get("errors") == 1 else " in the last minute"
-    return f"{health_score.score:.2f} of 100{period_suffix}"
+    return f"{health_score.score:.0f} of 100{period_suffix}"
 
 
 @click.command("impact")
@@ -283,6 +285,16 @@ def _horizon_seconds(text: str) -> float:
     return span_seconds(f"{text}m" if text[-1:].isdigit() else text)
 
 
+def series_format(values: Iterable[float | None]) -> Callable[[float], str]:
+    """Return a formatter that shows three digits of the range of `values`, whatever their unit and level."""
+    known = [value for value in values if value is not None and math.isfinite(value)] or [0.0]
+    level = max(map(abs, known))
+    # The range of a nearly constant series is only rounding noise.
+    scale = min(level, max(max(known) - min(known), _MIN_RELATIVE_RANGE * level)) or 1.0
+    decimals = max(0, 2 - math.floor(math.log10(scale)))
+    return lambda value: f"{value:z,.{decimals}f}"
+
+
 def _unit_note(unit: str) -> list[str]:
     return [f"Unit: {escape(unit)}"] if unit else []
 
@@ -325,11 +337,12 @@ def forecast(source: SeriesSource, horizon: float | None, peers: str, output: st
         prediction = source.load().forecast(horizon)
         data = {"forecast": prediction}
     rows = table("time", "expected", "80 %", "95 %", "naive", right=("expected", "naive"))
+    number = series_format(value for point in prediction.points for value in (point.low95, point.high95))
     stride = math.ceil(len(prediction.points) / _MAX_FORECAST_ROWS)
     for point in prediction.points[stride - 1 :: stride]:
-        interval_80 = f"{point.low80:.5g} to {point.high80:.5g}"
-        interval_95 = f"{point.low95:.5g} to {point.high95:.5g}"
-        rows.add_row(format_utc(point.at), f"{point.value:.5g}", interval_80, interval_95, f"{point.naive:.5g}")
+        interval_80 = f"{number(point.low80)} to {number(point.high80)}"
+        interval_95 = f"{number(point.low95)} to {number(point.high95)}"
+        rows.add_row(format_utc(point.at), number(point.value), interval_80, interval_95, number(point.naive))
     failures = [f"{name} could not be fitted: {reason}" for name, reason in prediction.fit_errors.items()]
     notes = [escape(line) for line in (*prediction.notes, *failures, f"Model: {prediction.model}")]
     notes.append("The naive forecast, for comparison, repeats the last season or the last value.")
@@ -430,14 +443,16 @@ def _show_decomposition(output: str, data: object, result: Decomposition) -> Non
     """Print the decomposition `result` as a table with a summary, or print `data` if the output is JSON or YAML."""
     columns = _column_names(result)
     rows = table("time", *columns, right=columns)
+    number = series_format(result.observed)
     steps = list(_decomposition_steps(result))
     for timestamp, values in steps[-_MAX_DECOMPOSITION_ROWS:]:
-        rows.add_row(format_utc(timestamp), *("" if value is None else f"{value:.5g}" for value in values))
+        rows.add_row(format_utc(timestamp), *("" if value is None else number(value) for value in values))
     summary = [
-        f"The trend went from {result.trend[0]:.5g} to {result.trend[-1]:.5g} since {format_utc(result.start)}.",
+        f"The trend went from {number(result.trend[0])} to {number(result.trend[-1])} "
+        f"since {format_utc(result.start)}.",
         *(
-            f"The season of {format_span(season.period_seconds)} ranges from {min(season.values):+.5g} to "
-            f"{max(season.values):+.5g}; its strength is {season.strength:.2f} of 1."
+            f"The season of {format_span(season.period_seconds)} ranges from {number(min(season.values))} to "
+            f"{number(max(season.values))}; its strength is {season.strength:.2f} of 1."
             for season in result.seasons
         ),
         *result.notes,

@@ -14,8 +14,8 @@ _MAX_SEPARATE_WARNINGS: Final = 6
 """If there are more warnings than this, those with the same metric and urgency are shown as one."""
 _STYLES: Final = {InsightStatus.BREACHED: "red", InsightStatus.APPROACHING: "yellow"}
 _CAUSE_TEXTS: Final = {
-    UncheckedCause.FAILED: "failed",
-    UncheckedCause.UNREACHABLE: "unreachable",
+    UncheckedCause.FAILED: "declared failed",
+    UncheckedCause.UNREACHABLE: "no answer",
     UncheckedCause.ANALYST_DOWN: "the analyst process is restarting",
 }
 

@@ -13,6 +13,7 @@ from raftchaos.model.api.faults import OperationView
 from raftchaos.model.api.report import ReportedProbe, TaskPeriod, TaskReport
 from raftchaos.model.api.tasks import AssertionOutcome, FaultView, RunView, StepView
 from raftchaos.model.explanations import format_names
+from raftchaos.model.recorded_metrics import metric_label
 from raftchaos.model.schema.base import document_fields
 from raftchaos.model.state.runs import AFFECTED_COUNTER, AWAY_MS_COUNTER, PROXY_TARGET_PREFIX, RunStatus
 from raftchaos.model.state.statuses import InterruptReason, ReasonCategory, Verdict
@@ -26,8 +27,6 @@ VERDICT_SYMBOLS: Final = {
 VERDICT_BY_ASSERTION_RESULT: Final = {True: Verdict.PASSED, False: Verdict.FAILED, None: Verdict.INCONCLUSIVE}
 PHASE_LABELS: Final[dict[TaskPeriod, str]] = {"before": "before", "faults": "under faults", "after": "afterwards"}
 ANOMALY_HEADERS: Final = ("since", "where", "what", "explained by the faults")
-_ENDPOINT_LABEL_START = '{endpoint="'
-_ENDPOINT_LABEL_END = '"}'
 _IMMEDIATE_MS: Final = 100
 """A shorter delay would be shown as 0 s."""
 _MAX_TABLE_RUNS: Final = 200
@@ -278,13 +277,8 @@ def anomaly_rows(report: TaskReport) -> list[list[str]]:
         [
             time_of_day(int(1000 * anomaly.opened_at)),
             format_names(anomaly.nodes),
-            f"{anomaly.type.replace('_', ' ')} ({_format_metric(anomaly.metric)})",
+            f"{anomaly.type.replace('_', ' ')} ({metric_label(anomaly.metric)})",
             "yes" if anomaly.expected else "no",
         ]
         for anomaly in report.anomalies or ()
     ]
-
-
-def _format_metric(metric: str) -> str:
-    """Format the name of a metric: `latency{endpoint="/cart"}` becomes `latency of /cart`."""
-    return metric.replace(_ENDPOINT_LABEL_START, " of ").rstrip(_ENDPOINT_LABEL_END)

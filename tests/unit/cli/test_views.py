@@ -10,7 +10,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.cli.commands.analytics import format_health, format_lasting_effect
+from raftchaos.cli.commands.analytics import format_health, format_lasting_effect, series_format
 from raftchaos.cli.commands.status import status_parts
 from raftchaos.cli.main import main, requested_output_format
 from raftchaos.cli.options import duration_seconds
@@ -447,9 +447,9 @@ def test_a_lasting_effect_is_shown_with_its_confidence_interval() -> None:
 @pytest.mark.parametrize(
     ("availability", "errors", "expected"),
     [
-        (1.0, 0.6, "20.00 of 100 in the last minute"),
-        (1.0, 1.0, "20.00 of 100"),
-        (0.0, 1.0, "20.00 of 100, no responses for 9 s"),
+        (1.0, 0.6, "20 of 100 in the last minute"),
+        (1.0, 1.0, "20 of 100"),
+        (0.0, 1.0, "20 of 100, no responses for 9 s"),
     ],
 )
 def test_a_health_score_names_the_period_that_it_covers(availability: float, errors: float, expected: str) -> None:
@@ -464,3 +464,17 @@ def test_a_task_that_lost_a_step_is_not_called_failed_beside_its_verdict(capsys:
     text = capsys.readouterr().out
     assert ": incomplete\n" in text
     assert "failed" not in text
+
+
+@pytest.mark.parametrize(
+    ("values", "text"),
+    [
+        ([229.513, 241.8, None], "229.5"),
+        ([1_234_567.8, 900_000], "1,234,568"),
+        ([0.000_123_456, 0.000_9], "0.000123"),
+        ([180.0, 180.0 + 1e-12], "180.00"),
+        ([0.0, 0.0], "0.00"),
+    ],
+)
+def test_the_precision_of_a_series_follows_its_range(values: list[float], text: str) -> None:
+    assert series_format(values)(values[0]) == text

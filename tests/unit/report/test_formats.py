@@ -114,10 +114,10 @@ def test_each_format_shows_the_outcome_of_each_assertion() -> None:
     assert results == {"good": [], "unmet": [Failure], "unseen": [Error]}
     text = render_reports(report, form="markdown")
     assert f"- ✓ {good}\n- ✕ {unmet}\n- ? {unseen}\n" in text
-    assert "| 00:26:40 UTC | node-2 | high error rate (error\\_ratio of GET /cart) | no |" in text
+    assert "| 00:26:40 UTC | node-2 | high error rate (error rate of GET /cart) | no |" in text
     page = ParsedHtml(render_reports(report, form="html")).text
     assert f"✕{unmet}" in page
-    assert "high error rate (error_ratio of GET /cart)" in page
+    assert "high error rate (error rate of GET /cart)" in page
 
 
 def test_junit_replaces_characters_that_xml_forbids() -> None:
