@@ -252,8 +252,7 @@ async def test_an_unhealthy_node_is_shown_whichever_peer_answers(
     shop.upstream.status = 500
     cluster = shop.start(2).cluster
     await browser.open(link(cluster))
-    for name in cluster.peers:
-        await browser.sees(f"The health of {name} is ")
+    await browser.sees("The health of node-1, node-2 is below 60 of 100")
 
 
 async def test_every_page_is_accessible_and_escapes_untrusted_text(
