@@ -46,6 +46,7 @@ _NO_INSIGHT_EXPLANATIONS = {
     NoInsightReason.TOO_FEW_READINGS: "the first one needs about six minutes of steady traffic without faults",
     NoInsightReason.NO_RECENT_READINGS: "nothing without faults was recorded in the last ten minutes",
     NoInsightReason.UNKNOWN_ENDPOINT: "no request to this endpoint was recorded, so check its name in the objective",
+    NoInsightReason.MODEL_PENDING: "the first forecast is being computed",
     NoInsightReason.MODEL_FAILED: "the forecast failed, and the peer's log says why",
 }
 _MIN_RELATIVE_RANGE = 0.01
@@ -355,7 +356,7 @@ def forecast(source: SeriesSource, horizon: float | None, peers: str, output: st
 @series_options()
 @client_options
 def trend(source: SeriesSource, peers: str, output: str) -> None:
-    """Show whether a series is rising, falling, flat or oscillating, with its rate, certainty and change points.
+    """Show whether a series is now rising, falling, flat or oscillating, since when, and how fast.
 
     The series is given as for `decompose`, but the default range of a recorded metric is the last hour.
 

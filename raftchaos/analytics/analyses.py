@@ -42,7 +42,7 @@ def forecast_metric(
     horizon = skipped_steps + math.ceil(seconds / series.step)
     model = fit_model(series, horizon, requested_periods(series, periods))
     forecast = to_forecast(metric, model, model.predict(horizon), value_bounds(metric))
-    points = tuple(_widened_to_resolution(metric, point) for point in forecast.points[skipped_steps:])
+    points = tuple(widened_to_resolution(metric, point) for point in forecast.points[skipped_steps:])
     return replace(forecast, points=points, unit=unit_of(metric))
 
 
@@ -77,7 +77,7 @@ def seasonal_at(decomposition: Decomposition, times: Floats) -> Floats:
     return total
 
 
-def _widened_to_resolution(metric: str, point: ForecastPoint) -> ForecastPoint:
+def widened_to_resolution(metric: str, point: ForecastPoint) -> ForecastPoint:
     """Let the 95 % interval include the adjacent values, since rounding can make a changing metric look constant."""
     resolution = {"%": _PERCENT_RESOLUTION, "ms": _LATENCY_RESOLUTION * point.value}.get(unit_of(metric), 0.0)
     low, high = np.clip(

@@ -21,9 +21,9 @@ from raftchaos.analytics.analyses import MIN_FORECAST_READINGS, MIN_FORECAST_STE
 from raftchaos.analytics.forecasts.decomposition import requested_periods
 from raftchaos.analytics.history import History
 from raftchaos.analytics.incident_detector import RESOURCE_LIMITS, IncidentDetector
-from raftchaos.analytics.insights.assessment import assess_all
+from raftchaos.analytics.insights.models import fit_all
 from raftchaos.analytics.insights.tracker import InsightTracker
-from raftchaos.analytics.recording.buckets import RESOLUTIONS
+from raftchaos.analytics.recording.buckets import RESOLUTIONS, retention_seconds
 from raftchaos.analytics.recording.events import MAX_TIMESTAMP
 from raftchaos.analytics.recording.faults import KnownFault, TimeRange
 from raftchaos.analytics.recording.store import ChaosAnalytics
@@ -53,6 +53,7 @@ DAY: Final = 86_400.0
 DEFAULT_HORIZON_MINUTES: Final = 30
 LATENCY_METRICS: Final = ("latency_p50", "latency_p95", "latency_p99")
 DEFAULT_IMPACT_METRICS: Final = ("latency_p95", "error_ratio")
+_TREND_HISTORY_STEPS: Final = 2880  # Two days of minutes, which can show a daily season.
 _MIN_BASELINE_SECONDS: Final = 600.0
 _MIN_BASELINE_STEPS: Final = 15.0
 _MAX_BASELINE_LOOKBACK_FACTOR: Final = 6
@@ -159,9 +160,17 @@ class AdvancedAnalyticsEngine:
             NotFound: The metric is unknown. The error lists the known metrics.
             UsageError: The range is invalid, for example because it ends before it starts.
         """
+        history = self.history()
         # A slope can be estimated across gaps of any length.
-        series = self.history().prepare(metric, self.clamp_start(start, end), end, step, max_missing_share=1.0)
-        trend: Trend = self._run_analysis(find_trend, series, metric, requested_periods(series, periods))
+        series = history.prepare(metric, self.clamp_start(start, end), end, step, max_missing_share=1.0)
+        if len(series):
+            # Within a short range, the flank of a season looks like a trend. Earlier readings reveal the season.
+            start = float(series.times[0])
+            step = int(series.step)
+            stored_since = self.analytics.present - retention_seconds(step)
+            history_start = max(self.analytics.start_time, stored_since, series.end - _TREND_HISTORY_STEPS * step)
+            series = history.prepare(metric, min(start, history_start), end, step, max_missing_share=1.0)
+        trend: Trend = self._run_analysis(find_trend, series, metric, requested_periods(series, periods), start)
         return trend
 
     def decompose(
@@ -234,7 +243,7 @@ class AdvancedAnalyticsEngine:
         """
         history = self.history()
         self.insight_tracker.check_due(history)
-        self.insight_tracker.update(self._run_analysis(assess_all, self.insight_tracker.subjects(history)))
+        self.insight_tracker.update(self._run_analysis(fit_all, self.insight_tracker.subjects(history)), history)
         return self.insight_tracker.current
 
     # ---- Impact

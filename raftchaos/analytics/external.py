@@ -73,7 +73,8 @@ class ExternalSeries:
             )
         trend = find_trend(self._series, self._name, self._periods)
         changes = tuple(replace(change, at=self._calendar_time(change.at)) for change in trend.change_points)
-        return replace(trend, change_points=changes)
+        since = None if trend.since is None else self._calendar_time(trend.since)
+        return replace(trend, since=since, change_points=changes)
 
     def forecast(self, seconds: float | None) -> Forecast:
         """Forecast the `seconds` after the last reading. A series without negative readings gets no negative values."""

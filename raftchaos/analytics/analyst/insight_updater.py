@@ -10,18 +10,25 @@ from typing import Final, NamedTuple
 
 from raftchaos.analytics.analyst.statistics_process import StatisticsProcess
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
-from raftchaos.analytics.insights.assessment import Assessment, assess_all
+from raftchaos.analytics.history import History
+from raftchaos.analytics.insights.models import MetricModel, fit_all
 from raftchaos.core.ports.analyst_report import LatestComponents
 from raftchaos.errors import AnalystUnavailable, RaftchaosError
 
 log = logging.getLogger("raftchaos.analytics")
 
 UPDATE_INTERVAL_SECONDS: Final = 300.0
-"""An update takes a few seconds of CPU time, so this interval costs about one percent of a core."""
+"""Fitting the models takes a few seconds of CPU time, so this interval costs about one percent of a core."""
 MIN_UPDATE_INTERVAL_SECONDS: Final = 120.0
-"""Insights that new readings contradict are updated after this time already."""
-_CHECK_INTERVAL_SECONDS: Final = 30.0
+"""The models are fitted after this time already if readings have left a forecast."""
+REFRESH_INTERVAL_SECONDS: Final = 30.0
+"""The insights are renewed with the latest readings this often, also while models are being fitted."""
 _UPDATE_TIMEOUT_SECONDS: Final = 600.0  # On a busy host, the analyst gets only a tenth of a core.
+
+
+def is_fit_due(seconds_since_fit: float, *, is_outdated: bool) -> bool:
+    """Return whether to fit the models again. `is_outdated` says whether `InsightTracker` has outdated metrics."""
+    return seconds_since_fit >= (MIN_UPDATE_INTERVAL_SECONDS if is_outdated else UPDATE_INTERVAL_SECONDS)
 
 
 class _Update(NamedTuple):
@@ -30,14 +37,14 @@ class _Update(NamedTuple):
 
 
 class InsightUpdater:
-    """Decides when to update the insights of an engine, and runs each update in a process of its own."""
+    """Keeps the insights of an engine current, and runs each update of their models in a process of its own."""
 
     def __init__(self, engine: AdvancedAnalyticsEngine) -> None:
         self._engine = engine
         self._tracker = engine.insight_tracker
         self._running: _Update | None = None
         self._started_at = -math.inf
-        self._checked_at = -math.inf
+        self._refreshed_at = -math.inf
         self.components: dict[str, LatestComponents] = {}
         """The components of each metric's latest reading, renewed often enough to show a season of minutes."""
         self.insight_count = 0
@@ -46,13 +53,18 @@ class InsightUpdater:
         """How often an update left a metric without an insight, by `NoInsightReason`."""
 
     def tick(self, now: float) -> None:
-        """Collect a finished update, or start one if it is time. `now` is in seconds on a monotonic clock."""
-        if self._running is not None:
-            if self._running.process.is_done or now - self._started_at > _UPDATE_TIMEOUT_SECONDS:
-                self._finish(self._running)
-        elif now - self._checked_at >= _CHECK_INTERVAL_SECONDS:
-            self._checked_at = now
-            self._start_if_needed(now)
+        """Collect or start an update, and refresh the insights when due. `now` is in seconds on a monotonic clock."""
+        running = self._running
+        if running is not None and (running.process.is_done or now - self._started_at > _UPDATE_TIMEOUT_SECONDS):
+            self._finish(running)
+        elif now - self._refreshed_at >= REFRESH_INTERVAL_SECONDS:
+            self._refreshed_at = now
+            history = self._engine.history()
+            self._tracker.check_due(history)
+            self._tracker.refresh(history)
+            is_outdated = bool(self._tracker.outdated_metrics)
+            if running is None and is_fit_due(now - self._started_at, is_outdated=is_outdated):
+                self._start(history, now)
             self.components = self._tracker.latest_components(self._engine.analytics)
 
     def close(self) -> None:
@@ -62,23 +74,16 @@ class InsightUpdater:
         if running is not None:
             running.process.close()
 
-    def _start_if_needed(self, now: float) -> None:
-        history = self._engine.history()
-        self._tracker.check_due(history)
-        age = now - self._started_at
-        if age < MIN_UPDATE_INTERVAL_SECONDS:
-            return
-        if age < UPDATE_INTERVAL_SECONDS and not self._tracker.is_outdated(history):
-            return
+    def _start(self, history: History, now: float) -> None:
         subjects = self._tracker.subjects(history)
         if not subjects:
-            self._tracker.update({})
+            self._tracker.update({}, history)
             return
         self._started_at = now
         metrics = [subject.metric for subject in subjects]
         try:
             self._running = _Update(StatisticsProcess(), metrics)
-            self._running.process.submit(assess_all, subjects)
+            self._running.process.submit(fit_all, subjects)
         except AnalystUnavailable as error:
             self.close()
             self._store(dict.fromkeys(metrics, error))
@@ -92,11 +97,11 @@ class InsightUpdater:
             self.close()
         self._store(results)
 
-    def _store(self, results: Mapping[str, Assessment | RaftchaosError]) -> None:
+    def _store(self, results: Mapping[str, MetricModel | RaftchaosError]) -> None:
         for metric, result in results.items():
             if isinstance(result, RaftchaosError):
                 log.warning("could not forecast %s: %s", metric, result)
-        self._tracker.update(results)
+        self._tracker.update(results, self._engine.history())
         self.components = self._tracker.latest_components(self._engine.analytics)
         self.insight_count += len(self._tracker.current)
         self.failure_counts.update(map(str, self._tracker.missing.values()))

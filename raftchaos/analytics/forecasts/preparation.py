@@ -34,6 +34,7 @@ _NEAREST_CYCLES: Final = 2 * _MIN_RECURRENCES - 1  # their median follows a chan
 _RECURRENCE_ALPHA: Final = 0.02
 _HARMONICS: Final = 3  # the number of Fourier terms that approximate the shape of a season
 _AGREEING_SHARE: Final = 0.7  # the Fourier terms are fitted to this fraction of the readings
+_CURVE_DEGREE: Final = 4  # this gives at most three turns, and three cycles of a season have six
 _PASSES: Final = 2  # the second estimate of the season is free of the outliers that the first one revealed
 
 
@@ -141,10 +142,18 @@ def _periods_despite_shifts(series: Series, values: Floats) -> tuple[int, ...]:
     variants = [values, values - shifts] if shifts.any() else [values]
     if np.count_nonzero(np.diff(shifts)) < _MIN_RECURRENCES:
         variants.reverse()
+    # A rise after a calm hides a season too, since the tests allow only for a straight line.
+    variants.append(values - shifts - _slow_curve(values - shifts))
     for variant in variants:
         if periods := find_periods(Series(series.times, variant, series.step)):
             return periods
     return ()
+
+
+def _slow_curve(values: Floats) -> Floats:
+    """Return a polynomial that follows the level of the values, but bends too rarely to follow a season."""
+    positions = np.flatnonzero(np.isfinite(values))
+    return np.asarray(np.polynomial.Chebyshev.fit(positions, values[positions], _CURVE_DEGREE)(np.arange(len(values))))
 
 
 def _robust_season(values: Floats, suspects: Mask, period: int) -> Floats:

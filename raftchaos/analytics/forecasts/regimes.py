@@ -7,7 +7,7 @@ predicts that the rise stops. A *regime* is a stretch of the series without such
 from __future__ import annotations
 
 import itertools
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 import numpy.typing as npt
@@ -16,7 +16,6 @@ from raftchaos.analytics.forecasts.outliers import SUSTAINED_READINGS, level_shi
 from raftchaos.analytics.forecasts.seasonality import detrended
 from raftchaos.analytics.series import Floats, Mask
 from raftchaos.analytics.trends.autocorrelation import estimate_autocorrelation, whiten
-from raftchaos.analytics.trends.changepoints import best_split
 
 MAX_READINGS: Final = 1_000
 """A regime has at most this many readings. More would slow down a fit without improving the estimates."""
@@ -45,7 +44,7 @@ def regime_start(values: Floats, excursions: Mask) -> int:
     start = int(positions[0])
     min_length = np.clip(len(positions), 3 * SUSTAINED_READINGS, _MIN_REMAINING_READINGS)
     while len(positions) >= min_length:
-        index = best_split(positions.astype(np.float64), values[positions], SUSTAINED_READINGS)
+        index = _best_split(positions.astype(np.float64), values[positions], SUSTAINED_READINGS)
         if _is_break(values[positions[0] : positions[-1] + 1], positions[index] - positions[0]):
             start = int(positions[index])
         # The search continues in any case, because several breaks can mask each other.
@@ -98,3 +97,26 @@ def _innovation_variance(residuals: Floats) -> float:
     positions = np.flatnonzero(np.isfinite(residuals))
     rho = max(0.0, estimate_autocorrelation(residuals).rho)
     return float(np.mean(whiten(residuals[positions], positions.astype(np.float64), rho) ** 2))
+
+
+def _best_split(positions: Floats, values: Floats, min_length: int) -> int:
+    """Return the index that divides the readings into the two best-fitting lines of at least `min_length` readings."""
+    prefix_sums = _prefix_sums(positions - positions.mean(), values - values.mean())
+    splits = np.arange(min_length, len(values) - min_length + 1)
+    return int(splits[np.argmin(_line_costs(prefix_sums, 0, splits) + _line_costs(prefix_sums, splits, len(values)))])
+
+
+def _prefix_sums(x: Floats, values: Floats) -> list[Floats]:
+    columns = (np.ones(len(x)), x, x**2, values, x * values, values**2)
+    return [np.r_[0.0, np.cumsum(column)] for column in columns]
+
+
+def _line_costs(prefix_sums: list[Floats], starts: Any, end: Any) -> Floats:
+    """Return the sum of squared residuals of the least-squares line from each of `starts` to `end`."""
+    size, sum_x, sum_xx, sum_y, sum_xy, sum_yy = (column[end] - column[starts] for column in prefix_sums)
+    centered_xx = sum_xx - sum_x * sum_x / size
+    centered_xy = sum_xy - sum_x * sum_y / size
+    explained_squares = np.divide(
+        centered_xy**2, centered_xx, out=np.zeros_like(centered_xx), where=centered_xx > 1e-12
+    )
+    return np.asarray(np.maximum(0.0, sum_yy - sum_y * sum_y / size - explained_squares))

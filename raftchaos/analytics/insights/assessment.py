@@ -1,11 +1,13 @@
 """Decides whether a metric is beyond a limit, or will be within the next half hour.
 
 A warning is about the level of a metric. Single readings beyond a limit are left to the anomaly detectors.
+
+An assessment fits no model, and is repeated for every new reading. The forecast that it uses may be minutes old, so it
+counts only while the newer readings and the current regime agree with it.
 """
 
 from __future__ import annotations
 
-import dataclasses
 import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -13,92 +15,83 @@ from statistics import NormalDist
 from typing import Final
 
 import numpy as np
-from msgspec.structs import replace
 
-from raftchaos.analytics.analyses import decompose_metric, forecast_metric, seasonal_at
 from raftchaos.analytics.insights import wording
-from raftchaos.analytics.insights.recent_trend import extrapolate_recent_trend
+from raftchaos.analytics.insights.extrapolation import Extrapolation, extrapolate
+from raftchaos.analytics.insights.models import MetricModel
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline, current_value
 from raftchaos.analytics.series import Series
-from raftchaos.errors import RaftchaosError, UsageError
-from raftchaos.model.api.analytics import (
-    Crossing,
-    Decomposition,
-    Forecast,
-    ForecastPoint,
-    Insight,
-    InsightStatus,
-    Limit,
-)
-from raftchaos.model.recorded_metrics import value_bounds
+from raftchaos.model.api.analytics import Crossing, Forecast, ForecastPoint, Insight, InsightStatus, Limit
 
-HORIZON_SECONDS: Final = 1800
-"""An insight looks this far ahead, but no further than its history reaches back."""
 _WARNING_PROBABILITY: Final = 0.8
 _WATCH_PROBABILITY: Final = 0.025  # Below this, the 95 % interval of the level stays within the limit.
 _MIN_USED_HEADROOM: Final = 0.3
 """A rise causes a warning only once it has come this far from the usual range toward the limit."""
-_RECOVERED_READINGS: Final = CURRENT_READINGS // 2 + 1  # This many usual readings bring the current value back.
-_BREACH_STANDARD_ERRORS: Final = 3.5  # This is strict because the test is repeated every few minutes.
+_DECISIVE_READINGS: Final = CURRENT_READINGS // 2 + 1  # This many readings at another level move the current value.
+_MAX_WIDTH_RATIO: Final = 4.0
+"""A forecast says nothing useful if its interval is this many times as wide as that of the current regime."""
+_BREACH_STANDARD_ERRORS: Final = 3.5  # This is strict because the test is repeated for every reading.
 _BREACH_WINDOWS: Final = (CURRENT_READINGS, 30)  # A large excess shows in a few readings; a small one needs more.
 _NOISE_QUANTILE: Final = 0.9  # Larger differences between consecutive readings are clipped to estimate the noise.
 _Z_80: Final = NormalDist().inv_cdf(0.9)  # The half-width of an 80 % interval, in standard deviations.
 
 
-@dataclass(frozen=True)
-class Subject:
-    """A metric to assess at the time `now`, with its fault-free `series`."""
+@dataclass(frozen=True, kw_only=True)
+class _Present:
+    """What the latest readings say about a metric."""
 
-    metric: str
-    series: Series
+    at: float
     recent: Series
-    """The end of `series` in shorter steps, if its own are too long to show a change promptly; otherwise all of it."""
-    baseline: Baseline
-    endpoints: tuple[str, ...]
-    now: float
+    extrapolation: Extrapolation
+
+    @property
+    def value(self) -> float:
+        """The current value. A median of the latest readings would lag behind a rise."""
+        return self.extrapolation.level.value if self.extrapolation.is_moving else current_value(self.recent)
 
 
-@dataclass(frozen=True)
-class Assessment:
-    """The results for one metric."""
+def assess(model: MetricModel, recent: Series, now: float) -> Insight:
+    """Compare a metric with the limit that is most at risk.
 
-    insight: Insight
-    decomposition: Decomposition
-
-
-def assess_all(subjects: Sequence[Subject]) -> dict[str, Assessment | RaftchaosError]:
-    """Return the assessment of each metric, or the error that prevented it."""
-    results: dict[str, Assessment | RaftchaosError] = {}
-    for subject in subjects:
-        try:
-            results[subject.metric] = assess(subject)
-        except UsageError as error:
-            results[subject.metric] = error
-        except Exception as error:  # noqa: BLE001 - it is reported, and must not clear the other metrics' warnings
-            results[subject.metric] = RaftchaosError(f"the analysis failed: {error!r}")
-    return results
-
-
-def assess(subject: Subject) -> Assessment:
-    """Decompose and forecast a metric, and compare it with the limit that is most at risk.
-
-    Raises:
-        UsageError: No model can be fitted to the series.
+    Args:
+        model: The latest model of the metric.
+        recent: Its fault-free readings of about the last hour, of which there must be at least ten.
+        now: The time from which to look ahead, in seconds since the epoch.
     """
-    series = subject.series
-    forecast = forecast_metric(subject.metric, series, subject.now, min(HORIZON_SECONDS, len(series) * series.step))
-    decomposition = decompose_metric(subject.metric, series, series)
-    subject = dataclasses.replace(
-        subject, baseline=subject.baseline.allowing_for(seasonal_at(decomposition, series.times))
-    )
-    forecasts = [forecast]
-    if continued := extrapolate_recent_trend(
-        subject.recent, decomposition, forecast.points, value_bounds(subject.metric)
-    ):
-        forecasts.append(replace(forecast, points=continued))
-    candidates = [_compare(subject, candidate, limit) for candidate in forecasts for limit in subject.baseline.limits]
-    insight = min(candidates, key=urgency_rank)
-    return Assessment(wording.with_wording(insight), decomposition)
+    step = model.forecast.step_seconds
+    times = step * (now // step + np.arange(math.ceil(model.horizon_seconds / step), dtype=np.float64))
+    extrapolation = extrapolate(model, recent, times)
+    forecast = tuple(point for point in model.forecast.points if times[0] <= point.at <= times[-1])
+    outlooks = [extrapolation.points]
+    if not has_left_interval(model.forecast, recent) and _agree(forecast, extrapolation.points):
+        outlooks = [forecast, extrapolation.points] if extrapolation.is_moving else [forecast]
+    present = _Present(at=now, recent=recent, extrapolation=extrapolation)
+    candidates = [_compare(model, present, points, limit) for points in outlooks for limit in model.baseline.limits]
+    return wording.with_wording(min(candidates, key=urgency_rank))
+
+
+def has_left_interval(forecast: Forecast, recent: Series) -> bool:
+    """Return whether the latest readings are all above or all below the 95 % interval of a forecast.
+
+    A reading from before the forecast is compared with its first step, as the model may have taken it for an outlier.
+    """
+    times = recent.times[np.isfinite(recent.values)][-_DECISIVE_READINGS:]
+    indices = np.clip((times - forecast.points[0].at) // forecast.step_seconds, 0, len(forecast.points) - 1)
+    points = [forecast.points[int(index)] for index in indices]
+    readings = recent.readings[-_DECISIVE_READINGS:]
+    is_above = readings > [point.high95 for point in points]
+    is_below = readings < [point.low95 for point in points]
+    return bool(is_above.all() or is_below.all())
+
+
+def _agree(forecast: Sequence[ForecastPoint], extrapolated: Sequence[ForecastPoint]) -> bool:
+    """Return whether a forecast reaches as far as the extrapolated regime, and ends much like it."""
+    if len(forecast) < len(extrapolated):
+        return False
+    predicted = forecast[-1]
+    expected = extrapolated[-1]
+    is_informative = predicted.high95 - predicted.low95 <= _MAX_WIDTH_RATIO * (expected.high95 - expected.low95)
+    return is_informative and expected.low95 <= predicted.value <= expected.high95
 
 
 def urgency_rank(insight: Insight) -> int:
@@ -106,14 +99,18 @@ def urgency_rank(insight: Insight) -> int:
     return list(InsightStatus).index(insight.status)
 
 
-def is_breached(series: Series, limit: Limit) -> bool:
+def _is_breached(present: _Present, limit: Limit) -> bool:
     """Return whether the current level is beyond a limit by more than the noise of the readings explains.
 
     The noise is estimated from successive differences (von Neumann et al. 1941), which a trend hardly affects.
     """
-    if limit.excess(current_value(series)) <= 0:
+    excess = limit.excess(present.value)
+    # Unlike the means below, the level of the regime ignores a short outage.
+    if min(excess, limit.excess(present.extrapolation.level.value)) <= 0:
         return False
-    readings = series.readings
+    if present.extrapolation.is_moving and excess > _BREACH_STANDARD_ERRORS * present.extrapolation.level.error:
+        return True
+    readings = present.recent.readings
     differences = np.abs(np.diff(readings))
     differences = np.minimum(differences, np.quantile(differences, _NOISE_QUANTILE))
     noise = math.sqrt(np.mean(differences**2) / 2)
@@ -124,12 +121,12 @@ def is_breached(series: Series, limit: Limit) -> bool:
     )
 
 
-def _compare(subject: Subject, forecast: Forecast, limit: Limit) -> Insight:
-    current = current_value(subject.recent)
-    probability = _probability_beyond(forecast.points, limit)
-    if not _may_warn_ahead(subject, forecast, limit):
+def _compare(model: MetricModel, present: _Present, points: Sequence[ForecastPoint], limit: Limit) -> Insight:
+    current = present.value
+    probability = _probability_beyond(points, limit)
+    if not _may_warn_ahead(model.baseline, present, points, limit):
         probability = min(probability, _WARNING_PROBABILITY)
-    if is_breached(subject.recent, limit):
+    if _is_breached(present, limit):
         status = InsightStatus.BREACHED
         probability = 1.0
     elif probability > _WARNING_PROBABILITY:
@@ -138,28 +135,28 @@ def _compare(subject: Subject, forecast: Forecast, limit: Limit) -> Insight:
         status = InsightStatus.UNCERTAIN
     else:
         status = InsightStatus.OK
-    last = forecast.points[-1]
+    last = points[-1]
     return Insight(
-        metric=subject.metric,
-        unit=forecast.unit,
-        endpoints=subject.endpoints,
+        metric=model.metric,
+        unit=model.forecast.unit,
+        endpoints=model.endpoints,
         status=status,
-        made_at=forecast.points[0].at,
+        made_at=present.at,
         due_at=last.at,
-        step_seconds=forecast.step_seconds,
-        horizon_seconds=len(forecast.points) * forecast.step_seconds,
-        usual=subject.baseline.usual,
+        step_seconds=model.forecast.step_seconds,
+        horizon_seconds=len(points) * model.forecast.step_seconds,
+        usual=model.baseline.usual,
         current=current,
         predicted=last.value,
         low=last.low95,
         high=last.high95,
         limit=limit,
         crossing_probability=probability,
-        crossing=None if status in (InsightStatus.OK, InsightStatus.BREACHED) else _crossing(forecast.points, limit),
+        crossing=None if status in (InsightStatus.OK, InsightStatus.BREACHED) else _crossing(points, limit),
     )
 
 
-def _may_warn_ahead(subject: Subject, forecast: Forecast, limit: Limit) -> bool:
+def _may_warn_ahead(baseline: Baseline, present: _Present, points: Sequence[ForecastPoint], limit: Limit) -> bool:
     """Return whether a predicted crossing is enough for a warning.
 
     Until a season has been seen twice, its flanks look like trends, and the forecast overstates the probability. The
@@ -167,9 +164,8 @@ def _may_warn_ahead(subject: Subject, forecast: Forecast, limit: Limit) -> bool:
     """
     if limit.side == "lower":
         return False
-    baseline = subject.baseline
     # After a recovery, the forecast may lag behind the latest readings.
-    level = min(forecast.points[0].value, float(subject.recent.readings[-_RECOVERED_READINGS:].max()))
+    level = min(points[0].value, float(present.recent.readings[-_DECISIVE_READINGS:].max()))
     is_exceeded_at_usual_peaks = limit.excess(baseline.high) >= 0
     return is_exceeded_at_usual_peaks or baseline.used_headroom(level, limit) >= _MIN_USED_HEADROOM
 

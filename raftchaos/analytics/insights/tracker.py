@@ -1,7 +1,8 @@
 """Keeps the current insights of a recording, and compares past ones with what happened.
 
-An update has three parts, so that the slow one can run in another process: `InsightTracker.subjects` reads the
-recording, `assess_all` fits the models, and `InsightTracker.update` stores the results.
+Fitting has three parts, so that the slow one can run in another process: `InsightTracker.subjects` reads the recording,
+`fit_all` fits the models, and `InsightTracker.update` stores them. Between two fits, `InsightTracker.refresh` assesses
+each metric again with its latest readings.
 """
 
 from __future__ import annotations
@@ -16,14 +17,16 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.analytics.analyses import MIN_FORECAST_READINGS, MIN_FORECAST_STEP, seasonal_at
+from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.history import History
-from raftchaos.analytics.insights.assessment import Assessment, Subject, urgency_rank
+from raftchaos.analytics.insights.assessment import assess, has_left_interval, urgency_rank
+from raftchaos.analytics.insights.models import MetricModel, Subject
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, current_value, find_baseline
 from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.analytics.series import Series
 from raftchaos.core.ports.analyst_report import LatestComponents
 from raftchaos.errors import NotFound, RaftchaosError
-from raftchaos.model.api.analytics import Decomposition, Insight, InsightStatus, NoInsightReason
+from raftchaos.model.api.analytics import Insight, NoInsightReason
 from raftchaos.model.recorded_metrics import (
     EXHAUSTIBLE_RESOURCES,
     FORECAST_METRICS,
@@ -35,12 +38,12 @@ from raftchaos.model.recorded_metrics import (
 
 _MAX_STORED_INSIGHTS: Final = 500
 _MAX_READING_AGE_SECONDS: Final = 600  # Older readings do not describe the present.
-_RECENT_SECONDS: Final = 5400
+_RECENT_STEPS: Final = 90  # The current regime is looked for in this many steps.
 _MAX_RECENT_STEP: Final = 60  # The current value comes from steps of at most this many seconds.
+_RECENT_SECONDS: Final = _RECENT_STEPS * _MAX_RECENT_STEP
 _SCREENING_STEPS: Final = 55  # This many steps fit into the cache of latency histograms, which all endpoints share.
 _SUSPECT_HEADROOM: Final = 0.25  # An endpoint that has used this much of its headroom gets a forecast of its own.
 _MAX_ENDPOINTS: Final = 3  # The number of endpoints that are named, or forecast, for each metric.
-_OUTDATED_HEADROOM_FACTOR: Final = 2.0
 _MAX_ERROR_RATIO: Final = 1e9  # This stands for infinity, which JSON cannot express.
 _ROUNDING_ERROR: Final = 1e-9
 
@@ -53,7 +56,9 @@ class InsightTracker:
         self._objectives = objectives
         self._metrics = list(dict.fromkeys([*FORECAST_METRICS, *objectives]))
         self._pending: deque[Insight] = deque(maxlen=_MAX_STORED_INSIGHTS)
-        self._decompositions: dict[str, Decomposition] = {}
+        self._models: dict[str, MetricModel] = {}
+        self.outdated_metrics: set[str] = set()
+        """The metrics whose readings have left their forecast, or have become enough for a first model."""
         self.current: list[Insight] = []
         """The latest insight of each metric, most urgent first."""
         self.past: deque[Insight] = deque(maxlen=_MAX_STORED_INSIGHTS)
@@ -62,7 +67,7 @@ class InsightTracker:
         """The metrics that have no insight, each with the reason."""
 
     def subjects(self, history: History) -> list[Subject]:
-        """Return the metrics that can be assessed now, including those of endpoints that look degraded."""
+        """Return the metrics that can be modeled now, including those of endpoints that look degraded."""
         suspects = {metric: self._suspect_endpoints(history, metric) for metric in TRAFFIC_METRICS}
         suspect_metrics = [with_endpoint(metric, endpoint) for metric in suspects for endpoint in suspects[metric]]
         # An endpoint keeps being assessed for as long as it has a warning.
@@ -80,34 +85,56 @@ class InsightTracker:
                 subject = self._subject(History(history.recording), metric, endpoints)
             if isinstance(subject, Subject):
                 subjects.append(subject)
+                if self.missing.get(metric) not in (None, NoInsightReason.MODEL_FAILED):
+                    self.missing[metric] = NoInsightReason.MODEL_PENDING
             elif metric in self._metrics:
                 self.missing[metric] = subject
         return subjects
 
-    def update(self, results: Mapping[str, Assessment | RaftchaosError]) -> None:
-        """Replace the current insights with the results of `assess_all`."""
-        insights = {}
-        self._decompositions = {}
+    def update(self, results: Mapping[str, MetricModel | RaftchaosError], history: History) -> None:
+        """Replace the models with the results of `fit_all`, and remember their first insights for `check_due`."""
+        self._models = {}
         for metric, result in results.items():
-            if isinstance(result, Assessment):
-                insights[metric] = result.insight
-                self._decompositions[metric] = result.decomposition
-                self.missing.pop(metric, None)
+            if isinstance(result, MetricModel):
+                self._models[metric] = result
             elif metric in self._metrics:
                 self.missing[metric] = NoInsightReason.MODEL_FAILED
+        self.refresh(history)
+        self._pending.extend(insight for insight in self.current if insight not in self._pending)
+
+    def refresh(self, history: History) -> None:
+        """Assess each metric with its latest readings. This fits no model, and takes milliseconds for each."""
+        now = history.recording.complete_until(MIN_FORECAST_STEP)
+        insights = {}
+        self.outdated_metrics = set()
+        for metric, model in self._models.items():
+            recent = _recent_readings(history, model)
+            if recent is None and metric in EXHAUSTIBLE_RESOURCES:
+                recent = _recent_readings(History(history.recording), model)
+            if recent is not None:
+                insights[metric] = assess(model, recent, now)
+                if has_left_interval(model.forecast, recent):
+                    self.outdated_metrics.add(metric)
+                self.missing.pop(metric, None)
+            elif metric in self._metrics:
+                self.missing[metric] = NoInsightReason.NO_RECENT_READINGS
+        for metric in self.missing.keys() - self._models.keys():
+            can_be_modeled = isinstance(_read(history, metric, _RECENT_SECONDS), Series)
+            if can_be_modeled and self.missing[metric] is not NoInsightReason.MODEL_FAILED:
+                self.missing[metric] = NoInsightReason.MODEL_PENDING
+                self.outdated_metrics.add(metric)
         listed = [
             insight
             for metric, insight in insights.items()
             if metric in self._metrics or _is_separate_warning(insight, insights.get(base_name(metric)))
         ]
         self.current = sorted(listed, key=urgency_rank)
-        self._pending.extend(insight for insight in self.current if insight not in self._pending)
 
     def latest_components(self, recording: ChaosAnalytics) -> dict[str, LatestComponents]:
         """Split each metric's latest raw reading by the trend and the seasons of the last update."""
         components = {}
-        for metric in self._decompositions.keys() & FORECAST_METRICS:
-            decomposition = self._decompositions[metric]
+        for metric in self._models.keys() & FORECAST_METRICS:
+            decomposition = self._models[metric].decomposition
             step = int(decomposition.step_seconds)
             end = recording.complete_until(step)
             latest = History(recording).read(metric, end - CURRENT_READINGS * step, end, step)
@@ -117,17 +144,6 @@ class InsightTracker:
                 seasonal = float(seasonal_at(decomposition, latest.times[np.isfinite(latest.values)])[-1])
                 components[metric] = LatestComponents(observed, trend, seasonal, observed - trend - seasonal)
         return components
-
-    def is_outdated(self, history: History) -> bool:
-        """Return whether a missing insight has become possible, or the latest readings contradict a current one.
-
-        This fits no model, so it can be asked far more often than the insights are updated.
-        """
-        return any(_is_contradicted(insight, history) for insight in self.current) or any(
-            isinstance(_read(history, metric, _RECENT_SECONDS), Series)
-            for metric, reason in self.missing.items()
-            if reason is not NoInsightReason.MODEL_FAILED
-        )
 
     def check_due(self, history: History) -> None:
         """Move the insights whose time has come to `past`. Those whose step has no fault-free reading are dropped."""
@@ -144,7 +160,6 @@ class InsightTracker:
         series = _read(history, metric, limits.DECOMPOSITION_SECONDS)
         if isinstance(series, NoInsightReason):
             return series
-        recent = _read(history, metric, _RECENT_SECONDS) if series.step > _MAX_RECENT_STEP else series
         # Unlike a model, a baseline can use the readings from before a long pause or fault.
         start = _lookback_start(history, limits.DECOMPOSITION_SECONDS)
         whole = series
@@ -153,7 +168,6 @@ class InsightTracker:
         return Subject(
             metric=metric,
             series=series,
-            recent=recent if isinstance(recent, Series) else series,
             baseline=find_baseline(metric, whole, self._objectives.get(metric)),
             endpoints=tuple(endpoints),
             now=history.recording.complete_until(MIN_FORECAST_STEP),
@@ -229,6 +243,22 @@ def _read(history: History, metric: str, seconds: float) -> Series | NoInsightRe
     return series
 
 
+def _recent_readings(history: History, model: MetricModel) -> Series | None:
+    """Return the latest readings of a metric, or None if they are too few or too old to describe the present.
+
+    Short steps show a change promptly. The longer steps of the model are used if traffic is too sparse for them.
+    """
+    model_step = int(model.forecast.step_seconds)
+    for step in sorted({min(model_step, _MAX_RECENT_STEP), model_step}):
+        end = history.recording.complete_until(step)
+        count = min(_RECENT_STEPS, math.ceil((end - history.recording.start_time) / step))
+        series = _read_steps(history, model.metric, end - count * step, step, max(1, count))
+        latest = series.between(end - step - _MAX_READING_AGE_SECONDS, end)
+        if series.reading_count >= MIN_READINGS and latest.reading_count:
+            return series
+    return None
+
+
 def _read_steps(history: History, metric: str, start: float, step: int, count: int) -> Series:
     """Return `count` steps of a metric, or none if its endpoint is no longer recorded."""
     try:
@@ -246,24 +276,3 @@ def _is_separate_warning(of_endpoint: Insight, of_all_traffic: Insight | None) -
     limit = of_all_traffic.limit
     meets_objective = limit.source == "objective" and max(of_endpoint.current, of_endpoint.predicted) <= limit.value
     return not (of_all_traffic.status.is_warning or meets_objective)
-
-
-def _is_contradicted(insight: Insight, history: History) -> bool:
-    """Return whether a metric has recovered from a warning, or has moved much closer to its limit without one."""
-    step = min(int(insight.step_seconds), _MAX_RECENT_STEP)
-    series = _read_steps(
-        history,
-        insight.metric,
-        history.recording.complete_until(step) - CURRENT_READINGS * step,
-        step,
-        CURRENT_READINGS,
-    )
-    if series.reading_count <= CURRENT_READINGS // 2:
-        return False
-    headroom = -insight.limit.excess(current_value(series))
-    earlier_headroom = -insight.limit.excess(insight.current)
-    if insight.status.is_warning:
-        return insight.is_unforeseen_breach or headroom > max(0.0, earlier_headroom)
-    if insight.status is InsightStatus.UNCERTAIN:
-        return headroom < min(0.0, earlier_headroom)
-    return headroom < earlier_headroom / _OUTDATED_HEADROOM_FACTOR

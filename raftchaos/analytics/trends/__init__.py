@@ -8,7 +8,9 @@ level or the slope changes.
 
 - `trend` combines the other modules. Start reading at `trend.find_trend`.
 - `seasons` removes seasonal components and marks outliers.
-- `changepoints` finds change points by optimal partitioning.
+- `segmentation` fits a line that jumps or bends at the change points.
+- `regime` finds the latest stretch of that line in which the series has kept rising, falling or level.
 - `significance` tests for a slope, with generalized least squares or the Mann-Kendall test.
 - `autocorrelation` estimates ρ and whitens readings.
+- `wording` summarizes a trend in a sentence.
 """

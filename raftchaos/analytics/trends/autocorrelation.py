@@ -44,22 +44,23 @@ class Autocorrelation:
         return (self.count - 2) / self.variance_inflation
 
 
-def estimate_autocorrelation(residuals: Floats) -> Autocorrelation:
+def estimate_autocorrelation(residuals: Floats, parameter_count: int = 2) -> Autocorrelation:
     """Estimate ρ from the residuals of a fitted line. `residuals` has the shape (n,), with NaN for gaps.
 
-    The sample autocorrelation r₁ of such residuals is too small by about (2 + 4ρ)/n, so the estimate is
-    (n r₁ + 2)/(n − 4). Marriott & Pope (1954) derive the bias for the residuals of a fitted mean. The formula here
-    extends their derivation to a fitted line.
+    For a line with p parameters, the sample autocorrelation r₁ of such residuals is too small by about
+    (p + (p + 2)ρ)/n, so the estimate is (n r₁ + p)/(n − p − 2). Marriott & Pope (1954) derive the bias for the
+    residuals of a fitted mean, where p is 1. The formula here extends their derivation.
     """
     has_reading = np.isfinite(residuals)
     count = int(has_reading.sum())
     mean_square = float(np.mean(residuals[has_reading] ** 2)) if count else 0.0
     has_pair = has_reading[1:] & has_reading[:-1]
-    if count <= 4 or mean_square <= 0 or not has_pair.any():
+    if count <= parameter_count + 2 or mean_square <= 0 or not has_pair.any():
         return Autocorrelation(0.0, count)
     # Unlike the mean product of neighbors, their mean squared difference hardly depends on where the gaps are.
     sample_rho = 1 - float(np.mean(np.diff(residuals)[has_pair] ** 2)) / (2 * mean_square)
-    return Autocorrelation(float(np.clip((count * sample_rho + 2) / (count - 4), MIN_RHO, MAX_RHO)), count)
+    rho = (count * sample_rho + parameter_count) / (count - parameter_count - 2)
+    return Autocorrelation(float(np.clip(rho, MIN_RHO, MAX_RHO)), count)
 
 
 def whiten(columns: Floats, positions: Floats, rho: float) -> Floats:

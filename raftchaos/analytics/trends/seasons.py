@@ -13,7 +13,7 @@ from raftchaos.analytics.forecasts.seasonality import seasonal_means
 from raftchaos.analytics.series import Floats, Mask
 
 
-def without_season(values: Floats, outliers: Mask, period: int) -> Floats:
+def without_season(values: Floats, outliers: Mask, period: int, *, rescale: bool) -> Floats:
     """Return the seasonally adjusted readings, including the outliers. All arrays have the shape (n,).
 
     The season is estimated by STL (seasonal-trend decomposition using LOESS). Outliers are left out of that estimate,
@@ -23,8 +23,8 @@ def without_season(values: Floats, outliers: Mask, period: int) -> Floats:
     usable reading at the same phase. An unpaired reading cannot be separated from the season, so it says nothing about
     a trend and is returned as NaN.
 
-    Estimating the season uses up degrees of freedom, which makes the residuals around the trend line too small. The
-    residuals are scaled up to compensate, so that tests for a trend keep their nominal false positive rate.
+    Estimating the season uses up degrees of freedom, which makes the residuals around the trend line too small. With
+    `rescale`, they are scaled up to compensate, so that tests for a trend keep their nominal false positive rate.
     """
     is_usable = np.isfinite(values) & ~outliers
     phase = np.arange(len(values)) % period
@@ -43,6 +43,8 @@ def without_season(values: Floats, outliers: Mask, period: int) -> Floats:
     line = slope * positions + np.nanmean(paired_values)
     fill_values = line + seasonal_means(np.where(is_usable, values - line, np.nan), period)
     adjusted = values - periodic_season(np.where(is_usable, values, fill_values), period)
+    if not rescale:
+        return np.where(is_paired | outliers, adjusted, np.nan)
     line = np.polyval(np.polyfit(positions[is_paired], adjusted[is_paired], 1), positions)
     residuals = adjusted - line
     count = int(is_paired.sum())

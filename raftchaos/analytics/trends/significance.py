@@ -12,6 +12,8 @@ import numpy as np
 
 from raftchaos.analytics.series import Floats
 from raftchaos.analytics.trends.autocorrelation import Autocorrelation, estimate_autocorrelation, whiten
+from raftchaos.analytics.trends.regime import Regime
+from raftchaos.analytics.trends.segmentation import Estimate
 
 
 @dataclass(frozen=True)
@@ -54,7 +56,31 @@ class SlopeTest:
         return float(above - below)
 
 
-def least_squares(positions: Floats, values: Floats, level_shift: Floats | None = None) -> SlopeTest:
+def _t_test(slope: Estimate, autocorrelation: Autocorrelation, residuals: Floats) -> SlopeTest:
+    """Test an estimated slope per step, with the degrees of freedom that the autocorrelation leaves."""
+    from scipy.stats import t
+
+    margin = float(t.ppf(0.975, autocorrelation.degrees_of_freedom)) * slope.error
+    return SlopeTest(
+        slope=slope.value,
+        low=slope.value - margin,
+        high=slope.value + margin,
+        statistic=_test_statistic(slope.value, slope.error),
+        autocorrelation=autocorrelation,
+        residuals=residuals,
+    )
+
+
+def regime_test(regime: Regime, values: Floats) -> SlopeTest:
+    """Test the slope of the current regime of `values`. The earlier regimes help to estimate the noise."""
+    line = regime.line
+    residuals = _zero_if_rounding_error(values - line.fitted, values)
+    parameter_count = 1 + 2 * len(line.breaks)  # Each break has a position and a size.
+    autocorrelation = estimate_autocorrelation(_expand_to_grid(line.steps, residuals / line.noise), parameter_count)
+    return _t_test(regime.slope, autocorrelation, residuals[regime.start :])
+
+
+def least_squares(positions: Floats, values: Floats) -> SlopeTest:
     """Fit a line with AR(1) errors by feasible generalized least squares, and test its slope.
 
     ρ is estimated from the residuals of an ordinary fit. The line is then fitted again to the whitened readings. The t
@@ -63,14 +89,8 @@ def least_squares(positions: Floats, values: Floats, level_shift: Floats | None 
     Args:
         positions: The ascending step number of each reading, with the shape (n,).
         values: The readings, with the shape (n,) and without gaps.
-        level_shift: An optional indicator of shape (n,). Where it is 1, the line is offset by a fitted constant.
     """
-    from scipy.stats import t
-
-    columns = [np.ones_like(positions), positions - positions.mean()]
-    if level_shift is not None:
-        columns.append(level_shift)
-    design = np.stack(columns, axis=1)
+    design = np.column_stack([np.ones_like(positions), positions - positions.mean()])
     residuals = _zero_if_rounding_error(values - design @ np.linalg.lstsq(design, values, rcond=None)[0], values)
     autocorrelation = estimate_autocorrelation(_expand_to_grid(positions, residuals))
     whitened_design = whiten(design, positions, autocorrelation.rho)
@@ -81,15 +101,7 @@ def least_squares(positions: Floats, values: Floats, level_shift: Floats | None 
     standard_error = float(np.sqrt(variance * inverse_gram[1, 1]))
     fitted_change = _zero_if_rounding_error(coefficients[1] * (positions - positions[0]), values)[-1]
     slope = float(fitted_change / (positions[-1] - positions[0]))
-    margin = float(t.ppf(0.975, autocorrelation.degrees_of_freedom)) * standard_error
-    return SlopeTest(
-        slope,
-        slope - margin,
-        slope + margin,
-        _test_statistic(slope, standard_error),
-        autocorrelation,
-        values - design @ coefficients,
-    )
+    return _t_test(Estimate(slope, standard_error), autocorrelation, values - design @ coefficients)
 
 
 def mann_kendall(positions: Floats, values: Floats) -> SlopeTest:
@@ -140,8 +152,6 @@ def drift_test(increments: Floats) -> SlopeTest:
     up. If a line is fitted to such a series, the residuals are too correlated for a test. The increments are much less
     correlated. In the result, `residuals` holds the increments minus their mean.
     """
-    from scipy.stats import t
-
     slope = float(increments.mean())
     residuals = _zero_if_rounding_error(increments - slope, increments)
     # A strictly monotonic series clearly has a trend, so the autocorrelation of its increments is ignored.
@@ -150,10 +160,7 @@ def drift_test(increments: Floats) -> SlopeTest:
     standard_error = float(np.std(residuals, ddof=2)) * float(
         np.sqrt(autocorrelation.variance_inflation / len(increments))
     )
-    margin = float(t.ppf(0.975, autocorrelation.degrees_of_freedom)) * standard_error
-    return SlopeTest(
-        slope, slope - margin, slope + margin, _test_statistic(slope, standard_error), autocorrelation, residuals
-    )
+    return _t_test(Estimate(slope, standard_error), autocorrelation, residuals)
 
 
 def _test_statistic(estimate: float, standard_error: float) -> float:

@@ -1,51 +1,55 @@
-"""Finds the trend of a series: its direction, rate, confidence and change points.
+"""Finds the trend of a series: the direction and rate of its current regime, with their confidence, and its changes.
 
-A *change point* is a reading at which the level or the slope changes, and a *level shift* is a jump to a new level. A
-*season* is a pattern that repeats. Each repetition is a *cycle*, and a position within the cycle is a *phase*. Adjacent
-readings are usually correlated, with the lag-1 autocorrelation ρ. The *effective sample size* is the number of
-independent readings that would carry the same information.
-
-Long series are downsampled first, which bounds the cost of the quadratic algorithms.
+Long series are downsampled first, which bounds the cost of the quadratic Mann-Kendall test.
 """
 
 from __future__ import annotations
 
-import itertools
+import functools
 import math
 from collections.abc import Sequence
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 from msgspec.structs import replace
 
+from raftchaos.analytics.forecasts.outliers import find_outliers
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS, PreparedSeries, prepare
 from raftchaos.analytics.forecasts.seasonality import seasonal_means
-from raftchaos.analytics.forecasts.wording import duration, reading_count
-from raftchaos.analytics.series import MAD_TO_SIGMA, Floats, Series
+from raftchaos.analytics.series import MAD_TO_SIGMA, Floats, Mask, Series
+from raftchaos.analytics.trends import wording
 from raftchaos.analytics.trends.autocorrelation import Autocorrelation
-from raftchaos.analytics.trends.changepoints import change_points
+from raftchaos.analytics.trends.regime import Regime, find_regime
 from raftchaos.analytics.trends.seasons import without_season
-from raftchaos.analytics.trends.significance import SlopeTest, drift_test, least_squares, mann_kendall
+from raftchaos.analytics.trends.segmentation import SegmentedLine
+from raftchaos.analytics.trends.significance import SlopeTest, drift_test, least_squares, mann_kendall, regime_test
 from raftchaos.model.api.analytics import ChangePoint, Trend, TrendDirection
 
 MAX_POINTS = 1_440
 """A series with more readings is downsampled to at most this many points, by averaging adjacent readings."""
 MIN_EFFECTIVE_SIZE = 8.0
 """The minimum effective sample size. Below it, the tests exceed their nominal false positive rate."""
+_MIN_REGIME_EFFECTIVE_SIZE = 12.0
+"""The minimum for a slope after a change point, which has three parameters instead of two."""
 SIGNIFICANCE_LEVEL = 0.05
 """The two-sided significance level of the trend tests."""
+_REGIME_SIGNIFICANCE_LEVEL = 0.005
+"""The level for a slope after a change point. It is stricter, because the start of that slope was chosen to fit."""
 MIN_CHANGE_DEVIATIONS = 1.0
 """To count as a trend, the total change must exceed this many robust standard deviations of the residuals."""
 RELEVANT_CHANGE = 0.1
-"""A slope is relevant if it changes a series by this fraction of its median, and by more than its standard deviation.
+"""A slope is relevant if it changes a series by this fraction of its median, and by more than its noise.
 
-The change is taken over the length of the series, but at least an hour: within minutes, even a steep rise adds little.
+The change is taken over the length of the regime, but at least an hour: within minutes, even a steep rise adds little.
+"""
+_RELEVANT_DEVIATIONS = 2.0
+"""A line that changes by this many standard deviations stays within one of them from its mean.
+
+That counts as no trend only while it is less than `VOLATILITY_THRESHOLD` of the median.
 """
 VOLATILITY_THRESHOLD = 0.3
 """A series without a trend is volatile if its standard deviation exceeds this fraction of its median."""
-_LEVEL_SHIFT_PENALTY = 4.0
-"""The penalty for a level shift or a change point in the Bayesian information criterion, in units of log n."""
 _DRIFT_SIGNIFICANCE_LEVEL = 1e-3
 """The two-sided significance level of the drift test, which tests the mean difference between adjacent readings.
 
@@ -62,176 +66,211 @@ _MIN_SHIFT_VARIANCE_FRACTION = 0.3
 
 The residual variance is the variance remaining after fitting a line and the season.
 """
-_RATE_UNITS = (
-    (730 * 24, "a year", 365.25 * 24),
-    (72, "a day", 24.0),
-    (0.5, "an hour", 1.0),
-    (0, "a minute", 1 / 60),
-)
-"""The units for rates, as (minimum length of the series in hours, wording, hours per unit)."""
-_TestName = Literal["generalizedLeastSquares", "mannKendall"]
 
 
-def find_trend(series: Series, metric: str = "value", periods: Sequence[int] | None = None) -> Trend:
-    """Return the trend of a series. `periods` are the lengths of its seasons in steps; by default they are detected.
+class _Readings(NamedTuple):
+    """The seasonally adjusted readings of a series, downsampled and without gaps. The arrays have the shape (n,)."""
 
-    The detected seasons are removed with STL (seasonal-trend decomposition using LOESS). Outliers are left out, so an
-    outage is reported through change points, not as a trend. A long series is downsampled to at most `MAX_POINTS`
-    points.
+    times: Floats
+    values: Floats
+    seasonal: Floats
+    """What has been subtracted from each reading."""
+    step: float
+
+    @property
+    def positions(self) -> Floats:
+        """The step number of each reading."""
+        return np.asarray(np.round((self.times - self.times[0]) / self.step))
+
+
+class _Fit(NamedTuple):
+    decisive: SlopeTest
+    """The test that determines the direction."""
+    rate: SlopeTest
+    """The test whose slope is reported."""
+    name: Literal["generalizedLeastSquares", "mannKendall"] = "generalizedLeastSquares"
+    significance_level: float = SIGNIFICANCE_LEVEL
+    min_effective_size: float = MIN_EFFECTIVE_SIZE
+
+    @property
+    def is_inconclusive(self) -> bool:
+        """Whether the readings are too correlated for the test."""
+        return self.decisive.autocorrelation.effective_size < self.min_effective_size
+
+
+def find_trend(
+    series: Series, metric: str = "value", periods: Sequence[int] | None = None, start: float = -math.inf
+) -> Trend:
+    """Return the trend of the current regime of a series, and the points at which the series changed.
+
+    The seasons are removed with STL (seasonal-trend decomposition using LOESS). Outliers are left out, so an outage is
+    reported through change points and does not end a regime. The direction is:
 
     - *increasing* or *decreasing* if the slope is significant at the 5% level and the total change exceeds the
       variation around the line. The confidence is the probability that the slope has this sign.
     - *stable* or *volatile* if the slope's interval excludes a relevant slope (`RELEVANT_CHANGE`), depending on whether
       the standard deviation around the line is below 30% of the median. The confidence is the probability of both.
     - *unknown* otherwise, and with fewer than 10 readings or an effective sample size below 8.
+
+    Args:
+        series: The readings, with gaps anywhere.
+        metric: The name to use in the result.
+        periods: The lengths of the seasons in steps. By default they are detected.
+        start: Readings before this time serve only to estimate the seasons.
     """
     if periods is None:
         series = _resample_sparse(series)
-    count = int(np.isfinite(series.values).sum())
-    if count < MIN_READINGS:
-        return _too_few_readings(metric, count)
+    window = series.between(start, math.inf)
+    if window.reading_count < MIN_READINGS:
+        return _too_few_readings(metric, window.reading_count)
     prepared = prepare(series, periods)
-    adjusted = _remove_seasons(prepared)
-    is_seasonal = bool(prepared.periods)
+    adjusted = _remove_seasons(prepared)[-len(window) :]
+    if (count := int(np.isfinite(adjusted).sum())) < MIN_READINGS:
+        return _too_few_readings(metric, count)
+    outliers = prepared.outliers if len(window) == len(series) else find_outliers(adjusted)
+    all_readings = _readings(window, adjusted)
     # If all other readings are equal, the outliers are all that there is to describe.
-    if not prepared.outliers.any() or np.nanmin(prepared.values) == np.nanmax(prepared.values):
-        return _adjusted_trend(series, adjusted, metric, is_seasonal=is_seasonal)
-    trend = _adjusted_trend(series, np.where(prepared.outliers, np.nan, adjusted), metric, is_seasonal=is_seasonal)
-    changes = _describe_changes(series, adjusted)
-    times, values, _ = downsample(series.times, adjusted, series.step)
-    outage = "" if trend.change_points else _best_level_shift(times, values, changes, metric)[1]
-    sentence = outage + trend.summary if outage else trend.summary + _outlier_note(prepared)
-    return replace(trend, change_points=changes, summary=sentence)
+    if np.nanstd(adjusted[~outliers]) == 0:
+        outliers = np.zeros_like(outliers)
+    readings = _readings(window, np.where(outliers, np.nan, adjusted))
+    if len(readings.values) < MIN_READINGS:
+        return _too_few_readings(metric, len(readings.values))
+    is_seasonal = bool(prepared.periods)
+    if np.ptp(readings.values) <= _ROUNDING_TOLERANCE * np.abs(readings.values).max():
+        summary = wording.constant(metric, float(readings.values[0]), is_seasonal=is_seasonal)
+        return replace(
+            _untested_trend(metric, "stable", 1.0, len(readings.values), summary), since=readings.times[0].item()
+        )
 
-
-def _adjusted_trend(series: Series, adjusted: Floats, metric: str, *, is_seasonal: bool) -> Trend:
-    """Return the trend of `adjusted`, the seasonally adjusted values of `series`."""
-    times, values, step = downsample(series.times, adjusted, series.step)
-    if len(values) < MIN_READINGS:
-        return _too_few_readings(metric, len(values))
-    if np.ptp(values) == 0:
-        if is_seasonal:
-            sentence = f"{metric} only follows its seasonal pattern, around {values[0]:.4g}"
-        else:
-            sentence = f"{metric} never changed: it is {values[0]:g}"
-        return _untested_trend(metric, "stable", 1.0, len(values), sentence)
-
-    # `decisive_fit` determines the direction, and `rate_fit` the reported rate. First try a line with a level shift.
-    positions = np.round((times - times[0]) / step)
-    changes = _describe_changes(series, adjusted)
-    level_shift, preamble = _best_level_shift(times, values, changes, metric)
-    decisive_fit = rate_fit = least_squares(positions, values, level_shift)
-    test_name: _TestName = "generalizedLeastSquares"
-
-    # Without a useful level shift, fit a plain line. The rate then comes from the robust Theil-Sen estimator.
-    if level_shift is None or _is_inconclusive(decisive_fit):
-        preamble = ""
-        linear_fit = least_squares(positions, values)
-        rate_fit = mann_kendall(positions, values)
-        if _excess_kurtosis(linear_fit.residuals) > _HEAVY_TAIL_KURTOSIS:
-            test_name = "mannKendall"
-        decisive_fit = rate_fit if test_name == "mannKendall" else linear_fit
-        # If the Theil-Sen slope is 0 or has the opposite sign to the least-squares slope, report the rate of
-        # `decisive_fit` instead. For example, most error counts are 0, which makes the Theil-Sen slope 0.
-        if rate_fit.slope * linear_fit.slope <= 0:
-            rate_fit = decisive_fit
-
-    # If the residuals are too correlated to test the slope, test for drift instead. If that test finds no trend,
-    # analyze only the readings since the last change point.
-    if _is_inconclusive(decisive_fit):
-        increments = np.diff(values) / np.diff(positions)
-        jumps = _isolated_outliers(increments)  # A counter jumps when its process restarts.
-        drift_fit = drift_test(increments[~jumps])
-        if drift_fit.p_value < _DRIFT_SIGNIFICANCE_LEVEL and not _is_inconclusive(drift_fit):
-            decisive_fit = rate_fit = drift_fit
-            test_name = "generalizedLeastSquares"
-            jump_count = int(jumps.sum())
-            noun = "jump" if jump_count == 1 else "jumps"
-            preamble = f"apart from {jump_count} {noun}, " if jump_count else ""
-        elif changes:
-            latest_trend = _trend_since_last_change(series, adjusted, changes, metric, is_seasonal=is_seasonal)
-            if latest_trend.direction != "unknown":
-                return latest_trend
-
-    median_level = float(np.median(np.abs(values)))
-    steps_per_hour = _HOUR / step
-    direction, confidence = _classify(decisive_fit, median_level, float(positions[-1]), steps_per_hour)
-    # After "<metric> went from ... to ...; apart from that ", the metric's name is not repeated.
-    subject = "it" if preamble.endswith("that ") else metric
-    description = _describe_trend(
-        subject,
-        direction,
-        confidence,
-        decisive_fit,
-        rate_fit.slope * steps_per_hour,
-        float(np.ptp(times)),
+    regime = find_regime(readings.positions, readings.values)
+    line = find_regime(all_readings.positions, all_readings.values).line if outliers.any() else regime.line
+    trend = replace(_regime_trend(metric, readings, regime), change_points=_change_points(all_readings, line))
+    context = wording.Context(
+        seconds=window.end - float(readings.times[regime.start]),
+        change=_latest_change(readings, regime, trend.direction),
         is_seasonal=is_seasonal,
-        is_mostly_zero=median_level == 0,
+        is_mostly_zero=not np.median(np.abs(readings.values[regime.start :])),
+        is_too_correlated=trend.direction == "unknown" and trend.effective_sample_size < _MIN_REGIME_EFFECTIVE_SIZE,
+        outliers=_most_extreme_first(window.values, outliers),
+        volatility_threshold=VOLATILITY_THRESHOLD,
     )
+    return replace(trend, summary=wording.summary(trend, context))
+
+
+def _readings(series: Series, adjusted: Floats) -> _Readings:
+    times, values, step = downsample(series.times, adjusted, series.step)
+    return _Readings(times, values, downsample(series.times, series.values - adjusted, series.step)[1], step)
+
+
+def _regime_trend(metric: str, readings: _Readings, regime: Regime) -> Trend:
+    """Return the trend of a regime, without its summary and change points."""
+    positions = readings.positions[regime.start :]
+    values = readings.values[regime.start :]
+    fit = _fit_slope(readings, regime)
+    # If the residuals are too correlated to test the slope, the series may still drift like a counter.
+    if fit.is_inconclusive and len(values) >= MIN_READINGS:
+        increments = np.diff(values) / np.diff(positions)
+        drift = drift_test(increments[~_isolated_outliers(increments)])
+        if drift.p_value < _DRIFT_SIGNIFICANCE_LEVEL and not _Fit(drift, drift).is_inconclusive:
+            fit = _Fit(drift, drift)
+    level = float(np.median(np.abs(values)))
+    steps_per_hour = _HOUR / readings.step
+    direction, confidence = _classify(fit, level, float(np.ptp(positions)), steps_per_hour)
     return Trend(
         metric=metric,
         direction=direction,
+        since=float(readings.times[regime.start]),
         confidence=confidence,
-        rate_per_hour=rate_fit.slope * steps_per_hour,
-        rate_low=rate_fit.low * steps_per_hour,
-        rate_high=rate_fit.high * steps_per_hour,
-        p_value=min(1.0, decisive_fit.p_value),
-        test=test_name,
-        relative_deviation=float(np.std(decisive_fit.residuals)) / median_level if median_level > 0 else 0.0,
-        readings=len(values),
-        effective_sample_size=decisive_fit.autocorrelation.effective_size,
-        change_points=changes,
-        summary=preamble + description,
+        rate_per_hour=fit.rate.slope * steps_per_hour,
+        rate_low=fit.rate.low * steps_per_hour,
+        rate_high=fit.rate.high * steps_per_hour,
+        p_value=min(1.0, fit.decisive.p_value),
+        test=fit.name,
+        relative_deviation=float(np.std(fit.decisive.residuals)) / level if level > 0 else 0.0,
+        readings=len(readings.values),
+        effective_sample_size=fit.decisive.autocorrelation.effective_size,
+        summary="",
     )
 
 
-def _is_inconclusive(fit: SlopeTest) -> bool:
-    return fit.autocorrelation.effective_size < MIN_EFFECTIVE_SIZE
+def _fit_slope(readings: _Readings, regime: Regime) -> _Fit:
+    """Test the slope of a regime. If it is the only one, choose the test that suits its residuals."""
+    positions = readings.positions
+    values = readings.values
+    if any(position for position, _ in regime.line.breaks):
+        test = regime_test(regime, values)
+        return _Fit(
+            test, test, significance_level=_REGIME_SIGNIFICANCE_LEVEL, min_effective_size=_MIN_REGIME_EFFECTIVE_SIZE
+        )
+    linear_test = least_squares(positions, values)
+    rank_test = mann_kendall(positions, values)
+    if _excess_kurtosis(linear_test.residuals) > _HEAVY_TAIL_KURTOSIS:
+        return _Fit(rank_test, rank_test, "mannKendall")
+    # The robust Theil-Sen slope is reported unless it disagrees. If most error counts are 0, for example, it is 0.
+    return _Fit(linear_test, rank_test if rank_test.slope * linear_test.slope > 0 else linear_test)
 
 
-def _best_level_shift(
-    times: Floats, values: Floats, changes: tuple[ChangePoint, ...], metric: str
-) -> tuple[Floats | None, str]:
-    """Find the temporary or permanent level shift that fits the readings best.
+def _change_points(readings: _Readings, line: SegmentedLine) -> tuple[ChangePoint, ...]:
+    """Return the breaks of a line, each with the levels of the segments before and after it."""
+    bounds = sorted({0, *(position for position, _ in line.breaks), len(readings.values)})
+    return tuple(map(functools.partial(_change_point, readings), bounds, bounds[1:], bounds[2:]))
 
-    Return an indicator of shape (n,) that is 1 during the shift, and the start of a sentence that describes the shift.
-    Return (None, "") if no shift fits better than a straight line.
 
-    Modeling the shift keeps a one-time event, such as an outage or a deployment that slows all requests, from being
-    reported as a continuing trend.
+def _change_point(readings: _Readings, begin: int, point: int, end: int) -> ChangePoint:
+    """Compare the readings from the index `begin` to `point` with those from there to `end`.
+
+    The adjusted levels may differ from any value that users have seen. To make them recognizable, the same seasonal
+    offset is added to both: the median seasonal component of the shorter segment.
     """
-    if not changes:
-        return None, ""
-    line = np.polynomial.Polynomial.fit(times, values, 1)
-    best_squares = float(np.sum((values - line(times)) ** 2))
-    indicator = None
-    preamble = ""
-    # The information criterion is n log(sum of squares), plus a penalty per shift. Apply that penalty by scaling down
-    # the line's sum of squares. A shift is then better if its sum of squares is below the scaled value.
-    best_squares *= float(len(values)) ** (-_LEVEL_SHIFT_PENALTY / len(values))
-    temporary_shifts = [(change, later.at) for change, later in itertools.pairwise(changes)]
-    for change, end in [*temporary_shifts, *((change, np.inf) for change in changes)]:
-        is_shifted = (times >= change.at) & (times < end)
-        if is_shifted.all() or not is_shifted.any():
-            continue
-        squares = sum(float(np.sum((values[side] - values[side].mean()) ** 2)) for side in (is_shifted, ~is_shifted))
-        if squares < best_squares:
-            best_squares = squares
-            indicator = is_shifted.astype(np.float64)
-            duration_text = f" for {duration(end - change.at)}" if end < np.inf else ""
-            preamble = f"{metric} went from {change.before:.4g} to {change.after:.4g}{duration_text}; apart from that "
-    return indicator, preamble
+    shorter_segment = slice(begin, point) if point - begin < end - point else slice(point, end)
+    seasonal_offset = float(np.median(readings.seasonal[shorter_segment]))
+    segments = readings.values[begin:point], readings.values[point:end]
+    levels = [float(np.median(segment)) for segment in segments]
+    if levels[0] == levels[1]:  # The medians can be equal: most error counts may be 0 on both sides.
+        levels = [float(np.mean(segment)) for segment in segments]
+    before, after = (level + seasonal_offset for level in levels)
+    return ChangePoint(at=float(readings.times[point]), before=before, after=after)
+
+
+def _latest_change(readings: _Readings, regime: Regime, direction: TrendDirection) -> tuple[float, float] | None:
+    """Return the level before a regime and the present one, or None if the series has only one regime."""
+    if regime.start == 0:
+        return None
+    if direction in ("increasing", "decreasing"):
+        # A jump at the start belongs to the regime only if it goes in the same direction.
+        levels = regime.line.fitted[regime.start - 1 : regime.start + 1]
+        return float(levels.min() if direction == "increasing" else levels.max()), float(regime.line.fitted[-1])
+    previous = max((position for position, _ in regime.line.breaks if position < regime.start), default=0)
+    change = _change_point(readings, previous, regime.start, len(readings.values))
+    return change.before, change.after
+
+
+def _most_extreme_first(values: Floats, outliers: Mask) -> list[float]:
+    median = np.nanmedian(values[~outliers])
+    return sorted(values[outliers].tolist(), key=lambda value: -abs(value - median))
 
 
 def _remove_seasons(prepared: PreparedSeries) -> Floats:
-    """Return the seasonally adjusted readings. A permanent level shift is kept out of the estimates of the seasons."""
+    """Return the seasonally adjusted readings.
+
+    Jumps and bends would distort the estimates of the seasons, and the seasons hide them. They are therefore estimated
+    in turn (backfitting).
+    """
+    series = prepared.series
     if not prepared.periods:
-        return prepared.series.values
-    shift = _permanent_shift(prepared.values, prepared.periods[-1])
-    adjusted = prepared.series.values - shift
-    for period in prepared.periods:
-        adjusted = without_season(adjusted, prepared.outliers, period)
-    return adjusted + shift
+        return series.values
+
+    def adjust(level: Floats, *, rescale: bool) -> Floats:
+        adjusted = series.values - level
+        for period in prepared.periods:
+            adjusted = without_season(adjusted, prepared.outliers, period, rescale=rescale)
+        return adjusted + level
+
+    level = _permanent_shift(prepared.values, prepared.periods[-1])
+    readings = _readings(series, np.where(prepared.outliers, np.nan, adjust(level, rescale=False)))
+    if len(readings.values) >= MIN_READINGS:
+        level = np.interp(series.times, readings.times, find_regime(readings.positions, readings.values).line.fitted)
+    return adjust(level, rescale=True)
 
 
 def _permanent_shift(values: Floats, period: int) -> Floats:
@@ -279,18 +318,6 @@ def _permanent_shift(values: Floats, period: int) -> Floats:
     return np.where(np.arange(count) >= best_index, heights[best_index], 0.0)
 
 
-def _trend_since_last_change(
-    series: Series, adjusted: Floats, changes: tuple[ChangePoint, ...], metric: str, *, is_seasonal: bool
-) -> Trend:
-    """Return the trend since the last change point. Used if the overall trend is inconclusive."""
-    since = changes[-1].at
-    trend = _adjusted_trend(
-        series.between(since, np.inf), adjusted[series.times >= since], metric, is_seasonal=is_seasonal
-    )
-    elapsed = duration(float(series.times[-1]) + series.step - since)
-    return replace(trend, change_points=changes, summary=f"since its last change, {elapsed} ago: {trend.summary}")
-
-
 def _resample_sparse(series: Series) -> Series:
     """Resample a sparse series by averaging, so that its step is the median distance between its readings.
 
@@ -324,7 +351,7 @@ def downsample(times: Floats, values: Floats, step: float) -> tuple[Floats, Floa
     return starts, sums[is_usable] / counts[is_usable], step * block_size
 
 
-def _classify(fit: SlopeTest, level: float, steps: float, steps_per_hour: float) -> tuple[TrendDirection, float]:
+def _classify(fit: _Fit, level: float, steps: float, steps_per_hour: float) -> tuple[TrendDirection, float]:
     """Return the direction of a trend and the confidence in it.
 
     Args:
@@ -333,21 +360,25 @@ def _classify(fit: SlopeTest, level: float, steps: float, steps_per_hour: float)
         steps: The number of steps from the first reading to the last.
         steps_per_hour: The number of steps in an hour.
     """
-    if _is_inconclusive(fit):
+    if fit.is_inconclusive:
         return "unknown", 0.0
+    test = fit.decisive
     # With thousands of readings, even a tiny slope is significant, and a metric always differs a little from one day to
     # the next. A trend must therefore also be large compared with the spread of the residuals.
-    spread = MAD_TO_SIGMA * float(np.median(np.abs(fit.residuals - np.median(fit.residuals))))
-    probability_rising = fit.probability_rising if abs(fit.slope) * steps > MIN_CHANGE_DEVIATIONS * spread else 0.5
-    if probability_rising > 1 - SIGNIFICANCE_LEVEL / 2:
+    spread = MAD_TO_SIGMA * float(np.median(np.abs(test.residuals - np.median(test.residuals))))
+    probability_rising = test.probability_rising if abs(test.slope) * steps > MIN_CHANGE_DEVIATIONS * spread else 0.5
+    if probability_rising > 1 - fit.significance_level / 2:
         return "increasing", probability_rising
-    if probability_rising < SIGNIFICANCE_LEVEL / 2:
+    if probability_rising < fit.significance_level / 2:
         return "decreasing", 1 - probability_rising
-    relevant_slope = max(RELEVANT_CHANGE * level, float(np.std(fit.residuals))) / max(steps, steps_per_hour)
-    if max(-fit.low, fit.high) > relevant_slope:
+    deviation = float(np.std(test.residuals))
+    within_noise = min(_RELEVANT_DEVIATIONS * deviation, VOLATILITY_THRESHOLD * level)
+    relevant_change = max(RELEVANT_CHANGE * level, deviation, within_noise)
+    relevant_slope = relevant_change / max(steps, steps_per_hour)
+    if max(-test.low, test.high) > relevant_slope:
         return "unknown", 0.0
-    probability_flat = fit.probability_within(relevant_slope)
-    probability_stable = _probability_stable(fit.residuals, fit.autocorrelation, level)
+    probability_flat = test.probability_within(relevant_slope)
+    probability_stable = _probability_stable(test.residuals, test.autocorrelation, level)
     if probability_stable >= 0.5:
         return "stable", probability_flat * probability_stable
     return "volatile", probability_flat * (1 - probability_stable)
@@ -383,47 +414,15 @@ def _excess_kurtosis(residuals: Floats) -> float:
     return float(np.mean(residuals**4)) / float(np.mean(residuals**2)) ** 2 - 3
 
 
-def _describe_changes(series: Series, adjusted: Floats) -> tuple[ChangePoint, ...]:
-    """Return the time of each change point in the seasonally adjusted readings, with the levels before and after it.
-
-    The adjusted levels may differ from any value that users have seen. To make them recognizable, the same seasonal
-    offset is added to both: the median seasonal component of the shorter of the two adjacent segments.
-    """
-    times, values, _ = downsample(series.times, adjusted, series.step)
-    _, seasonal_component, _ = downsample(series.times, series.values - adjusted, series.step)
-    change_indices = change_points(values)
-    bounds = [0, *change_indices, len(values)]
-    changes = []
-    for begin, point, end in zip(bounds, change_indices, bounds[2:], strict=False):
-        shorter_segment = slice(begin, point) if point - begin < end - point else slice(point, end)
-        seasonal_offset = np.median(seasonal_component[shorter_segment])
-        segments = values[begin:point], values[point:end]
-        levels = [float(np.median(segment)) for segment in segments]
-        if levels[0] == levels[1]:  # The medians can be equal: most error counts may be 0 on both sides.
-            levels = [float(np.mean(segment)) for segment in segments]
-        before, after = (level + float(seasonal_offset) for level in levels)
-        changes.append(ChangePoint(at=float(times[point]), before=before, after=after))
-    return tuple(changes)
-
-
-def _outlier_note(prepared: PreparedSeries) -> str:
-    """Return a clause that mentions the outliers, of which there must be at least one."""
-    outliers = prepared.series.values[prepared.outliers]
-    count = len(outliers)
-    most_extreme = outliers[np.argmax(np.abs(outliers - np.nanmedian(prepared.values)))]
-    subject = "1 reading is" if count == 1 else f"{count} readings are"
-    return f"; {subject} far from the rest, such as {most_extreme:.7g}"
-
-
 def _too_few_readings(metric: str, count: int) -> Trend:
-    sentence = f"not enough data: {reading_count(count)}, at least {MIN_READINGS} are needed"
-    return _untested_trend(metric, "unknown", 0.0, count, sentence)
+    return _untested_trend(metric, "unknown", 0.0, count, wording.too_few_readings(count, MIN_READINGS))
 
 
 def _untested_trend(metric: str, direction: TrendDirection, confidence: float, readings: int, sentence: str) -> Trend:
     return Trend(
         metric=metric,
         direction=direction,
+        since=None,
         confidence=confidence,
         rate_per_hour=0.0,
         rate_low=0.0,
@@ -435,36 +434,3 @@ def _untested_trend(metric: str, direction: TrendDirection, confidence: float, r
         effective_sample_size=float(readings),
         summary=sentence,
     )
-
-
-def _describe_trend(
-    metric: str,
-    direction: TrendDirection,
-    confidence: float,
-    fit: SlopeTest,
-    rate_per_hour: float,
-    series_seconds: float,
-    *,
-    is_seasonal: bool,
-    is_mostly_zero: bool,
-) -> str:
-    effective_size = fit.autocorrelation.effective_size
-    if _is_inconclusive(fit):
-        count = fit.autocorrelation.count
-        return (
-            f"not enough independent data: the {count} readings are equivalent to {effective_size:.0f} independent ones"
-        )
-    if direction == "unknown":
-        return f"it is too early to tell whether {metric} has a trend"
-    confidence_text = f"{100 * min(confidence, 0.9999):.4g} % sure"
-    if direction in ("increasing", "decreasing"):
-        unit, hours = next(
-            (unit, hours) for min_hours, unit, hours in _RATE_UNITS if series_seconds >= min_hours * _HOUR
-        )
-        return f"{metric} is {direction} by {abs(rate_per_hour) * hours:.3g} {unit} ({confidence_text})"
-    comparison = "less" if direction == "stable" else "more"
-    qualifier = "apart from its seasons " if is_seasonal else ""
-    variation = f"{qualifier}it varies by {comparison} than {100 * VOLATILITY_THRESHOLD:.0f} % of its median"
-    if is_mostly_zero:
-        return f"{metric} is {direction}: no trend, and most of its readings are 0"
-    return f"{metric} is {direction}: no trend, and {variation} ({confidence_text})"

@@ -11,6 +11,7 @@ const MISSING_REASONS = {
   tooFewReadings: "Waiting for six minutes of readings without faults",
   noRecentReadings: "Waiting for the traffic to resume, or for a fault to end",
   unknownEndpoint: "Waiting for a request to the endpoint of an objective",
+  modelPending: "Computing the first forecast",
   modelFailed: "No model could be fitted (see the peer's log)",
 };
 

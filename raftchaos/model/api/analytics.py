@@ -119,14 +119,16 @@ TrendDirection = Literal["increasing", "decreasing", "stable", "volatile", "unkn
 
 
 class Trend(ApiObject, frozen=True):
-    """The direction and rate of a metric's change over a window, with their uncertainty."""
+    """The direction and rate of a metric's change in its current regime, with their uncertainty."""
 
     metric: str
     direction: TrendDirection
+    since: float | None
+    """The start of the current regime, since which the direction holds. It is null if there are too few readings."""
     confidence: float
     """The probability that the direction is correct, or 0 if the direction is unknown."""
     rate_per_hour: float
-    """The median of the slopes between all pairs of values (the Theil–Sen estimator)."""
+    """The present slope. Without change points, it is the median of the slopes between all pairs (Theil–Sen)."""
     rate_low: float
     """The lower bound of the rate's 95% confidence interval."""
     rate_high: float
@@ -277,6 +279,8 @@ class NoInsightReason(StrEnum):
     """The traffic has stopped, or a fault has been active for a long time."""
     UNKNOWN_ENDPOINT = "unknownEndpoint"
     """An objective names an endpoint that has not been recorded."""
+    MODEL_PENDING = "modelPending"
+    """There are enough readings, and the first model is about to be fitted, as after a restart."""
     MODEL_FAILED = "modelFailed"
 
 
@@ -310,7 +314,7 @@ class Insight(ApiObject, frozen=True):
     """The endpoints that have degraded most, or else the busiest ones. A metric of the host has none."""
     status: InsightStatus
     made_at: float
-    """The start of the forecast. The age of the insight counts from this time."""
+    """When the metric was assessed. The age of the insight counts from this time."""
     due_at: float
     """The start of the predicted step."""
     step_seconds: float
@@ -318,7 +322,7 @@ class Insight(ApiObject, frozen=True):
     usual: float
     """The level of the older part of the history."""
     current: float
-    """The median of the latest readings."""
+    """The median of the latest readings or, during a rise or fall, the present value of its trend."""
     predicted: float
     low: float
     """The lower bound of the 95% prediction interval."""
@@ -347,7 +351,7 @@ class Insight(ApiObject, frozen=True):
 
     @property
     def is_unforeseen_breach(self) -> bool:
-        """Whether the metric is beyond its limit while the forecast, which takes that for outliers, ends within it."""
+        """Whether the metric is beyond its limit while the forecast ends within it, which nobody should rely on."""
         return self.status is InsightStatus.BREACHED and self.limit.excess(self.predicted) <= 0
 
 

@@ -27,12 +27,22 @@ def warnings_of(engine: AdvancedAnalyticsEngine) -> list[Insight]:
     return [insight for insight in engine.generate_insights() if insight.status.is_warning]
 
 
+def refreshed(engine: AdvancedAnalyticsEngine) -> dict[str, Insight]:
+    engine.insight_tracker.refresh(engine.history())
+    return {insight.metric: insight for insight in engine.insight_tracker.current}
+
+
+def is_outdated(engine: AdvancedAnalyticsEngine) -> bool:
+    refreshed(engine)
+    return bool(engine.insight_tracker.outdated_metrics)
+
+
 def test_steady_traffic_has_insights_after_six_minutes() -> None:
     engine = engine_after(4)
     assert engine.generate_insights() == []
-    assert not engine.insight_tracker.is_outdated(engine.history())
+    assert not is_outdated(engine)
     record_traffic(engine.analytics, 4, 6)
-    assert engine.insight_tracker.is_outdated(engine.history())
+    assert is_outdated(engine)
     insights = engine.generate_insights()
     assert {insight.metric: insight.status for insight in insights} == dict.fromkeys(TRAFFIC_METRICS, InsightStatus.OK)
     assert all(insight.horizon_seconds <= 360 for insight in insights)
@@ -76,9 +86,9 @@ def test_a_warning_is_listed_once_and_clears_with_its_cause(degraded: Traffic, m
     engine = engine_after(56, lambda minute: degraded if minute >= 50 else Traffic())
     (warning,) = warnings_of(engine)
     assert (warning.metric, warning.status, warning.limit.side) == (metric, InsightStatus.BREACHED, side)
-    assert not engine.insight_tracker.is_outdated(engine.history())
+    assert not is_outdated(engine)
     record_traffic(engine.analytics, 56, 60)
-    assert engine.insight_tracker.is_outdated(engine.history())
+    assert is_outdated(engine)
     assert warnings_of(engine) == []
 
 
@@ -164,9 +174,66 @@ def test_the_interval_of_a_constant_gauge_includes_its_next_rounded_value() -> N
 def test_a_breach_that_is_too_new_for_the_forecast_promises_no_recovery() -> None:
     engine = engine_after(54, lambda minute: Traffic(latency_p95=500 if minute >= 50 else 100))
     (warning,) = warnings_of(engine)
-    assert warning.is_unforeseen_breach
-    assert "Expect" not in warning.recommendation
-    assert engine.insight_tracker.is_outdated(engine.history())
+    assert warning.predicted == pytest.approx(500, rel=0.1)
+
+
+def test_readings_that_leave_the_forecast_change_the_insight_without_a_new_model() -> None:
+    engine = engine_after(50)
+    engine.generate_insights()
+
+    def rising(minute: float) -> Traffic:
+        return Traffic(latency_p95=100 + 8 * (minute - 50))
+
+    record_traffic(engine.analytics, 50, 58, rising)
+    insight = refreshed(engine)["latency_p95"]
+    assert insight.status is InsightStatus.APPROACHING
+    assert insight.made_at == pytest.approx(START + 58 * 60, abs=10)
+    assert insight.current == pytest.approx(rising(57.5).latency_p95, rel=0.05)
+    assert engine.insight_tracker.outdated_metrics == {"latency_p95"}
+
+
+@pytest.mark.parametrize("rise_minutes", [3, 20])
+@pytest.mark.parametrize("minutes_since_repair", [4, 20])
+@pytest.mark.parametrize("has_new_model", [False, True])
+def test_a_rise_that_has_ended_is_not_extrapolated(
+    rise_minutes: int, minutes_since_repair: int, has_new_model: bool
+) -> None:
+    engine = engine_after(50, lambda minute: Traffic(latency_p95=100 + 250 * max(0, 1 + (minute - 50) / rise_minutes)))
+    engine.generate_insights()
+    record_traffic(engine.analytics, 50, 50 + minutes_since_repair)
+    if has_new_model:
+        engine.generate_insights()
+    insight = refreshed(engine)["latency_p95"]
+    assert insight.status is InsightStatus.OK
+    assert 50 < insight.low < insight.predicted < insight.high < 180
+
+
+def test_a_recovery_is_continued_only_to_the_usual_value() -> None:
+    engine = engine_after(62, lambda minute: Traffic(latency_p95=100 if minute < 50 else 400 - 20 * (minute - 50)))
+    engine.generate_insights()
+    assert refreshed(engine)["latency_p95"].predicted == pytest.approx(100, rel=0.1)
+
+
+def test_creeping_errors_are_announced_before_their_objective() -> None:
+    def creeping(minute: float) -> Traffic:
+        return Traffic(requests=360, error_ratio=0.002 + 0.0026 * max(0, minute - 60))
+
+    (warning,) = warnings_of(engine_after(74, creeping, error_ratio=0.05))
+    assert (warning.metric, warning.status) == ("error_ratio", InsightStatus.APPROACHING)
+
+
+def test_enough_readings_without_a_model_are_not_called_too_few() -> None:
+    engine = engine_after(10)
+    assert refreshed(engine) == {}
+    assert engine.insight_tracker.missing["requests"] is NoInsightReason.MODEL_PENDING
+
+
+def test_an_insight_is_withdrawn_when_its_readings_have_stopped() -> None:
+    engine = engine_after(20, lambda minute: Traffic(error_ratio=0.5))
+    assert warnings_of(engine)
+    record_traffic(engine.analytics, 20, 32, lambda minute: Traffic(requests=0))
+    assert "error_ratio" not in refreshed(engine)
+    assert engine.insight_tracker.missing["error_ratio"] is NoInsightReason.NO_RECENT_READINGS
 
 
 def test_after_days_of_recording_a_warning_still_comes_and_goes_within_minutes() -> None:
@@ -178,7 +245,7 @@ def test_after_days_of_recording_a_warning_still_comes_and_goes_within_minutes()
     assert warning.step_seconds == 300
     for minute in range(3005, 3010):
         recording.record_reading(START + 60 * minute, cpu_percent=20)
-    assert engine.insight_tracker.is_outdated(engine.history())
+    assert not refreshed(engine)["cpu_percent"].status.is_warning
     assert warnings_of(engine) == []
 
 

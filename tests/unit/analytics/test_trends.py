@@ -5,10 +5,11 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from raftchaos.analytics.series import Series
+from raftchaos.analytics.forecasts.preparation import prepare
+from raftchaos.analytics.series import Floats, Series
 from raftchaos.analytics.trends.autocorrelation import estimate_autocorrelation, whiten
-from raftchaos.analytics.trends.changepoints import change_points, robust_rho
-from raftchaos.analytics.trends.significance import least_squares, mann_kendall
+from raftchaos.analytics.trends.regime import find_regime
+from raftchaos.analytics.trends.significance import least_squares, mann_kendall, regime_test
 from raftchaos.analytics.trends.trend import MAX_POINTS, downsample, find_trend
 from tests.support.analytics.autoregressive_series import ar1
 
@@ -54,7 +55,7 @@ def test_strong_autocorrelation_leaves_too_little_independent_data() -> None:
     trend = find_trend(minutes(np.cumsum(ar1(40, 0.0, 3))))
     assert trend.direction == "unknown"
     assert trend.confidence == 0
-    assert "not enough independent data" in trend.summary
+    assert "a longer time range is needed" in trend.summary
 
 
 @pytest.mark.parametrize("values", [[], [1.0, 2.0], [float("nan")] * 30])
@@ -139,7 +140,7 @@ def test_a_bump_on_one_day_is_neither_a_season_nor_a_trend(days: int, height: fl
 
 @pytest.mark.parametrize(
     ("begin", "end", "phrase"),
-    [(200, 300, "went from 50 to 80; apart from"), (200, 215, "went from 50 to 80 for 15 min; ")],
+    [(200, 300, "went from 50 to 80; in the 100 min since then"), (200, 215, "went from 50 to 80 for 15 min")],
 )
 def test_a_level_shift_is_a_change_point_and_not_a_trend(begin: int, end: int, phrase: str) -> None:
     """The cases are a deployment that slows requests permanently, and an outage. Neither is an ongoing trend."""
@@ -220,8 +221,8 @@ def test_a_counter_with_a_reset_is_increasing() -> None:
     counter = np.cumsum(np.random.default_rng(3).poisson(30, 600)).astype(np.float64)
     counter[250:] -= counter[250]
     trend = find_trend(minutes(counter), "requests_total")
-    assert trend.direction == "increasing"
-    assert trend.rate_low < 1800 < trend.rate_high
+    assert (trend.direction, trend.since) == ("increasing", pytest.approx(minutes(counter).times[250], abs=60))
+    assert trend.rate_low < 60 * np.diff(counter[250:]).mean() < trend.rate_high
 
 
 def test_a_very_recent_change_is_reported_with_its_level() -> None:
@@ -244,11 +245,66 @@ def test_a_cumulative_series_is_increasing() -> None:
     assert trend.rate_low < 1800 < trend.rate_high
 
 
-def test_without_an_overall_trend_the_trend_since_the_last_change_is_reported() -> None:
-    disk = 60 + np.maximum(np.arange(300) - 200, 0) * 0.35
-    trend = find_trend(minutes(disk + ar1(300, 0.0, 3) / 100), "disk")
-    assert "since its last change, " in trend.summary
-    assert "disk is increasing by 21 an hour" in trend.summary
+def test_a_rise_after_a_calm_is_reported_with_its_start() -> None:
+    disk = minutes(60 + np.maximum(np.arange(300) - 200, 0) * 0.35 + ar1(300, 0.0, 3) / 100)
+    trend = find_trend(disk, "disk")
+    assert trend.since == disk.times[200]
+    assert trend.summary == (
+        "disk is increasing by 21 an hour (99.99 % sure); it has gone from 60 to 94.65 in the last 100 min"
+    )
+
+
+def with_noise(levels: Floats, seed: int, amplitude: float = 0.0) -> Series:
+    """Add a season of six steps, and 4 % of noise."""
+    return minutes(
+        (levels + amplitude * np.sin(np.arange(len(levels)) * np.pi / 3)) * (1 + ar1(len(levels), 0, seed) / 25)
+    )
+
+
+ELAPSED = np.maximum(np.arange(74.0) - 34, 0)
+RISES = {
+    "linear": 150 + 8.5 * ELAPSED,
+    "exponential": 150 * 1.03**ELAPSED,
+    "repeated jumps": 150 + 70 * np.ceil(ELAPSED / 10),
+}
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("amplitude", [0, 22])
+@pytest.mark.parametrize("shape", RISES)
+def test_a_rise_of_any_shape_is_one_regime(shape: str, amplitude: float, seed: int) -> None:
+    series = with_noise(RISES[shape], seed, amplitude)
+    trend = find_trend(series)
+    assert trend.direction == "increasing"
+    assert trend.since == pytest.approx(series.times[35], abs=6 * series.step)
+
+
+@pytest.mark.parametrize("shape", RISES)
+@pytest.mark.parametrize("level", [150, 480], ids=["repaired", "lasting"])
+def test_a_rise_that_has_ended_is_no_trend(shape: str, level: float) -> None:
+    series = with_noise(np.r_[RISES[shape], np.full(60, level)], seed=1)
+    trend = find_trend(series)
+    assert trend.direction == "stable"
+    assert trend.since == pytest.approx(series.times[74], abs=5 * series.step)
+
+
+def test_a_flat_hour_with_ordinary_noise_is_stable() -> None:
+    directions = [find_trend(minutes(150 + 12 * ar1(50, 0.0, seed))).direction for seed in range(10)]
+    assert directions.count("stable") >= 8
+
+
+def test_earlier_readings_tell_the_flank_of_a_season_from_a_trend() -> None:
+    series = minutes(100 + 30 * np.sin(2 * np.pi * (np.arange(500) + 10) / 120) + ar1(500, 0.0, 2))
+    start = series.times[-50]
+    assert find_trend(series.between(start, np.inf)).direction == "increasing"
+    trend = find_trend(series, start=start)
+    assert (trend.direction, trend.since, trend.readings) == ("stable", start, 50)
+
+
+def test_a_rise_does_not_hide_a_season() -> None:
+    steps = np.arange(100)
+    values = 100 + 20 * np.sin(2 * np.pi * steps / 15) + 4 * np.maximum(0, steps - 60) + 5 * ar1(100, 0.0, 1)
+    assert prepare(minutes(values)).periods == (15,)
 
 
 def test_a_significant_slope_that_is_smaller_than_the_noise_is_not_a_trend() -> None:
@@ -301,17 +357,17 @@ def test_a_long_series_is_downsampled() -> None:
 
 def test_a_step_is_found_where_it_is_and_a_slope_has_none() -> None:
     level = np.where(np.arange(300) < 180, 0.0, 6.0)
-    assert change_points(level + ar1(300, 0.2, 7)) == [pytest.approx(180, abs=2)]
-    assert change_points(0.05 * np.arange(300) + ar1(300, 0.2, 8)) == []
-    assert change_points(np.zeros(100)) == []
+    assert not find_trend(minutes(0.05 * np.arange(300) + ar1(300, 0.2, 8))).change_points
     trend = find_trend(minutes(20 + level + ar1(300, 0.2, 7)))
+    assert [(change.at - 1_700_000_000) / 60 for change in trend.change_points] == [pytest.approx(180, abs=2)]
     assert trend.change_points[0].before == pytest.approx(20, abs=0.5)
     assert trend.change_points[0].after == pytest.approx(26, abs=0.5)
 
 
 def test_autocorrelation_is_estimated_despite_a_step() -> None:
     values = ar1(3_000, 0.5, 9) + np.where(np.arange(3_000) < 1_500, 0.0, 50.0)
-    assert robust_rho(values) == pytest.approx(0.5, abs=0.1)
+    test = regime_test(find_regime(np.arange(3_000.0), values), values)
+    assert test.autocorrelation.rho == pytest.approx(0.5, abs=0.1)
 
 
 def test_a_trend_is_the_same_in_any_unit() -> None:

@@ -1,0 +1,77 @@
+"""Continues the current regime of a metric into the future.
+
+A model of the whole history gives a recent change little weight, and knows nothing of the readings since its fit. The
+regime is found as for a trend, so an insight agrees with `raftchaos analytics trend`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from statistics import NormalDist
+from typing import Final
+
+import numpy as np
+
+from raftchaos.analytics.analyses import seasonal_at, widened_to_resolution
+from raftchaos.analytics.insights.models import MetricModel
+from raftchaos.analytics.insights.thresholds import Baseline
+from raftchaos.analytics.series import Floats, Series
+from raftchaos.analytics.trends.regime import Regime, find_regime
+from raftchaos.analytics.trends.segmentation import Estimate
+from raftchaos.model.api.analytics import ForecastPoint
+from raftchaos.model.recorded_metrics import value_bounds
+
+_MAX_CONTINUATION_RATIO: Final = 3.0  # A change is continued for at most this many times as long as it has lasted.
+_Z_80: Final = NormalDist().inv_cdf(0.9)
+_Z_95: Final = NormalDist().inv_cdf(0.975)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Extrapolation:
+    """The present and the future of a metric if its current regime lasts."""
+
+    level: Estimate
+    """The value at the latest reading, with the seasons but without the noise."""
+    is_moving: bool
+    """Whether the regime is a clear rise or fall."""
+    points: tuple[ForecastPoint, ...]
+
+
+def extrapolate(model: MetricModel, recent: Series, times: Floats) -> Extrapolation:
+    """Continue the current regime of `recent`, which has at least ten readings, to the future `times`."""
+    reading_times = recent.times[np.isfinite(recent.values)]
+    seasonal = seasonal_at(model.decomposition, reading_times)
+    steps = np.round((reading_times - reading_times[0]) / recent.step)
+    regime = find_regime(steps, recent.readings - seasonal)
+    level = regime.line.level(steps[-1])
+
+    moving_steps = np.minimum((times - reading_times[-1]) / recent.step, _remaining_steps(regime, model.baseline))
+    values = level.value + regime.slope.value * moving_steps + seasonal_at(model.decomposition, times)
+    # The errors of the level and of the slope come from the same readings, so they add up.
+    deviations = np.hypot(level.error + regime.slope.error * moving_steps, regime.line.noise[-1])
+    bounds = value_bounds(model.metric)
+    rows = np.clip(values[:, np.newaxis] + np.outer(deviations, [0, -_Z_80, _Z_80, -_Z_95, _Z_95]), *bounds)
+    naive = float(recent.readings[-1])
+    points = (
+        ForecastPoint(at=at, value=value, low80=low80, high80=high80, low95=low95, high95=high95, naive=naive)
+        for at, (value, low80, high80, low95, high95) in zip(times.tolist(), rows.tolist(), strict=True)
+    )
+    return Extrapolation(
+        level=Estimate(float(np.clip(level.value + seasonal[-1], *bounds)), level.error),
+        is_moving=regime.is_moving,
+        points=tuple(widened_to_resolution(model.metric, point) for point in points),
+    )
+
+
+def _remaining_steps(regime: Regime, baseline: Baseline) -> float:
+    """Return for how many more steps a regime is assumed to move."""
+    if not regime.is_moving:
+        return 0.0
+    steps = regime.line.steps
+    longest = _MAX_CONTINUATION_RATIO * float(steps[-1] - steps[regime.start])
+    steps_to_usual = (baseline.usual - float(regime.line.fitted[-1])) / regime.slope.value
+    if steps_to_usual > 0:
+        return min(longest, steps_to_usual)  # A recovery ends at the usual value.
+    # A latency that falls below its usual value does not go on to 0, and nobody would be warned if it did.
+    side = "upper" if regime.slope.value > 0 else "lower"
+    return longest if any(limit.side == side for limit in baseline.limits) else 0.0

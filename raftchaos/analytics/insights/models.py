@@ -1,0 +1,70 @@
+"""Fits the forecast and the seasons of a metric's whole history. This is the slow part, which needs statsmodels."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from raftchaos.analytics.analyses import decompose_metric, forecast_metric, seasonal_at
+from raftchaos.analytics.insights.thresholds import Baseline
+from raftchaos.analytics.series import Series
+from raftchaos.errors import RaftchaosError, UsageError
+from raftchaos.model.api.analytics import Decomposition, Forecast
+
+HORIZON_SECONDS: Final = 1800
+"""An insight looks this far ahead, but no further than its history reaches back."""
+_RESERVE_SECONDS: Final = 600  # A forecast reaches this much further, so that it lasts until the next one is ready.
+
+
+@dataclass(frozen=True, kw_only=True)
+class Subject:
+    """A metric to model at the time `now`, with its fault-free `series`."""
+
+    metric: str
+    series: Series
+    baseline: Baseline
+    endpoints: tuple[str, ...]
+    now: float
+
+
+@dataclass(frozen=True, kw_only=True)
+class MetricModel:
+    """What the history of a metric says about it. It serves for every assessment until the next one is fitted."""
+
+    metric: str
+    forecast: Forecast
+    decomposition: Decomposition
+    baseline: Baseline
+    endpoints: tuple[str, ...]
+    horizon_seconds: float
+    """How far the insights look ahead."""
+
+
+def fit_all(subjects: Sequence[Subject]) -> dict[str, MetricModel | RaftchaosError]:
+    """Return the model of each metric, or the error that prevented it."""
+    results: dict[str, MetricModel | RaftchaosError] = {}
+    for subject in subjects:
+        try:
+            results[subject.metric] = _fit(subject)
+        except UsageError as error:
+            results[subject.metric] = error
+        except Exception as error:  # noqa: BLE001 - it is reported, and must not clear the other metrics' warnings
+            results[subject.metric] = RaftchaosError(f"the analysis failed: {error!r}")
+    return results
+
+
+def _fit(subject: Subject) -> MetricModel:
+    series = subject.series
+    horizon_seconds = min(HORIZON_SECONDS, len(series) * series.step)
+    forecast_seconds = horizon_seconds + min(_RESERVE_SECONDS, horizon_seconds)
+    forecast = forecast_metric(subject.metric, series, subject.now, forecast_seconds)
+    decomposition = decompose_metric(subject.metric, series, series)
+    return MetricModel(
+        metric=subject.metric,
+        forecast=forecast,
+        decomposition=decomposition,
+        baseline=subject.baseline.allowing_for(seasonal_at(decomposition, series.times)),
+        endpoints=subject.endpoints,
+        horizon_seconds=horizon_seconds,
+    )

@@ -1,0 +1,78 @@
+"""Finds the current regime of a series: the latest stretch in which it has kept rising, falling or level.
+
+The regime normally begins at the last break of the segmented regression. A rise that gets steeper, or that comes in
+repeated jumps, has several breaks, and is one regime from the first of them.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from raftchaos.analytics.series import Floats
+from raftchaos.analytics.trends.segmentation import Break, BreakKind, Estimate, SegmentedLine, SegmentedRegression
+
+_MIN_T_STATISTIC: Final = 3.0  # A change of this many standard errors is clear, although its start was chosen to fit.
+_MAX_PAUSE_RATIO: Final = 1.5  # Repeated jumps have ended once the next one is overdue by this factor.
+
+
+@dataclass(frozen=True, eq=False)
+class Regime:
+    """The current regime of a series."""
+
+    start: int
+    """The index of its first reading."""
+    slope: Estimate
+    """Its present change per step. For repeated jumps, this is their average."""
+    line: SegmentedLine
+    """The line through the whole series."""
+
+    @property
+    def is_moving(self) -> bool:
+        """Whether the slope is clear enough to be extrapolated."""
+        return _direction(self.slope) != 0
+
+
+def find_regime(steps: Floats, values: Floats) -> Regime:
+    """Return the current regime of at least ten seasonally adjusted `values`, whose step numbers are `steps`."""
+    regression = SegmentedRegression(steps, values)
+    line = regression.fit(regression.find_breaks())
+    starts = sorted({0, *(position for position, _ in line.breaks)})
+    ends = [*starts[1:], len(steps)]
+    # The last segment gets a slope of its own, even if the search found no need for one.
+    slope = regression.fit(list({*line.breaks, Break(starts[-1], BreakKind.BEND)})).slope(steps[starts[-1]], steps[-1])
+
+    def slope_direction(segment: int) -> int:
+        return _direction(line.slope(steps[starts[segment]], steps[ends[segment] - 1]))
+
+    def jump_direction(segment: int) -> int:
+        if Break(starts[segment], BreakKind.JUMP) not in line.breaks:
+            return 0
+        return 1 if line.fitted[starts[segment]] > line.fitted[starts[segment] - 1] else -1
+
+    def duration(segment: int) -> float:
+        return float(steps[ends[segment] - 1] - steps[starts[segment]] + 1)
+
+    last = len(starts) - 1
+    direction = _direction(slope) or jump_direction(last)
+    first = last
+    while direction and first > 0 and jump_direction(first) != -direction:
+        is_repeated_jump = (
+            jump_direction(first) == jump_direction(first - 1) == direction != -slope_direction(first - 1)
+        )
+        if not (is_repeated_jump or slope_direction(first - 1) == direction):
+            break
+        first -= 1
+    if first < last and not _direction(slope):
+        usual_pause = max(map(duration, range(first, last)))
+        if duration(last) > _MAX_PAUSE_RATIO * usual_pause:
+            return Regime(starts[last], slope, line)
+        slope = line.slope(steps[starts[first]], steps[starts[last]])
+    return Regime(starts[first], slope, line)
+
+
+def _direction(slope: Estimate) -> int:
+    """Return 1 for a clear rise, -1 for a clear fall, and otherwise 0."""
+    if abs(slope.value) <= _MIN_T_STATISTIC * slope.error:
+        return 0
+    return 1 if slope.value > 0 else -1

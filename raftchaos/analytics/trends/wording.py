@@ -1,0 +1,102 @@
+"""The sentence that summarizes a trend."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from raftchaos.analytics.forecasts.wording import duration, reading_count
+from raftchaos.model.api.analytics import Trend
+
+_HOUR: Final = 3_600.0
+_RATE_UNITS: Final = (
+    (730 * 24, "a year", 365.25 * 24),
+    (72, "a day", 24.0),
+    (0.5, "an hour", 1.0),
+    (0, "a minute", 1 / 60),
+)
+"""The units for rates, as (minimum length of the regime in hours, wording, hours per unit)."""
+_MAX_CONFIDENCE: Final = 0.9999  # More would be rounded to 100 %.
+
+
+@dataclass(frozen=True, kw_only=True)
+class Context:
+    """What a summary mentions beside the fields of its trend."""
+
+    seconds: float
+    """The length of the current regime."""
+    change: tuple[float, float] | None
+    """The level before the current regime and the present one, or None if there was no earlier regime."""
+    is_seasonal: bool
+    is_mostly_zero: bool
+    is_too_correlated: bool
+    """Whether the direction is unknown because the readings are far from independent."""
+    outliers: Sequence[float]
+    """The readings that were left out, the most extreme first."""
+    volatility_threshold: float
+    """The standard deviation, relative to the median, that separates stable from volatile."""
+
+
+def summary(trend: Trend, context: Context) -> str:
+    """Say where a metric is going and since when, and mention its outliers."""
+    metric = trend.metric
+    elapsed = duration(context.seconds)
+    if context.change is None:
+        sentence = _direction(metric, trend, context)
+    else:
+        levels = "from {:.4g} to {:.4g}".format(*context.change)
+        if trend.direction in ("increasing", "decreasing"):
+            sentence = f"{_direction(metric, trend, context)}; it has gone {levels} in the last {elapsed}"
+        else:
+            sentence = f"{metric} went {levels}; in the {elapsed} since then, {_direction('it', trend, context)}"
+    return sentence + _outlier_note(trend, context.outliers)
+
+
+def constant(metric: str, value: float, *, is_seasonal: bool) -> str:
+    """Describe a metric whose seasonally adjusted readings are all equal."""
+    if is_seasonal:
+        return f"{metric} only follows its seasonal pattern, around {value:.4g}"
+    return f"{metric} never changed: it is {value:g}"
+
+
+def too_few_readings(count: int, needed: int) -> str:
+    """Explain that a series is too short for a trend."""
+    return f"not enough data: {reading_count(count)}, at least {needed} are needed"
+
+
+def _direction(subject: str, trend: Trend, context: Context) -> str:
+    if context.is_too_correlated:
+        return f"{subject} drifts so slowly that a longer time range is needed to tell a trend from chance"
+    if trend.direction == "unknown":
+        return f"it is too early to tell whether {subject} has a trend"
+    confidence = f"{100 * min(trend.confidence, _MAX_CONFIDENCE):.4g} % sure"
+    if trend.direction in ("increasing", "decreasing"):
+        unit, hours = next(
+            (unit, hours) for min_hours, unit, hours in _RATE_UNITS if context.seconds >= min_hours * _HOUR
+        )
+        return f"{subject} is {trend.direction} by {abs(trend.rate_per_hour) * hours:.3g} {unit} ({confidence})"
+    if context.is_mostly_zero:
+        return f"{subject} is {trend.direction}: no trend, and most of its readings are 0"
+    comparison = "less" if trend.direction == "stable" else "more"
+    qualifier = "apart from its seasons " if context.is_seasonal else ""
+    variation = f"{qualifier}it varies by {comparison} than {100 * context.volatility_threshold:.0f} % of its median"
+    return f"{subject} is {trend.direction}: no trend, and {variation} ({confidence})"
+
+
+def _outlier_note(trend: Trend, outliers: Sequence[float]) -> str:
+    """Return a clause about the largest outage within the regime, or else about the outliers, if there are any."""
+    if not outliers:
+        return ""
+    changes = [change for change in trend.change_points if trend.since is None or change.at > trend.since]
+    outages = [
+        (begin, end)
+        for begin, end in itertools.pairwise(changes)
+        if (begin.after - begin.before) * (end.after - end.before) < 0
+    ]
+    if outages:
+        begin, end = max(outages, key=lambda outage: abs(outage[0].after - outage[0].before))
+        return f"; it went from {begin.before:.4g} to {begin.after:.4g} for {duration(end.at - begin.at)}"
+    subject = "1 reading is" if len(outliers) == 1 else f"{len(outliers)} readings are"
+    return f"; {subject} far from the rest, such as {outliers[0]:.7g}"
