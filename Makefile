@@ -73,8 +73,9 @@ docs: $(READY)
 	@echo "open build/docs/index.html"
 
 # Many tests wait for a process or a timer, so it takes four workers to keep two cores busy.
+# The timeout only ends a test that hangs. On a busy machine, a few seconds of CPU time take minutes.
 test: $(READY)
-	$(PYTEST) -q -n 4 --dist worksteal -m 'not simulation' $(UNIT_TESTS) tests/system/cluster/test_smoke.py
+	$(PYTEST) -q -n 4 --dist worksteal --timeout 900 -m 'not simulation' $(UNIT_TESTS) tests/system/cluster/test_smoke.py
 
 test-simulations: $(READY)
 	$(PYTEST) -q -n auto --dist worksteal -m simulation $(UNIT_TESTS)

@@ -8,7 +8,7 @@ import os
 import signal
 import sys
 import tempfile
-from collections.abc import Generator, Iterator
+from collections.abc import AsyncIterator, Generator, Iterator
 from pathlib import Path
 
 import pytest
@@ -16,6 +16,7 @@ from hypothesis import HealthCheck, settings
 
 from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
 from tests.support.requirements import MissingProgram
+from tests.support.waiting import connections_finish_closing
 
 pytest_plugins = ["tests.support.leaks"]
 pytest.register_assert_rewrite("tests.support")
@@ -42,6 +43,21 @@ def private_runtime_directory() -> Iterator[None]:
     """Hide the peers of the developer and of other pytest workers. The path is short, because it is for sockets."""
     with tempfile.TemporaryDirectory(prefix="rc-", dir="/tmp") as folder, pytest.MonkeyPatch.context() as patch:
         patch.setenv(RUNTIME_DIR_VARIABLE, folder)
+        yield
+
+
+@pytest.fixture
+def public() -> Iterator[Path]:
+    """A folder that every user of the machine may enter."""
+    with tempfile.TemporaryDirectory() as name:
+        Path(name).chmod(0o755)
+        yield Path(name)
+
+
+@pytest.fixture
+async def closing_connections() -> AsyncIterator[None]:
+    """Let the connections of an async test and its fixtures finish closing before its event loop ends."""
+    async with connections_finish_closing():
         yield
 
 

@@ -47,7 +47,7 @@ BASELINES = "unit/core/test_response_baselines.py"
 SHAPES = "unit/probes/test_response_baseline.py"
 SCAN_TASKS = "unit/core/test_scan_tasks.py"
 SCAN_FAULT = "unit/proxy/test_scan_fault.py"
-SCAN_PEER = "unit/peer/test_scans.py"
+SCAN_PEER = "system/scan/test_scan_tasks.py"
 OBSERVERS = f"{TRANSCRIPT}[observers_follow_the_next_leader]"
 REPLACED = f"{TRANSCRIPT}[a_removed_node_comes_back_as_a_new_member]"
 

@@ -2,39 +2,66 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
-import tempfile
+import time
 from collections.abc import AsyncIterator, Iterator
-from pathlib import Path
+from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
-from raftchaos.http_server import validator_pool
+from raftchaos import limits
+from raftchaos.faults.journal import plan
+from raftchaos.http_server import fair_queue, validator_pool
+from raftchaos.network import container_engine
+from raftchaos.probes import load_runner, runner, tcp
+from raftchaos.probes.http import sequence
 from raftchaos.proxy.control.supervisor import ProxyProcessHandle
+from raftchaos.system import logs
+from tests.support.idle_time import new_idle_time_loop, use_idle_time
 from tests.support.proxy.fork_server import ProxyForkServer
 from tests.support.virtual_time import VirtualClock, running_loop_in_virtual_time
-from tests.support.waiting import connections_finish_closing
+
+BLOCKING_TIMEOUT_SECONDS = 600.0
+"""Long enough to import statsmodels with a fiftieth of a processor."""
 
 
 @pytest.fixture
-async def _closing_connections() -> AsyncIterator[None]:
-    async with connections_finish_closing():
+async def _controlled_loop() -> AsyncIterator[None]:
+    loop = asyncio.get_running_loop()
+    use_idle_time(loop)
+    # These modules compare their own measurements with the loop's timers.
+    loop_time = SimpleNamespace(**vars(time) | {"monotonic": lambda: loop.time()})
+    with pytest.MonkeyPatch.context() as patch:
+        for module in (fair_queue, load_runner, runner, sequence, tcp):
+            patch.setattr(module, "time", loop_time)
         yield
 
 
 @pytest.fixture(autouse=True)
-def _async_tests_finish_closing(request: pytest.FixtureRequest) -> None:
-    """Let the connections of an async test and its fixtures finish closing before its event loop ends."""
+def _control_event_loops(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Keep the machine's load out of the timers of an async test's loop, and of those that `asyncio.run` creates."""
     if inspect.iscoroutinefunction(request.function):
-        request.getfixturevalue("_closing_connections")
+        request.getfixturevalue("_controlled_loop")
+        request.getfixturevalue("closing_connections")
+    with mock.patch.object(asyncio.events, "new_event_loop", new_idle_time_loop):
+        yield
 
 
-@pytest.fixture
-def public() -> Iterator[Path]:
-    """A folder that every user of the machine may enter."""
-    with tempfile.TemporaryDirectory() as name:
-        Path(name).chmod(0o755)
-        yield Path(name)
+@pytest.fixture(autouse=True)
+def _long_blocking_timeouts() -> Iterator[None]:
+    """Let blocking calls wait for a thread or process that is slow to respond. No event loop controls their timeouts.
+
+    A test of one of these timeouts sets it again.
+    """
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(plan, "STEP_TIMEOUT_SECONDS", BLOCKING_TIMEOUT_SECONDS)
+        patch.setattr(logs, "_FLUSH_TIMEOUT_SECONDS", BLOCKING_TIMEOUT_SECONDS)
+        patch.setattr(limits, "HOST_LOOKUP_TIMEOUT", BLOCKING_TIMEOUT_SECONDS)
+        patch.setattr(limits, "ANALYST_QUERY_TIMEOUT", BLOCKING_TIMEOUT_SECONDS)
+        patch.setattr(container_engine.list_engine_containers, "__defaults__", (BLOCKING_TIMEOUT_SECONDS,))
+        yield
 
 
 @pytest.fixture

@@ -12,7 +12,6 @@ from typing import Any
 from raftchaos.consensus.config import Timeouts
 from raftchaos.consensus.replica import Replica, ReplicaConfig
 from raftchaos.core.ports.components import CommittedEntry, ReplicatedLog
-from raftchaos.errors import Conflict
 from raftchaos.subprocesses.ports import free_port
 from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
@@ -100,13 +99,8 @@ class RealCluster:
     async def add(self, name: str) -> Replica:
         leader = await self.leader()
         replica = await self.expect(name, leader.members)
-        while True:  # Only the test's timeout limits the retries.
-            try:
-                await leader.add_voter(name, self.addresses[name], timeout=5)
-            except Conflict:  # On a busy machine, there may have been a new election.
-                leader = await self.leader()
-            else:
-                return replica
+        await leader.add_voter(name, self.addresses[name], timeout=5)
+        return replica
 
     async def grow(self, *names: str) -> None:
         await self.found(names[0])

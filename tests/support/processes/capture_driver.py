@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import psutil
+import pytest
 
 PROGRAM = (sys.executable, "-I", str(Path(__file__).with_name("connecting_program.py")))
 
@@ -74,3 +75,16 @@ def has_exited(pid: int) -> bool:
         return psutil.Process(pid).status() == psutil.STATUS_ZOMBIE
     except psutil.NoSuchProcess:
         return True
+
+
+@pytest.fixture
+async def server() -> AsyncIterator[GreetingServer]:
+    greeting_server = GreetingServer()
+    yield greeting_server
+    greeting_server.close()
+
+
+@pytest.fixture
+async def program() -> AsyncIterator[ProgramDriver]:
+    async with program_driver() as driver:
+        yield driver

@@ -37,6 +37,12 @@ def listener() -> socket.socket:
     return listen_on("127.0.0.1:0")
 
 
+def is_listening(path: Path) -> bool:
+    """Return whether a Unix socket accepts connections. Its file exists a moment earlier."""
+    with socket.socket(socket.AF_UNIX) as client:
+        return client.connect_ex(str(path)) == 0
+
+
 def spare_ports(count: int) -> tuple[str, list[int]]:
     """Find consecutive free ports for a proxied cluster. Return them as an address range and as numbers."""
     ports = free_ports(count)

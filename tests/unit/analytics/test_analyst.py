@@ -39,10 +39,18 @@ from tests.support.waiting import until
 START = 1_700_000_000.0 // 3600 * 3600
 
 
+class ClockAhead(SystemClock):
+    """A clock that keeps the analyst, whose own clock is real, from dropping a query because the machine is slow."""
+
+    @staticmethod
+    def boot() -> float:
+        return SystemClock.boot() + 3600
+
+
 @pytest.fixture
 async def analyst(tmp_path: Path) -> AsyncIterator[AnalystProcess]:
     """An analyst whose process has not been started yet."""
-    process = AnalystProcess(tmp_path, "node-1", SystemClock())
+    process = AnalystProcess(tmp_path, "node-1", ClockAhead())
     running = asyncio.create_task(process.run())
     yield process
     running.cancel()

@@ -12,7 +12,6 @@ import aiohttp
 import jsonschema
 import msgspec
 import numpy as np
-import pytest
 from msgspec.structs import replace
 
 from raftchaos.api.routes import PREFIX, ROUTES
@@ -113,10 +112,7 @@ async def test_every_response_matches_its_schema(
     http: aiohttp.ClientSession,
     document: dict[str, object],
     tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    # A peer computes its insights in the background. Here they count as one query, which is too long on a busy machine.
-    monkeypatch.setattr("raftchaos.limits.ANALYST_QUERY_TIMEOUT", 100.0)
     async with http.get(f"{PREFIX}/openapi.json") as response:
         openapi = await response.json()
     for schema in openapi["components"]["schemas"].values():

@@ -2,14 +2,32 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import inspect
 from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 
 import pytest
 
+from raftchaos.consensus import pysyncobj_adapter
 from tests.support.consensus.replica_cluster import InMemoryCluster, RealCluster
 from tests.support.consensus.virtual_cluster import VirtualCluster, virtual_cluster
+from tests.support.virtual_time import VirtualClock
+
+
+@pytest.fixture
+async def _virtual_raft_clock(virtual_clock: VirtualClock) -> AsyncIterator[None]:
+    pysyncobj_adapter.use_clock(asyncio.get_running_loop().time)
+    yield
+    pysyncobj_adapter.use_clock()
+
+
+@pytest.fixture(autouse=True)
+def _replicas_run_in_virtual_time(request: pytest.FixtureRequest) -> None:
+    """Let no election timer run out merely because the machine is slow. Sockets and disks stay real."""
+    if inspect.iscoroutinefunction(request.function):
+        request.getfixturevalue("_virtual_raft_clock")
 
 
 @pytest.fixture

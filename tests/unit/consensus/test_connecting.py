@@ -21,6 +21,7 @@ from raftchaos.identity.certificates import CertificateAuthority
 from raftchaos.identity.tls import PeerTlsContexts
 from raftchaos.records import wire
 from raftchaos.subprocesses.ports import free_port
+from tests.support.idle_time import new_idle_time_loop
 from tests.support.tls.cluster_certificates import CLUSTER, peer_files
 from tests.support.waiting import until
 
@@ -35,6 +36,13 @@ class LeaderlessReplica:
     def on_hello(self, peer: str, committed_configuration_index: int) -> None: ...
     def on_connected(self, peer: str) -> None: ...
     def on_disconnected(self, peer: str) -> None: ...
+
+
+@pytest.fixture(autouse=True)
+def _no_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep connections from timing out, because the clock of uvloop cannot be controlled."""
+    for name in ("CONNECT_TIMEOUT", "HANDSHAKE_TIMEOUT"):
+        monkeypatch.setattr(f"raftchaos.consensus.transport.tcp.{name}", 600.0)
 
 
 def network_of(name: str, tls: PeerTlsContexts | None = None) -> TcpNetwork:
@@ -79,7 +87,7 @@ async def cancel_while_connecting(greeted: bool) -> None:
 
 
 @pytest.mark.parametrize("greeted", [False, True])
-@pytest.mark.parametrize("loop", [asyncio.new_event_loop, uvloop.new_event_loop])
+@pytest.mark.parametrize("loop", [new_idle_time_loop, uvloop.new_event_loop])
 def test_an_attempt_cancelled_while_it_connects_leaves_no_connection(loop: object, greeted: bool) -> None:
     with asyncio.Runner(loop_factory=loop) as runner:  # type: ignore[arg-type]
         runner.run(cancel_while_connecting(greeted))
@@ -118,7 +126,7 @@ async def _connect_among_intruders(contexts: dict[str, PeerTlsContexts] | None) 
 
 
 @pytest.mark.parametrize("secure", [False, True], ids=["plain", "tls"])
-@pytest.mark.parametrize("loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
+@pytest.mark.parametrize("loop", [new_idle_time_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
 def test_a_peer_connects_while_unknown_clients_flood_the_port(loop: object, secure: bool, tmp_path: Path) -> None:
     authority = CertificateAuthority.create(CLUSTER)
     contexts = {

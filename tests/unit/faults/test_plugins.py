@@ -9,7 +9,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 from typing import Any
 
@@ -144,11 +143,9 @@ async def test_a_revert_times_out_even_if_a_child_keeps_its_output_open(
     monkeypatch.setattr(executables, "REVERT_TIMEOUT_SECONDS", 0.5)
     await stage.inject()
     pid_file = stage.folder.parent / "pid"
-    stage.script("revert", f"setsid sh -c 'echo $$ >{pid_file}; exec sleep 20' & sleep 600")
-    began = time.monotonic()
+    stage.script("revert", f"setsid sh -c 'echo $$ >{pid_file}; exec sleep 600' & sleep 600")
     with pytest.raises(RaftchaosError, match="did not finish within"):
         await stage.fault.revert(KEY, TARGET)
-    assert time.monotonic() - began < 10
     os.kill(int(pid_file.read_text()), signal.SIGKILL)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from pathlib import Path
 from subprocess import PIPE
@@ -76,17 +76,16 @@ class ProxiedService:
             await writer.drain()
         writer.close()
 
-    async def get(self, before: bytes = b"") -> tuple[str, float]:
-        """Return the status of a request ("reset" for a reset) and its duration. `before` is sent ahead of it."""
-        began = CLOCK.boot()
+    async def get(self, before: bytes = b"") -> str:
+        """Return the status of a request ("reset" for a reset). `before` is sent ahead of it."""
         try:
             reader, writer = await asyncio.open_connection(*self.address)
             writer.write(before + b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
             response = await reader.read()
             writer.close()
         except ConnectionResetError:
-            return "reset", CLOCK.boot() - began
-        return response[9:12].decode(), CLOCK.boot() - began
+            return "reset"
+        return response[9:12].decode()
 
     async def start(self, fault: str, **parameters: object) -> None:
         step = one_step(fault, parameters)
@@ -120,8 +119,11 @@ async def revert_and_get_misses(stage: ProxiedService) -> tuple[Miss, ...]:
 FAULT_CASES = [("latency", {"latencyMs": 300.0}), ("http_error", {"statusCode": 503}), ("reset_peer", {})]
 
 
-def is_affected(fault: str, outcome: tuple[str, float]) -> bool:
-    status, seconds = outcome
+async def is_affected(stage: ProxiedService, fault: str, clock: Callable[[], float]) -> bool:
+    """Send a request. The real clock shows at least the proxy's delay, and the loop's clock none of the machine's."""
+    began = clock()
+    status = await stage.get()
+    seconds = clock() - began
     return {
         "latency": status == "200" and seconds >= 0.3,
         "http_error": status == "503",
@@ -133,13 +135,13 @@ def is_affected(fault: str, outcome: tuple[str, float]) -> bool:
 async def test_a_fault_affects_clients_is_counted_and_is_reverted(
     stage: ProxiedService, fault: str, parameters: dict[str, object]
 ) -> None:
-    assert (await stage.get())[0] == "200"
+    assert await stage.get() == "200"
     await stage.start(fault, **parameters)
-    assert is_affected(fault, await stage.get())
+    assert await is_affected(stage, fault, CLOCK.boot)
     revert = await stage.executor.revert(RUN)
     assert revert.ok
     assert revert.effects[0]["affected"] >= 1
-    assert not is_affected(fault, await stage.get())
+    assert not await is_affected(stage, fault, asyncio.get_running_loop().time)
 
 
 @pytest.mark.parametrize(("fault", "parameters"), FAULT_CASES)
@@ -147,12 +149,12 @@ async def test_an_undo_plan_reverts_a_fault_without_the_main_process(
     stage: ProxiedService, fault: str, parameters: dict[str, object]
 ) -> None:
     await stage.start(fault, **parameters)
-    assert is_affected(fault, await stage.get())
+    assert await is_affected(stage, fault, CLOCK.boot)
     journal = UndoJournal(stage.data_dir)
     with journal.lock(5):
         assert await asyncio.to_thread(undo_open_records, journal) == {}
     journal.close()
-    assert not is_affected(fault, await stage.get())
+    assert not await is_affected(stage, fault, asyncio.get_running_loop().time)
     await until(lambda: RUN in stage.executor.reverted_runs())
     assert stage.executor.reverted_runs()[RUN][0]["affected"] >= 1
     assert (await stage.executor.revert(RUN)).effects[0]["affected"] >= 1
@@ -160,9 +162,9 @@ async def test_an_undo_plan_reverts_a_fault_without_the_main_process(
 
 async def test_an_active_fault_can_be_reverted_manually(stage: ProxiedService) -> None:
     await stage.start("http_error", statusCode=503)
-    assert (await stage.get())[0] == "503"
+    assert await stage.get() == "503"
     assert await asyncio.to_thread(revert_all, stage.data_dir) == OfflineRevertResult((RUN,), {})
-    assert (await stage.get())[0] == "200"
+    assert await stage.get() == "200"
     await until(lambda: RUN in stage.executor.reverted_runs())
     assert stage.executor.reverted_runs()[RUN][0]["affected"] >= 1
     assert await asyncio.to_thread(revert_all, stage.data_dir) == OfflineRevertResult((), {})
@@ -188,7 +190,7 @@ async def test_traffic_that_a_fault_left_alone_is_not_reported_as_missing(
 ) -> None:
     await stage.start("http_error", **parameters)
     for _ in range(2):
-        assert (await stage.get())[0] == "200"
+        assert await stage.get() == "200"
     await stage.executor.revert(RUN)
     assert (
         stage.executor.describe_ineffective_faults(RUN) == f"the traffic that reached proxy web was left alone: {why}"
@@ -225,7 +227,7 @@ async def test_traffic_that_a_fault_did_not_change_is_not_reported_as_missing(
     stage: ProxiedService, type_: str, parameters: dict[str, Any], why: str
 ) -> None:
     await stage.start(type_, **parameters)
-    assert (await stage.get())[0] == "200"
+    assert await stage.get() == "200"
     await stage.executor.revert(RUN)
     assert stage.executor.describe_ineffective_faults(RUN).startswith(why)
 
@@ -252,7 +254,7 @@ async def test_unparsable_requests_are_reported_even_if_the_fault_affected_other
 
 async def test_an_http_fault_is_refused_where_tls_hides_the_requests(stage: ProxiedService) -> None:
     await stage.start("http_error")
-    assert (await stage.get(before=b"\x16\x03\x01"))[0] == "200"
+    assert await stage.get(before=b"\x16\x03\x01") == "200"
     assert await revert_and_get_misses(stage) == (Miss(MissCause.TLS, 1),)
     http_error = one_step("http_error", {})
     slow_cart = one_step("latency", {"match": {"path": "/cart"}})
@@ -307,10 +309,10 @@ async def test_a_direct_connection_is_a_miss_if_a_client_of_the_proxy_uses_it(
             await stage.start("reset_peer", proxy="db")
             # Data that arrives right after the injection is not held against the fault.
             deadline = CLOCK.boot() + 2 * sock_diag._IN_FLIGHT_SECONDS
-            while uses_direct_connection and CLOCK.boot() < deadline:
+            await until(lambda: CLOCK.boot() >= deadline)
+            if uses_direct_connection:
                 client.stdin.write(b"\n")
                 await client.stdout.readline()
-            await until(lambda: CLOCK.boot() >= deadline)
             misses = await revert_and_get_misses(stage)
         finally:
             client.stdin.close()

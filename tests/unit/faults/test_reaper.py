@@ -27,7 +27,7 @@ from tests.support.fakes.fake_proxy_process import FakeProxyProcess
 
 RUN = "t/1/0/a/1"
 KEY = RUN + "#0@web"
-WAIT_SECONDS = 10 * limits.REVERT_BUDGET  # A reaper has to start first, possibly on a busy machine.
+WAIT_SECONDS = 30 * limits.REVERT_BUDGET  # A reaper has to start first, possibly on a busy machine.
 """The time that a test waits for an event that is due within `limits.REVERT_BUDGET`."""
 
 MAIN_SCRIPT = """
@@ -43,6 +43,13 @@ journal.unlock()
 print("idle", flush=True)
 time.sleep(60)
 """
+PATIENT_REAPER_SCRIPT = """
+import runpy
+from raftchaos import limits
+limits.REAPER_LOCK_TIMEOUT = 60
+runpy.run_module("raftchaos.faults.reaper.main", run_name="__main__")
+"""
+"""A reaper that does not kill the main process if the test is slow to release the journal after the lease's end."""
 
 
 def wait_until(condition: Callable[[], Any], description: str, timeout: float = WAIT_SECONDS) -> None:
@@ -64,7 +71,7 @@ class ReaperDriver:
     def open_record(self, run: str = RUN, holder: str = "") -> str:
         key = run + "#0@web"
         step = {"do": "proxy.revert", "socket": str(self.proxy.path), "key": key, "fault": 0}
-        with self.journal.lock(5):
+        with self.journal.lock(WAIT_SECONDS):
             self.journal.record_open(run, "continuous", [step], holder)
         self.proxy.on.add(key)
         return key
@@ -75,19 +82,22 @@ class ReaperDriver:
         assert main.stdout.readline().strip() in ("idle", "holding")
         return main
 
-    def start_reaper(self, main: subprocess.Popen[str], *, lease: float = 60.0) -> subprocess.Popen[str]:
-        command = [sys.executable, "-m", "raftchaos.faults.reaper.main", "--data-dir", str(self.data_dir)]
+    def start_reaper(
+        self, main: subprocess.Popen[str], *, lease: float = 60.0, is_patient: bool = False
+    ) -> subprocess.Popen[str]:
+        program = ["-c", PATIENT_REAPER_SCRIPT] if is_patient else ["-m", "raftchaos.faults.reaper.main"]
+        command = [sys.executable, *program, "--data-dir", str(self.data_dir)]
         command += ["--main-pid", str(main.pid), "--lease-end", repr(boot_clock() + lease if lease else 0.0)]
         reaper = self._child(command)
         if lease > 1:
-            wait_until(lambda: self.request(do="hello"), "the reaper is running", 20)
+            wait_until(lambda: self.request(do="hello"), "the reaper is running")
         return reaper
 
     def request(self, **message: Any) -> dict[str, Any]:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection, contextlib.suppress(OSError):
-            connection.settimeout(5)
+            connection.settimeout(WAIT_SECONDS)
             connection.connect(str(self.data_dir / "reaper.sock"))
-            return wire.send_request(connection, {**message, "id": 1}, time.monotonic() + 5)
+            return wire.send_request(connection, {**message, "id": 1}, time.monotonic() + WAIT_SECONDS)
         return {}
 
     def reverted_by(self, run: str = RUN) -> str:
@@ -165,7 +175,7 @@ def test_a_main_process_that_never_had_a_lease_is_not_considered_frozen(world: R
     main = world.start_main()
     with world.journal.lock(1):  # A manual revert holds the lock in the same way.
         world.start_reaper(main, lease=0.0)
-        wait_until(lambda: world.request(do="hello"), "the reaper has polled once", 20)
+        wait_until(lambda: world.request(do="hello"), "the reaper has polled once")
     wait_until(lambda: world.reverted_by() == "reaper", "the record is done")
     assert main.poll() is None
 
@@ -233,7 +243,7 @@ def test_a_record_that_is_done_is_left_alone(world: ReaperDriver) -> None:
     main = world.start_main()
     reaper = world.start_reaper(main)
     world.open_record()
-    with world.journal.lock(5):
+    with world.journal.lock(WAIT_SECONDS):
         world.journal.mark_done(RUN, ({"affected": 1},), "main")
     main.kill()
     assert reaper.wait(WAIT_SECONDS) == 0
@@ -245,7 +255,7 @@ def test_only_one_reaper_runs_at_a_time(world: ReaperDriver) -> None:
     main = world.start_main()
     first = world.start_reaper(main)
     second = world.start_reaper(main, lease=0.0)
-    assert second.wait(20) == EXIT_ALREADY_RUNNING
+    assert second.wait(WAIT_SECONDS) == EXIT_ALREADY_RUNNING
     first.kill()
     first.wait()
     world.start_reaper(main)
@@ -258,7 +268,7 @@ def test_the_reaper_stops_on_request_but_not_while_a_record_is_open(world: Reape
     assert "reverted" in world.request(do="stop")["error"]
     assert "still running" in world.request(do="retire")["error"]
     assert "unknown request" in world.request(do="dance")["error"]
-    with world.journal.lock(5):
+    with world.journal.lock(WAIT_SECONDS):
         world.journal.mark_done(RUN, (), "main")
     # The reaper ignores the service manager's SIGTERM while the main process lives.
     os.kill(reaper.pid, signal.SIGTERM)
@@ -309,7 +319,7 @@ def test_a_record_held_by_the_main_process_ends_with_it_and_not_with_the_lease(w
     world.open_record("own", f"{main.pid} {process_start_time(main.pid)}")
     world.open_record("other", f"{main.pid} 1")
     world.open_record()
-    reaper = world.start_reaper(main, lease=0.3)
+    reaper = world.start_reaper(main, lease=0.3, is_patient=True)
     wait_until(lambda: world.reverted_by() == "reaper", "the record of the run is done")
     wait_until(lambda: world.reverted_by("other") == "reaper", "so is that of an earlier main")
     assert world.reverted_by("own") == ""

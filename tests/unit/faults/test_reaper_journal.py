@@ -25,8 +25,7 @@ class ReaperOnHangingDisk:
 
     def __init__(self, data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.works = threading.Event()
-        self.resume = self.works.set
-        self.hang = self.works.clear
+        self._monkeypatch = monkeypatch
         self.resume()
         for name in ("stat", "pwrite"):
             monkeypatch.setattr(os, name, self._hanging(getattr(os, name)))
@@ -35,6 +34,15 @@ class ReaperOnHangingDisk:
         self.reverter = Reverter(self.journal, "reaper")
         self.reaper_journal = ReaperJournal(self.journal, self.reverter, self.thread)
         self.other = UndoJournal(data_dir)
+
+    def hang(self) -> None:
+        self._monkeypatch.setattr("raftchaos.faults.reaper.main.DISK_TIMEOUT_SECONDS", 0.01)
+        self.works.clear()
+
+    def resume(self) -> None:
+        """Let the disk work. It then counts as working, however slow it is."""
+        self._monkeypatch.setattr("raftchaos.faults.reaper.main.DISK_TIMEOUT_SECONDS", MAX_HANG_SECONDS)
+        self.works.set()
 
     def _hanging(self, call: Any) -> Any:
         def hanging(*arguments: Any, **keywords: Any) -> Any:

@@ -23,6 +23,7 @@ from raftchaos.http_server import server as api_port
 from raftchaos.http_server.server import HttpServer
 from raftchaos.identity.certificates import CertificateAuthority
 from raftchaos.identity.tls import PeerTlsContexts, client_context
+from tests.support.idle_time import new_idle_time_loop
 from tests.support.tls.cluster_certificates import CLUSTER, peer_files
 from tests.support.waiting import connections_finish_closing
 
@@ -94,7 +95,7 @@ async def get_status_line(stream: Stream, path: str = "/mine") -> bytes:
     return head.partition(b"\r\n")[0]
 
 
-@pytest.fixture(params=[asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
+@pytest.fixture(params=[new_idle_time_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
 def runner(request: pytest.FixtureRequest) -> Iterator[asyncio.Runner]:
     with asyncio.Runner(loop_factory=request.param) as loop_runner:
         yield loop_runner

@@ -15,6 +15,7 @@ from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, listener
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.usefixtures("forked_proxies")
 
@@ -96,10 +97,15 @@ async def test_an_expired_lease_or_unknown_proxy_is_refused(subject: Subject) ->
 
 
 async def test_an_expired_lease_ends_its_faults(subject: Subject) -> None:
-    await inject(subject, lease=0.05)
-    end = boot_time() + 0.05
-    while boot_time() <= end:
-        pass
+    lease = 0.05
+    while True:
+        try:
+            await inject(subject, lease=lease)
+            break
+        except RaftchaosError:  # The lease has ended on the way to the proxy.
+            lease *= 2
+    end = boot_time() + lease
+    await until(lambda: boot_time() > end)
     subject.proxy.set_lease(boot_time() + 60)
     await subject.traffic("r@web")
     assert (await subject.proxy.effects())["r@web"]["affected"] == 0

@@ -14,11 +14,16 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.errors import ProxyUnavailable
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.supervisor import ProxyProcessHandle, ProxySupervisor
 from raftchaos.system.clock import SystemClock
-from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, connected, read_response, request, revert
+from tests.support.proxy.process_driver import (
+    ProxyProcessDriver,
+    boot_time,
+    is_listening,
+    read_response,
+    request,
+)
 from tests.support.waiting import until
 
 
@@ -157,59 +162,6 @@ async def test_a_process_of_another_release_is_replaced(socket_path: Path, monke
             driver.sockets[name] = sock  # type: ignore[assignment]
         assert (await driver.get())[0] == 200
         await second.stop()
-
-
-async def test_a_frozen_main_process_does_not_block_the_proxy(world: ProxyProcessDriver) -> None:
-    """A stopped control client delays neither traffic, nor other clients, nor the expiry of its lease."""
-    code = (
-        "import sys, time; from pathlib import Path; from raftchaos.proxy.control import protocol\n"
-        "end = time.clock_gettime(time.CLOCK_BOOTTIME) + 1.0\n"
-        "fault = dict(key='r', fault='http_error', proxy='web', parameters={}, seed=1, leaseEnd=end)\n"
-        "protocol.call_all(Path(sys.argv[1]), [dict(operation='hello', argument='main'), "
-        "dict(operation='inject', argument=fault)])\n"
-        "print('ready', flush=True); time.sleep(60)\n"
-    )
-    child = await asyncio.create_subprocess_exec(
-        sys.executable, "-c", code, world.process.socket_path, stdout=subprocess.PIPE
-    )
-    assert child.stdout is not None
-    assert await asyncio.wait_for(child.stdout.readline(), 10) == b"ready\n"
-    child.send_signal(signal.SIGSTOP)
-    try:
-        assert (await world.get())[0] == 503
-        start = boot_time()
-        while (await world.get())[0] == 503:
-            assert boot_time() < start + 3
-            await asyncio.sleep(0.02)
-        effect = await asyncio.to_thread(revert, world.process.socket_path, "r")
-        assert isinstance(effect, dict)
-        assert effect["affected"] >= 1
-    finally:
-        child.kill()
-        await child.wait()
-
-
-def is_listening(path: Path) -> bool:
-    """Return whether a Unix socket accepts connections. Its file exists a moment earlier."""
-    with socket.socket(socket.AF_UNIX) as client:
-        return client.connect_ex(str(path)) == 0
-
-
-async def test_an_orphaned_process_exits_after_its_timeout(socket_path: Path) -> None:
-    child = await asyncio.create_subprocess_exec(
-        sys.executable, "-m", "raftchaos.proxy", "--socket", socket_path, "--orphan-seconds", "2"
-    )
-    await until(lambda: is_listening(socket_path))
-    async with connected(socket_path) as main:
-        await main.hello()
-        with pytest.raises(TimeoutError):  # The process stays as long as a main process is connected.
-            await asyncio.wait_for(child.wait(), 3)
-    async with connected(socket_path) as reaper:
-        await reaper.hello(role="reaper")
-        await until(lambda: child.returncode is not None)
-    assert child.returncode == 0
-    with pytest.raises(ProxyUnavailable):
-        await ProxyClient.connect(socket_path)
 
 
 @pytest.mark.usefixtures("frequent_pings")

@@ -13,7 +13,8 @@ from raftchaos import limits
 from raftchaos.proxy.control.reaper_watchdog import is_reaper_running
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.system.clock import SystemClock
-from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time
+from tests.support.proxy.process_driver import ProxyProcessDriver
+from tests.support.waiting import until
 
 
 async def test_a_missing_reaper_is_started_once_faults_are_active(tmp_path: Path) -> None:
@@ -37,10 +38,7 @@ async def test_a_missing_reaper_is_started_once_faults_are_active(tmp_path: Path
         await asyncio.sleep(2 * limits.REAPER_POLL_INTERVAL)
         assert not os.path.exists(started), "a reaper is running"  # noqa: ASYNC240
         os.close(fd)
-        deadline = boot_time() + 10
-        while not os.path.exists(started):  # noqa: ASYNC240
-            assert boot_time() < deadline
-            await asyncio.sleep(0.05)
+        await until(started.exists)
         await driver.process.revert(run)
     await process.stop()
 

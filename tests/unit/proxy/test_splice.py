@@ -11,7 +11,6 @@ import hashlib
 import os
 import random
 import socket
-import time
 from collections.abc import AsyncIterator, Callable
 
 import psutil
@@ -245,11 +244,11 @@ async def test_a_reset_during_a_transfer_takes_effect_at_once(stage: BulkProxy) 
         writer.write(request("GET", "/100000"))
         reading = asyncio.create_task(digest_of(reader, 100000 << 20))
         await until(lambda: stage.pipes() > before)
-        start = time.monotonic()
+        start = asyncio.get_running_loop().time()
         await stage.process.inject(FaultSpec("run", "reset_peer", "bulk", {}, 1, boot_time() + 60))
         with pytest.raises(ConnectionResetError):
             await reading
-        assert time.monotonic() - start < 0.3
+        assert asyncio.get_running_loop().time() - start < 0.3
         await stage.service.broken.wait()
         assert stage.pipes() == before
         writer.close()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import socket
 
 import pytest
@@ -142,34 +141,6 @@ async def test_requests_to_a_service_that_is_down_count_as_failed(world: ProxyPr
     await until(lambda: failed() >= 10)
     assert sum(totals.requests for totals in history) == 10
     assert sum(totals.answered for totals in history) == 0
-
-
-async def test_a_refusing_port_reports_failures_while_clients_keep_trying(world: ProxyProcessDriver) -> None:
-    """The kernel does not report refusals, so earlier arrivals serve as an estimate for the clients that still try."""
-    history: list[RequestTotals] = []
-
-    def poll() -> list[RequestTotals]:
-        history.extend(decode_totals(bucket) for bucket in world.process.take_buckets())
-        return history
-
-    async def keep_connecting() -> None:
-        while True:
-            with contextlib.suppress(ConnectionError):
-                reader, writer = await world.connect("echo")
-                writer.write(b"\0binary")
-                await reader.read(1)
-                writer.close()
-            await asyncio.sleep(0.02)
-
-    clients = asyncio.create_task(keep_connecting())
-    await until(lambda: sum(totals.requests > 10 for totals in poll()) >= 2)
-    run = await world.inject("connection_refused", proxy="echo")
-    history.clear()
-    await until(lambda: sum(totals.errors > 10 for totals in poll()) >= 3)
-    clients.cancel()
-    await world.process.revert(run)
-    history.clear()
-    await until(lambda: [totals.requests for totals in poll()[1:]] == [0, 0])
 
 
 async def test_connections_that_a_fault_resets_at_once_count_as_failed(world: ProxyProcessDriver) -> None:

@@ -24,6 +24,8 @@ from raftchaos.subprocesses.local_peer import PeerProcess
 from tests.support.report.scan_results import RESULT, TIMEOUT
 from tests.support.services.ok_service import get_status, ok_service
 
+pytestmark = [pytest.mark.gate, pytest.mark.usefixtures("closing_connections")]
+
 UNAVAILABLE = TrialFault("down", "web", "http_error", {"statusCode": 503})
 HANG = TrialFault("hang", "web", "blackhole", {"call": {"name": "GET /cart"}})
 CLEAN = build_scan_report(ScanResult(cases=RESULT.passed))

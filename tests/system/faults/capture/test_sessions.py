@@ -25,6 +25,8 @@ from raftchaos.testing.chaos import Chaos
 from tests.support.processes.capture_driver import PROGRAM, GreetingServer, ProgramDriver, has_exited
 from tests.support.waiting import until
 
+pytestmark = [pytest.mark.gate, pytest.mark.usefixtures("closing_connections")]
+
 WITHOUT_PIDFD_GETFD = """
 import ctypes, os, struct, sys
 from raftchaos.subprocesses import seccomp
