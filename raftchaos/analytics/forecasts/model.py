@@ -31,7 +31,7 @@ from raftchaos.analytics.forecasts.decomposition import Components, extend_seaso
 from raftchaos.analytics.forecasts.excursions import ended_excursions
 from raftchaos.analytics.forecasts.preparation import PreparedSeries, prepare, trim_gaps
 from raftchaos.analytics.forecasts.regimes import regime_start
-from raftchaos.analytics.forecasts.seasonality import has_recurring_jump, interpolated
+from raftchaos.analytics.forecasts.seasonality import detrended, has_recurring_jump, interpolated
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.errors import UsageError
 
@@ -226,7 +226,8 @@ def _fit_logarithms(
     """Return the decomposition of the logarithms and their model, or None if the original scale is the better one.
 
     The readings support the logarithms only within the range that they cover. An interval that is much wider grows
-    exponentially with no evidence for it, so such a model is rejected.
+    exponentially with no evidence for it, so such a model is rejected. So is one that would turn a straight rise into
+    exponential growth, which the AICc prefers if only the noise grows with the level.
     """
     if np.nanmin(values) <= 0 or np.isfinite(values[start:]).sum() < FEW_READINGS:
         return None
@@ -236,10 +237,20 @@ def _fit_logarithms(
     if not _prefers_log_scale(_adjust(values, components)[start:], log_adjusted, logarithms[start:]):
         return None
     selection = select_arima(log_adjusted)
+    if selection.best.order.diffuse_states > 1 and _is_straight(log_adjusted):
+        return None
     _, deviation = selection.best.predict(log_adjusted, horizon)
     if _Z_95 * deviation[-1] > max(np.nanmax(logarithms) - np.nanmin(logarithms), _PLAUSIBLE_LOG_CHANGE):
         return None
     return log_components, selection
+
+
+def _is_straight(logarithms: Floats) -> bool:
+    """Return whether a straight line fits the readings with smaller relative errors than an exponential curve does."""
+    positions = np.flatnonzero(np.isfinite(logarithms))
+    readings = np.exp(logarithms[positions] - np.nanmax(logarithms))
+    line = np.polyval(np.polyfit(positions, readings, 1, w=1 / np.maximum(readings, np.finfo(float).eps)), positions)
+    return bool(line.min() > 0 and np.var(logarithms[positions] - np.log(line)) < np.nanvar(detrended(logarithms)))
 
 
 def _prefers_log_scale(adjusted: Floats, log_adjusted: Floats, logarithms: Floats) -> bool:

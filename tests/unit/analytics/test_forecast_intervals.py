@@ -110,7 +110,7 @@ def test_logarithms_do_not_make_an_interval_far_wider_than_all_readings() -> Non
 
 
 @pytest.mark.parametrize("amplitude", [0, 22])
-@pytest.mark.parametrize("length", [20, 30])
+@pytest.mark.parametrize("length", [20, 30, 40])
 def test_a_rise_that_goes_on_is_continued_and_is_the_trend(length: int, amplitude: float) -> None:
     levels = np.r_[CALM, 150 + 8.5 * np.arange(1, length + 31)]
     for seed in range(4):
