@@ -30,7 +30,7 @@ _PRIOR_OBSERVATIONS_TO_NARROW: Final = 20.0  # a calm stretch proves little: one
 _ASYMMETRY_WEIGHT: Final = 0.5  # one tail has half of the evidence, so its quantile is averaged with that of both
 _PHASE_WINDOWS: Final = 12  # phases are pooled within this fraction of the shortest season
 _MIN_HALF_LIFE: Final = 50  # steps; the half-life of an error's weight is otherwise half of the backtest's length
-_MIN_DEGREES: Final = 2.0  # below this, Student's quantiles are too large to be of use
+_QUANTILE_EFFICIENCY: Final = 0.55  # of a 95 % quantile of normal errors, relative to their standard deviation
 
 
 @dataclass(frozen=True, eq=False)
@@ -64,7 +64,8 @@ class Calibration:
         both = self._quantile(np.abs(self.residuals), level)
         quantiles = _ASYMMETRY_WEIGHT * np.maximum(0, [below, above]) + (1 - _ASYMMETRY_WEIGHT) * both
         # An estimated scale needs a wider interval than a known one, as in Student's distribution.
-        quantiles *= stdtrit(max(self.effective_size, _MIN_DEGREES), upper_level) / ndtri(upper_level)
+        degrees = max(_QUANTILE_EFFICIENCY * self.effective_size, _PRIOR_OBSERVATIONS)
+        quantiles *= stdtrit(degrees, upper_level) / ndtri(upper_level)
         empirical = np.outer(quantiles, self.step_scales[np.minimum(np.arange(horizon), len(self.step_scales) - 1)])
         prior = np.where(empirical > model_quantile, _PRIOR_OBSERVATIONS, _PRIOR_OBSERVATIONS_TO_NARROW)
         multipliers = (self.effective_size * empirical + prior * model_quantile) / (self.effective_size + prior)

@@ -21,6 +21,7 @@ _MIN_HEIGHT: Final = 8.0  # in standard deviations of the steady readings; a ser
 _RETURNED_READINGS: Final = 2  # one reading could be at the earlier level by accident
 _STEADY_SHARE: Final = 0.5  # the level must have been steady for this fraction of the excursion's length
 _MAX_EXCURSIONS: Final = 3  # a series with more peaks of a similar height normally has them
+_MAX_VARIANCE_SHARE: Final = 0.5  # if more remains without the excursions, they are part of how the series varies
 _LOW_QUANTILE: Final = 0.2  # of the readings before a peak; at the earlier level even if most of them rise
 
 
@@ -40,7 +41,11 @@ def ended_excursions(values: Floats, outliers: Mask) -> Mask:
                 span = _excursion_around(heights, peak, noise)
                 if span and not outliers[positions[span]][heights[span] > heights[peak] / _MIN_HEIGHT].all():
                     mask[positions[span]] = True
-    return mask if len(positions) - mask.sum() >= MIN_READINGS else np.zeros_like(mask)
+    trusted = positions[~outliers[positions]]
+    steady = trusted[~mask[trusted]]
+    if len(steady) < MIN_READINGS or np.var(values[steady]) > _MAX_VARIANCE_SHARE * np.var(values[trusted]):
+        return np.zeros_like(mask)
+    return mask
 
 
 def _rare_peaks(heights: Floats, min_height: float) -> list[int]:

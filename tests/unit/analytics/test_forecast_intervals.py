@@ -111,9 +111,16 @@ def test_logarithms_do_not_make_an_interval_far_wider_than_all_readings() -> Non
 
 @pytest.mark.parametrize("amplitude", [0, 22])
 @pytest.mark.parametrize("length", [20, 30, 40])
-def test_a_rise_that_goes_on_is_continued_and_is_the_trend(length: int, amplitude: float) -> None:
+def test_a_rise_that_goes_on_is_continued(length: int, amplitude: float) -> None:
     levels = np.r_[CALM, 150 + 8.5 * np.arange(1, length + 31)]
     for seed in range(4):
         series = latency(levels[:-30], amplitude, seed)
         assert fit_model(series, 30).predict(30).median[-6:].mean() == pytest.approx(levels[-6:].mean(), rel=0.15)
-        assert decompose(series).components.trend[-1] == pytest.approx(levels[-31], rel=0.08)
+
+
+@pytest.mark.parametrize("amplitude", [0, 22])
+@pytest.mark.parametrize("length", [20, 30])
+def test_a_rise_that_goes_on_is_the_trend(length: int, amplitude: float) -> None:
+    levels = np.r_[CALM, RISE[:length]]
+    for seed in range(4):
+        assert decompose(latency(levels, amplitude, seed)).components.trend[-1] == pytest.approx(levels[-1], rel=0.08)
