@@ -30,12 +30,20 @@ Method = Callable[[Values, int, int], Forecast]  # history, season, horizon
 
 
 def raftchaos(history: Values, season: int, horizon: int) -> Forecast:
-    """Forecast as `raftchaos analytics forecast` does, with intervals widened by past forecast errors."""
+    """Forecast as `raftchaos analytics forecast` does when it is given the season."""
+    return _raftchaos(history, 3600.0, horizon, periods=(season,) if season > 1 else ())
+
+
+def raftchaos_detecting_seasons(history: Values, step: float, horizon: int) -> Forecast:
+    """Forecast as `raftchaos analytics forecast FILE` does. `step` is in seconds."""
+    return _raftchaos(history, step, horizon, periods=None)
+
+
+def _raftchaos(history: Values, step: float, horizon: int, periods: tuple[int, ...] | None) -> Forecast:
     from raftchaos.analytics.forecasts.model import fit_model
     from raftchaos.analytics.series import Series
 
-    series = Series(np.arange(len(history), dtype=np.float64) * 3600.0, history, 3600.0)
-    prediction = fit_model(series, horizon, periods=(season,) if season > 1 else ()).predict(horizon)
+    prediction = fit_model(Series.regular(0.0, step, history), horizon, periods).predict(horizon)
     return Forecast(prediction.median, *prediction.interval(0.8), *prediction.interval(0.95))
 
 

@@ -16,7 +16,10 @@ DAY = 86_400.0
 YEAR = 365.25 * DAY
 STEPS = {
     "half seconds": 0.5,
+    "ten minutes": 600.0,
     "half hours": 1_800.0,
+    "hourly": 3_600.0,
+    "daily": DAY,
     "close of the day": DAY,
     "weekly": 7 * DAY,
     "monthly": YEAR / 12,
@@ -33,6 +36,8 @@ class RealSeries:
     values: Values
     season: int
     horizon: int
+    history: int | None = None
+    """The number of values before an origin that a forecast may use; None for all."""
 
     @property
     def step(self) -> float:

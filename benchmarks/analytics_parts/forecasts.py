@@ -1,8 +1,10 @@
-"""Compare forecasts of real series with other libraries: MASE, interval coverage and CPU time.
+"""Compare forecasts of real series with other libraries: MASE, interval coverage and score, and CPU time.
 
 This is a rolling-origin evaluation in which each method is refitted at every origin. A method may use 60 s of CPU time
 per series; the table counts the forecasts that it did not finish as missing. Each pair of a method and a series runs in
 its own process, so that they share only the imports.
+
+With --greykite, the series are those of that package instead, and raftchaos has to detect their seasons.
 """
 
 from __future__ import annotations
@@ -20,7 +22,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from benchmarks.analytics_parts._forecast_methods import METHODS, Forecast
+from benchmarks.analytics_parts._forecast_methods import METHODS, Forecast, raftchaos_detecting_seasons
+from benchmarks.analytics_parts._greykite_series import greykite_series
 from benchmarks.analytics_parts._real_series import RealSeries, real_series
 from benchmarks.report import machine, show, table
 
@@ -36,12 +39,12 @@ def main(arguments: Sequence[str]) -> None:
     parser.add_argument("--method", action="append", choices=list(METHODS), help="may be repeated; all by default")
     parser.add_argument("--results", type=Path, help="JSON lines of earlier runs; only what lacks is measured")
     parser.add_argument("--origins", type=int, default=ORIGINS, help="of each series (default all 20)")
+    parser.add_argument("--greykite", type=Path, help="the wheel from `pip download --no-deps greykite==1.1.0`")
     parser.add_argument("--report", action="store_true", help="measure nothing, report on --results")
     options = parser.parse_args(arguments)
     results = options.results or Path(f"forecasts-{os.getpid()}.jsonl")
-    series = sorted(
-        real_series(), key=lambda candidate: candidate.season * len(candidate.values)
-    )  # the quick ones first
+    series = greykite_series(options.greykite) if options.greykite else real_series()
+    series.sort(key=lambda candidate: candidate.season * len(candidate.values))  # the quick ones first
     if not options.report:
         for name in options.method or METHODS:
             _warm_up(name, series[0])
@@ -112,11 +115,14 @@ def _measure_in_subprocess(name: str, series: RealSeries, pending_origins: list[
 
 def _measure(name: str, series: RealSeries, pending_origins: list[int], results: Path) -> None:
     for origin in pending_origins:
-        history = series.values[:origin]
+        history = _history(series, origin)
         future = series.values[origin : origin + series.horizon]
         started = time.process_time()
         try:
-            forecast = METHODS[name](history, series.season, series.horizon)
+            if name == "raftchaos" and series.history:
+                forecast = raftchaos_detecting_seasons(history, series.step, series.horizon)
+            else:
+                forecast = METHODS[name](history, series.season, series.horizon)
         except Exception as error:  # noqa: BLE001  # A failure of another library is a result too.
             print(f"{name}, {series.name}, {origin}: {error!r}", file=sys.stderr, flush=True)
             continue
@@ -125,8 +131,13 @@ def _measure(name: str, series: RealSeries, pending_origins: list[int], results:
             file.write(json.dumps(row) + "\n")
 
 
+def _history(series: RealSeries, origin: int) -> Values:
+    return series.values[:origin][-(series.history or origin) :]
+
+
 def _row(name: str, series: RealSeries, origin: int, forecast: Forecast, future: Values, seconds: float) -> Row:
-    history = series.values[:origin]
+    history = _history(series, origin)
+    misses = np.maximum(0, np.maximum(forecast.lower95 - future, future - forecast.upper95))
     naive_error = float(np.mean(np.abs(history[series.season :] - history[: -series.season])))
     return {
         "method": name,
@@ -137,6 +148,8 @@ def _row(name: str, series: RealSeries, origin: int, forecast: Forecast, future:
         "in80": float(np.mean((future >= forecast.lower80) & (future <= forecast.upper80))),
         "in95": float(np.mean((future >= forecast.lower95) & (future <= forecast.upper95))),
         "width95": float(np.mean(forecast.upper95 - forecast.lower95)) / naive_error,
+        # The interval score of Gneiting & Raftery 2007: the width, plus each miss times 2/α.
+        "score95": float(np.mean(forecast.upper95 - forecast.lower95 + 2 / 0.05 * misses)) / naive_error,
     }
 
 
@@ -156,7 +169,9 @@ def report(rows: list[Row]) -> None:
         "it, raftchaos where both",
         "in 80 %",
         "in 95 %",
+        "worst series",
         "width",
+        "interval score",
         "CPU s a fit",
         "longest",
     )
@@ -173,7 +188,12 @@ def _figures(method_rows: dict[tuple[str, int], Row], ours: dict[tuple[str, int]
         "ofBoth": " ".join(str(_by_series([rows[key] for key in common_keys], "mase")) for rows in (method_rows, ours)),
         "in80": _by_series(method_rows.values(), "in80"),
         "in95": _by_series(method_rows.values(), "in95"),
+        "in95Lowest": min(
+            _by_series([row for row in method_rows.values() if row["series"] == name], "in95")
+            for name in {name for name, _ in method_rows}
+        ),
         "width95": _by_series(method_rows.values(), "width95"),
+        "score95": _by_series(method_rows.values(), "score95"),
         "cpuSeconds": round(float(np.mean([row["seconds"] for row in method_rows.values()])), 3),
         "cpuSecondsLongest": round(max(row["seconds"] for row in method_rows.values()), 3),
     }
