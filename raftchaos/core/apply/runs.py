@@ -196,7 +196,8 @@ def run_finished(transaction: Transaction, command: commands.RunFinished) -> Com
             status = RunStatus.SUCCEEDED
         transaction.transition_run(run, command.kind, status, reason=reason, effects=effects)
         return results.ok()
-    if run.ended and not run.effects and effects:
+    # Late effects show that a lost run is reverted (see `open_reverts`), so those of a failed revert are not stored.
+    if run.ended and not run.effects and effects and status is not RunStatus.REVERT_FAILED:
         _add_late_effects(transaction, run, effects)
         return results.ok(late=True)
     if run.ended:

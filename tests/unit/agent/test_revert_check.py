@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.api.task_views import find_task
-from raftchaos.core.fsm.commands import CancelTask, FinishTask, NodeFailed
+from raftchaos.core.fsm.commands import CancelTask, FinishTask, NodeFailed, RunFinished
 from raftchaos.model.api.reverts import RevertConfirmation, RevertObstacle
 from raftchaos.model.state.runs import RunId, RunStatus
 from tests.support.agent.agent_driver import TIMEOUT_SECONDS, AgentCluster, status_is
@@ -104,6 +104,20 @@ async def test_a_lost_node_stays_unconfirmed_after_its_task_has_ended(cluster: A
     assert [fault.fault for fault in result.unconfirmed_nodes[0].faults] == ["latency"]
     cluster.network.heal()
     assert (await first.revert_checker.confirm(run.task, TIMEOUT_SECONDS)).reverted
+
+
+async def test_a_lost_node_that_reports_a_failed_revert_stays_unconfirmed(cluster: AgentCluster, run: RunId) -> None:
+    first = cluster.nodes["a"]
+    cluster.nodes["b"].proxy.answers = False
+    cluster.network.partition("ac", "b")
+    await cluster.say(NodeFailed(1, "b", 1))
+    # The node sends this report when it returns, before it learns that the cluster has ended the run.
+    report = RunFinished(str(run), "b", 1, str(RunStatus.REVERT_FAILED), "no answer", [{"affected": 3}])
+    assert (await cluster.say(report))["ok"]
+    await cluster.say(CancelTask(run.task))
+    await until(lambda: not any(other.live for other in first.state.runs.values()))
+    assert find_task(first.state, run.task, 0).lost_nodes == ("b",)
+    await confirm_until(cluster, run.task, {"b": RevertObstacle.UNREACHABLE})
 
 
 async def test_a_task_does_not_wait_for_a_node_that_has_reported_its_revert(cluster: AgentCluster, run: RunId) -> None:
