@@ -99,11 +99,17 @@ def combine_tasks(confirmations: Sequence[RevertConfirmation]) -> RevertConfirma
 def with_undo_journal(confirmation: RevertConfirmation, node: str, open_runs: Sequence[str]) -> RevertConfirmation:
     """Add the evidence of the undo journal of a peer that is not running.
 
-    Such a peer injects nothing, and each of its faults has an open record until it is reverted.
+    Such a peer injects nothing, and each of its faults has an open record until it is reverted. If the node has
+    responded after all, its own report counts: the journal may be that of an earlier peer with the same name.
 
     Args:
         open_runs: The runs that have an open record.
     """
+    if any(
+        other.name == node and other.obstacle is not RevertObstacle.UNREACHABLE
+        for other in confirmation.unconfirmed_nodes
+    ):
+        return confirmation
     if not open_runs:
         return merge([confirmation, _confirmation([node], [], knows_all_nodes=False)])
     report = NodeReport.of(map(UnrevertedFault, open_runs), is_stopped=True)

@@ -83,6 +83,11 @@ def test_the_undo_journal_speaks_for_its_own_node_only() -> None:
     assert obstacles(with_undo_journal(confirmation(), "b", [])) == {"a": "unreachable"}
 
 
+def test_an_empty_undo_journal_does_not_overrule_the_report_of_a_running_node() -> None:
+    stuck = confirmation(a=CLEAN, b=NodeReport.of([STUCK], is_stopped=True))
+    assert obstacles(with_undo_journal(stuck, "b", [])) == {"b": "revertFailed"}
+
+
 def test_many_nodes_are_all_named_in_one_line() -> None:
     names = [f"node-{number:02}" for number in range(25)]
     result = decide({name: [ACTIVE] * 30 for name in names}, {}, knows_all_nodes=True)
