@@ -12,6 +12,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 
+from raftchaos.cli.contexts import Login, credentials_for, read_contexts
 from raftchaos.cli.options import is_peer_named
 from raftchaos.cli.views.output import print_note
 from raftchaos.client import Client, Credentials
@@ -52,7 +53,7 @@ def call_peer_or_members(
         try:
             return call_own_peer(), None
         except Unreachable:
-            absent_peer = next((peer for peer in _peers_with_members() if not peer.is_running), None)
+            absent_peer = _stopped_peer_of_called_cluster(peers)
             if absent_peer is None:
                 raise
     return _call_members(absent_peer, request), absent_peer
@@ -70,6 +71,37 @@ def _absent_machine_peer() -> AbsentPeer | None:
         elif not permanent_peers and unix_socket.is_killed_machine_peer(peer.book.address):
             return peer
     return None
+
+
+def _stopped_peer_of_called_cluster(peers: str) -> AbsentPeer | None:
+    """Return a stopped peer whose members may stand in for the addresses that did not respond.
+
+    If the call went to a running peer or to a login, the user means that cluster. An old data directory of another one
+    must not lead to a report that the faults are reverted.
+    """
+    addresses = set(credentials_for(peers)[0])
+    running_addresses = addresses & {peer.address for peer in unix_socket.local_peers() if not peer.is_temporary}
+    login = next((login for login in read_contexts().values() if addresses.intersection(login.peers)), None)
+
+    def is_meant(book: AddressBook) -> bool:
+        if running_addresses:
+            return not running_addresses.isdisjoint(book.members.values())
+        return login is None or _is_same_cluster(login, book)
+
+    return next((peer for peer in _peers_with_members() if not peer.is_running and is_meant(peer.book)), None)
+
+
+def _is_same_cluster(login: Login, book: AddressBook) -> bool:
+    """Return whether a login and a peer trust a common authority. Their addresses may be spelled differently."""
+    from raftchaos.identity.certificates import load_certificates
+
+    if book.tls is None:
+        return False
+    try:
+        peer_authorities = load_certificates(Path(book.tls.authorities).read_bytes())
+        return not set(peer_authorities).isdisjoint(load_certificates(login.authorities.encode()))
+    except (OSError, RaftchaosError):  # The caller then reports that the login's peers did not respond.
+        return False
 
 
 def _peers_with_members() -> Iterator[AbsentPeer]:

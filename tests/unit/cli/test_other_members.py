@@ -1,0 +1,68 @@
+"""Tests of the cluster to which `halt` and `status` turn when their own call gets no response."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from raftchaos.cli import AUTO_PEER
+from raftchaos.cli.contexts import TOKEN_VARIABLE, Login, write_context
+from raftchaos.cli.other_members import call_peer_or_members
+from raftchaos.client import Client
+from raftchaos.errors import Unreachable
+from raftchaos.identity.address_book import AddressBook, TlsFiles, write_address_book
+from raftchaos.identity.certificates import CertificateAuthority, certificate_to_pem, key_to_pem
+from raftchaos.identity.unix_socket import server_socket_path
+
+MEMBER = "192.0.2.2:7481"
+
+
+@pytest.fixture
+def authority(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> CertificateAuthority:
+    """Leave the data directory of a peer that was stopped, and return the authority of its cluster."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    monkeypatch.delenv(TOKEN_VARIABLE, raising=False)
+    authority = CertificateAuthority.create("own")
+    data_dir = tmp_path / "raftchaos" / "node-1"
+    data_dir.mkdir(parents=True)
+    (data_dir / "ca.pem").write_bytes(certificate_to_pem(authority.certificate))
+    (data_dir / "peer.pem").write_bytes(certificate_to_pem(authority.certificate) + key_to_pem(authority.key))
+    address = "192.0.2.1:7481"
+    book = AddressBook(
+        node="node-1",
+        address=address,
+        socket=str(server_socket_path(address)),
+        members={"node-2": MEMBER},
+        tls=TlsFiles(str(data_dir / "ca.pem"), str(data_dir / "peer.pem"), None),
+    )
+    write_address_book(data_dir, book)
+    return authority
+
+
+def log_in(authority: CertificateAuthority) -> None:
+    write_context("default", Login(["chaos.example:7481"], "rct_x", certificate_to_pem(authority.certificate).decode()))
+
+
+def addresses_called_instead() -> list[str]:
+    def get_no_response() -> list[str]:
+        raise Unreachable("no peer responds")
+
+    async def list_addresses(client: Client) -> list[str]:
+        return list(client.peers)
+
+    return call_peer_or_members(AUTO_PEER, get_no_response, list_addresses)[0]
+
+
+def test_the_members_of_a_stopped_peer_stand_in_for_its_cluster(authority: CertificateAuthority) -> None:
+    assert addresses_called_instead() == [MEMBER]
+    log_in(authority)
+    assert addresses_called_instead() == [MEMBER]
+
+
+@pytest.mark.usefixtures("authority")
+def test_they_do_not_stand_in_for_a_login_to_another_cluster() -> None:
+    log_in(CertificateAuthority.create("other"))
+    with pytest.raises(Unreachable, match=r"^no peer responds"):
+        addresses_called_instead()
