@@ -237,7 +237,9 @@ def _revert_offline(data_dir: Path | None, output: str) -> None:
             hint="fix these problems and run the command again",
             details=data,
         )
-    show(output, data, *([f"{escape(run)} is reverted" for run in outcome.reverted] or ["there were no active faults"]))
+    lines = [f"{escape(run)} is reverted" for run in outcome.reverted]
+    # The folder is named, because the default one may not be that of the peer which the user means.
+    show(output, data, *(lines or [f"there were no active faults in {escape(str(folder))}"]))
 
 
 async def _only_node(client: Client) -> tuple[str, ...]:

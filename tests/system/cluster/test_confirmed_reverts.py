@@ -154,6 +154,7 @@ def test_halt_names_the_faults_that_a_killed_peer_has_left(cluster: Cluster, mac
     halt = machine.cli("halt")
     assert halt.returncode == 6, halt.stdout + halt.stderr
     assert f"node-1: the peer is not running, and its undo journal has open records: run {task}/" in halt.stdout
+    assert f"--data-dir {machine.peer.data}" in halt.stderr
     assert cluster["node-3"].status()["halted"]
     (tmp_path / "repaired").touch()
     assert machine.cli("fault", "revert", "--all").returncode == 0

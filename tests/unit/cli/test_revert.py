@@ -40,7 +40,7 @@ def test_a_fault_whose_proxy_process_is_gone_counts_as_reverted(
     assert [(record.done, record.reverted_by) for record in journal.records().values()] == [(True, "command")]
     assert journal.epoch == 1
     second_result = raftchaos("fault", "revert", "--all", "--data-dir", str(tmp_path))
-    assert (second_result.code, second_result.out) == (0, "there were no active faults\n")
+    assert (second_result.code, second_result.out) == (0, f"there were no active faults in {tmp_path}\n")
 
 
 def test_a_fault_that_cannot_be_reverted_is_reported(
