@@ -64,7 +64,7 @@ def test_a_leader_that_is_killed_between_delivery_and_record(
 
         hook.before = kill
         other = next(peer for peer in cluster.running() if peer is not leader)
-        other.post("/api/v1/halt", {"reason": "smoke", "id": "smoke"})
+        other.post("/api/v1/halt", {"reason": "smoke", "id": "smoke", "confirm": False})
         first = hook.next()
         redelivery = hook.next()
         assert first[1] == redelivery[1]
