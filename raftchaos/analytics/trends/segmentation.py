@@ -34,6 +34,7 @@ _TRIMMED_DIFFERENCES: Final = 4  # Each of the two jumps of a bump affects two s
 _TRIMMED_VARIANCE_SHARE: Final = 0.45  # The mean of normal squares falls to this share without the 4 largest of 17.
 _MAX_NOISE_RATIO: Final = 8.0  # The mean variance over the smallest; otherwise equal readings get all the weight.
 _CLIP_DEVIATIONS: Final = 3.0
+_REJECTION_RATIO: Final = 3.0  # A reading this many times as far away as the clipping allows says nothing of the level.
 _ROUNDING_ERROR: Final = 1e-9  # Relative to the largest reading.
 
 
@@ -303,13 +304,20 @@ def _local_noise(values: Floats) -> tuple[Floats, Floats]:
 
 
 def _clip_outliers(values: Floats, noise: Floats) -> Floats:
-    """Clip runs of one or two readings that are far from the running median (a Hampel filter)."""
+    """Clip runs of one or two readings that are far from the running median (a Hampel filter).
+
+    Those of an outage are interpolated instead, because two clipped readings still look like a jump and a fall. The
+    last readings are only clipped, as they may begin a lasting change.
+    """
     radius = _MIN_SEGMENT_READINGS - 1
     # On a slope, a running median cuts the corners at the jumps and at the ends of the series.
     slopes = _running_median(np.diff(values, prepend=values[0]), 2 * radius)
     margins = _CLIP_DEVIATIONS * noise + radius * np.abs(slopes)
     medians = _running_median(values, radius)
-    return np.asarray(np.clip(values, medians - margins, medians + margins))
+    clipped = np.clip(values, medians - margins, medians + margins)
+    kept = np.flatnonzero(np.abs(values - medians) <= _REJECTION_RATIO * margins)
+    interpolated = np.interp(np.arange(len(values)), kept, clipped[kept], left=np.nan, right=np.nan)
+    return np.where(np.isnan(interpolated), clipped, interpolated)
 
 
 def _running_median(values: Floats, radius: int) -> Floats:

@@ -292,3 +292,17 @@ def test_a_long_fault_does_not_hide_a_full_disk() -> None:
         engine.analytics.record_reading(START + 60 * minute, disk_percent=97)
     engine.register_faults([KnownFault("a", START + 3000)])
     assert [warning.metric for warning in warnings_of(engine)] == ["disk_percent"]
+
+
+def test_a_brief_outage_does_not_end_the_warning_about_a_rise() -> None:
+    def traffic_at(minute: float) -> Traffic:
+        latency = 100 + 3 * max(0, minute - 50)
+        return Traffic(requests=600, latency_p95=5 * latency if 75 <= minute < 77 else latency)
+
+    engine = engine_after(75, traffic_at)
+    engine.generate_insights()
+    for minute in range(75, 84):
+        record_traffic(engine.analytics, minute, minute + 1, traffic_at)
+        insight = refreshed(engine)["latency_p95"]
+        assert insight.status.is_warning
+        assert insight.predicted > insight.limit.value
