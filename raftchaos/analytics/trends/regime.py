@@ -9,11 +9,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+import numpy as np
+
 from raftchaos.analytics.series import Floats
 from raftchaos.analytics.trends.segmentation import Break, BreakKind, Estimate, SegmentedLine, SegmentedRegression
 
 _MIN_T_STATISTIC: Final = 3.0  # A change of this many standard errors is clear, although its start was chosen to fit.
 _MAX_PAUSE_RATIO: Final = 1.5  # Repeated jumps have ended once the next one is overdue by this factor.
+_MAX_JUMP_RATIO: Final = 5.0  # Jumps that differ more in size do not repeat each other.
 
 
 @dataclass(frozen=True, eq=False)
@@ -45,10 +48,13 @@ def find_regime(steps: Floats, values: Floats) -> Regime:
     def slope_direction(segment: int) -> int:
         return _direction(line.slope(steps[starts[segment]], steps[ends[segment] - 1]))
 
-    def jump_direction(segment: int) -> int:
+    def jump(segment: int) -> float:
         if Break(starts[segment], BreakKind.JUMP) not in line.breaks:
-            return 0
-        return 1 if line.fitted[starts[segment]] > line.fitted[starts[segment] - 1] else -1
+            return 0.0
+        return float(line.fitted[starts[segment]] - line.fitted[starts[segment] - 1])
+
+    def jump_direction(segment: int) -> int:
+        return int(np.sign(jump(segment)))
 
     def duration(segment: int) -> float:
         return float(steps[ends[segment] - 1] - steps[starts[segment]] + 1)
@@ -59,6 +65,7 @@ def find_regime(steps: Floats, values: Floats) -> Regime:
     while direction and first > 0 and jump_direction(first) != -direction:
         is_repeated_jump = (
             jump_direction(first) == jump_direction(first - 1) == direction != -slope_direction(first - 1)
+            and 1 / _MAX_JUMP_RATIO <= jump(first) / jump(first - 1) <= _MAX_JUMP_RATIO
         )
         if not (is_repeated_jump or slope_direction(first - 1) == direction):
             break

@@ -388,3 +388,10 @@ def test_sparse_readings_are_still_corrected_for_autocorrelation() -> None:
         values[::10] = 50 + ar1(360, 0.9, seed)
         false_trends += find_trend(Series.regular(0.0, 1.0, values)).direction in ("increasing", "decreasing")
     assert false_trends <= 6  # About 5 % are expected. There were 22 when no reading counted as having a neighbor.
+
+
+@pytest.mark.parametrize("levels", [(100, 105, 205), (100, 200, 205)])
+def test_a_large_jump_and_a_tiny_one_are_no_trend(levels: tuple[float, ...]) -> None:
+    series = minutes(np.repeat(levels, 80) + ar1(240, 0.0, 1))
+    trend = find_trend(series)
+    assert (trend.direction, trend.since) == ("stable", series.times[160])
