@@ -13,10 +13,17 @@ from typing import Final
 
 import numpy as np
 
-from raftchaos.analytics.forecasts.preparation import PreparedSeries, nonseasonal_shifts, prepare, trim_gaps
+from raftchaos.analytics.forecasts.preparation import (
+    MIN_READINGS,
+    PreparedSeries,
+    nonseasonal_shifts,
+    prepare,
+    trim_gaps,
+)
 from raftchaos.analytics.forecasts.seasonality import PERIOD_TOLERANCE, by_cycle, classical_decomposition, interpolated
 from raftchaos.analytics.forecasts.wording import duration, reading_count
 from raftchaos.analytics.series import Floats, Series
+from raftchaos.analytics.trends.regime import downsample, find_regime
 from raftchaos.errors import UsageError
 
 _INNER_ITERATIONS: Final = 2  # enough for convergence (Cleveland et al. 1990, section 3.3)
@@ -43,6 +50,7 @@ _LOWESS_SHARE: Final = 0.3  # the fraction of the readings in each local fit, fo
 # LOWESS is evaluated at this many points and interpolated in between, so that it runs in linear time.
 _LOWESS_EVALUATIONS: Final = 100
 _MIN_LOWESS_POINTS: Final = 7  # a local line through fewer points follows the noise
+_MAX_TREND_DEVIATIONS: Final = 3.0  # of the noise; a smooth trend that is further from the current regime has missed it
 
 
 @dataclass(frozen=True, eq=False)
@@ -110,6 +118,9 @@ def requested_periods(series: Series, periods_seconds: Sequence[float]) -> list[
 def decompose(series: Series, periods: Sequence[int] | None = None) -> DecomposedSeries:
     """Decompose a series, which may have gaps. Outliers, such as an outage, end up in the remainder.
 
+    A smooth trend cannot follow a recent jump or bend. If it misses the current regime, the line with the series'
+    change points is subtracted before the decomposition, and added to the trend afterwards.
+
     Args:
         series: At least 10 readings.
         periods: The lengths of its seasons in steps. By default they are detected.
@@ -123,6 +134,9 @@ def decompose(series: Series, periods: Sequence[int] | None = None) -> Decompose
     prepared = prepare(trim_gaps(series), periods)
     values = prepared.values
     components = split(values, [period for period in prepared.periods if readings_needed(period) <= len(values)])
+    if (line := _missed_line(components)) is not None:
+        components = split(values - line, list(components.seasonal))
+        components = replace(components, trend=components.trend + line)
     remainder = prepared.series.values - components.trend - sum(components.seasonal.values())
     return DecomposedSeries(prepared, replace(components, remainder=remainder))
 
@@ -207,6 +221,20 @@ def periodic_season(values: Floats, period: int) -> Floats:
         low_pass_jump=math.ceil(period / _EVALUATIONS_PER_PERIOD),
     )
     return np.asarray(stl.fit().seasonal)
+
+
+def _missed_line(components: Components) -> Floats | None:
+    """Return the segmented line through the adjusted series, or None if the trend follows its current regime."""
+    positions = np.arange(len(components.trend), dtype=np.float64)
+    starts, adjusted, block_size = downsample(positions, components.adjusted, 1.0)
+    if len(adjusted) < MIN_READINGS:
+        return None
+    regime = find_regime(starts / block_size, adjusted)
+    centers = starts + (block_size - 1) / 2
+    distances = np.abs(np.interp(centers, positions, components.trend) - regime.line.fitted)
+    if regime.start == 0 or (distances <= _MAX_TREND_DEVIATIONS * regime.line.noise)[regime.start :].all():
+        return None
+    return np.asarray(np.interp(positions, centers, regime.line.fitted))
 
 
 def _check_periods(series: Series, periods: Sequence[int]) -> None:

@@ -6,6 +6,7 @@ repeated jumps, has several breaks, and is one regime from the first of them.
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from typing import Final
 
@@ -14,6 +15,8 @@ import numpy as np
 from raftchaos.analytics.series import Floats
 from raftchaos.analytics.trends.segmentation import Break, BreakKind, Estimate, SegmentedLine, SegmentedRegression
 
+MAX_POINTS: Final = 1_440
+"""A series with more readings is downsampled to at most this many points, by averaging adjacent readings."""
 _MIN_T_STATISTIC: Final = 3.0  # A change of this many standard errors is clear, although its start was chosen to fit.
 _MAX_PAUSE_RATIO: Final = 1.5  # Repeated jumps have ended once the next one is overdue by this factor.
 _MAX_JUMP_RATIO: Final = 5.0  # Jumps that differ more in size do not repeat each other.
@@ -76,6 +79,24 @@ def find_regime(steps: Floats, values: Floats) -> Regime:
             return Regime(starts[last], slope, line)
         slope = line.slope(steps[starts[first]], steps[starts[last]])
     return Regime(starts[first], slope, line)
+
+
+def downsample(times: Floats, values: Floats, step: float) -> tuple[Floats, Floats, float]:
+    """Drop the gaps from a series and downsample it if it is long. Return the new times, values and step.
+
+    If there are more than `MAX_POINTS` readings, they are averaged in blocks of equal length. A block is dropped unless
+    it has more than half as many readings as is usual.
+    """
+    has_reading = np.isfinite(values)
+    block_size = math.ceil(len(values) / MAX_POINTS) if has_reading.sum() > MAX_POINTS else 1
+    if block_size == 1:
+        return times[has_reading], values[has_reading], step
+    block = np.arange(len(values)) // block_size
+    counts = np.bincount(block[has_reading], minlength=int(block[-1]) + 1)
+    sums = np.bincount(block[has_reading], weights=values[has_reading], minlength=len(counts))
+    is_usable = counts > np.median(counts[counts > 0]) / 2
+    starts = times[0] + step * block_size * np.flatnonzero(is_usable)
+    return starts, sums[is_usable] / counts[is_usable], step * block_size
 
 
 def _direction(slope: Estimate) -> int:

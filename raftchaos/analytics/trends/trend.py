@@ -20,14 +20,12 @@ from raftchaos.analytics.forecasts.seasonality import seasonal_means
 from raftchaos.analytics.series import MAD_TO_SIGMA, Floats, Mask, Series
 from raftchaos.analytics.trends import wording
 from raftchaos.analytics.trends.autocorrelation import Autocorrelation
-from raftchaos.analytics.trends.regime import Regime, find_regime
+from raftchaos.analytics.trends.regime import Regime, downsample, find_regime
 from raftchaos.analytics.trends.seasons import without_season
 from raftchaos.analytics.trends.segmentation import SegmentedLine
 from raftchaos.analytics.trends.significance import SlopeTest, drift_test, least_squares, mann_kendall, regime_test
 from raftchaos.model.api.analytics import ChangePoint, Trend, TrendDirection
 
-MAX_POINTS = 1_440
-"""A series with more readings is downsampled to at most this many points, by averaging adjacent readings."""
 MIN_EFFECTIVE_SIZE = 8.0
 """The minimum effective sample size. Below it, the tests exceed their nominal false positive rate."""
 _MIN_REGIME_EFFECTIVE_SIZE = 12.0
@@ -331,24 +329,6 @@ def _resample_sparse(series: Series) -> Series:
     sums = np.bincount(reading_indices // spacing, weights=series.values[reading_indices])
     means = np.divide(sums, counts, out=np.full(len(sums), np.nan), where=counts > 0)
     return Series.regular(float(series.times[0]), series.step * spacing, means)
-
-
-def downsample(times: Floats, values: Floats, step: float) -> tuple[Floats, Floats, float]:
-    """Drop the gaps from a series and downsample it if it is long. Return the new times, values and step.
-
-    If there are more than `MAX_POINTS` readings, they are averaged in blocks of equal length. A block is dropped unless
-    it has more than half as many readings as is usual.
-    """
-    has_reading = np.isfinite(values)
-    block_size = math.ceil(len(values) / MAX_POINTS) if has_reading.sum() > MAX_POINTS else 1
-    if block_size == 1:
-        return times[has_reading], values[has_reading], step
-    block = np.arange(len(values)) // block_size
-    counts = np.bincount(block[has_reading], minlength=int(block[-1]) + 1)
-    sums = np.bincount(block[has_reading], weights=values[has_reading], minlength=len(counts))
-    is_usable = counts > np.median(counts[counts > 0]) / 2
-    starts = times[0] + step * block_size * np.flatnonzero(is_usable)
-    return starts, sums[is_usable] / counts[is_usable], step * block_size
 
 
 def _classify(fit: _Fit, level: float, steps: float, steps_per_hour: float) -> tuple[TrendDirection, float]:

@@ -5,12 +5,14 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
+from raftchaos.analytics.forecasts.decomposition import decompose
+from raftchaos.analytics.forecasts.model import fit_model
 from raftchaos.analytics.forecasts.preparation import prepare
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.analytics.trends.autocorrelation import estimate_autocorrelation, whiten
-from raftchaos.analytics.trends.regime import find_regime
+from raftchaos.analytics.trends.regime import MAX_POINTS, downsample, find_regime
 from raftchaos.analytics.trends.significance import least_squares, mann_kendall, regime_test
-from raftchaos.analytics.trends.trend import MAX_POINTS, downsample, find_trend
+from raftchaos.analytics.trends.trend import find_trend
 from tests.support.analytics.autoregressive_series import ar1
 
 
@@ -395,3 +397,31 @@ def test_a_large_jump_and_a_tiny_one_are_no_trend(levels: tuple[float, ...]) -> 
     series = minutes(np.repeat(levels, 80) + ar1(240, 0.0, 1))
     trend = find_trend(series)
     assert (trend.direction, trend.since) == ("stable", series.times[160])
+
+
+@pytest.mark.parametrize("amplitude", [0, 22])
+@pytest.mark.parametrize(
+    ("latest", "slope"),
+    [
+        (150 + 8.5 * np.arange(20), 8.5),
+        (150 + 45 * np.ceil(np.arange(1, 21) / 5), 9.0),
+        (np.full(20, 300), 0.0),
+        (np.minimum(150 + 8.5 * np.arange(60), 320), 0.0),
+    ],
+    ids=["rise", "repeated jumps", "step", "plateau"],
+)
+def test_trend_decomposition_and_forecast_agree_after_a_long_calm(latest: Floats, slope: float, amplitude: int) -> None:
+    series = with_noise(np.r_[np.full(240, 150.0), latest], 1, amplitude)
+    assert find_trend(series).rate_per_hour / 60 == pytest.approx(slope, abs=2)
+    trend = decompose(series).components.trend
+    assert trend[-1] == pytest.approx(latest[-1], rel=0.08)
+    assert (trend[-1] - trend[-13]) / 12 == pytest.approx(slope, abs=2.5)
+    forecast = fit_model(series, 13).predict(13).median
+    assert (forecast[-1] - forecast[0]) / 12 == pytest.approx(slope, abs=3.5)
+
+
+def test_the_decomposition_follows_a_rise_that_is_much_shorter_than_its_season() -> None:
+    steps = np.arange(1_000)
+    levels = 150 + 8.5 * np.maximum(0, steps - 975)
+    series = minutes(levels + 20 * np.sin(2 * np.pi * steps / 200) + 5 * ar1(1_000, 0.0, 1))
+    assert decompose(series, [200]).components.trend[-1] == pytest.approx(levels[-1], rel=0.1)
