@@ -45,7 +45,8 @@ def extrapolate(model: MetricModel, recent: Series, times: Floats) -> Extrapolat
     regime = find_regime(steps, recent.readings - seasonal)
     level = regime.line.level(steps[-1])
 
-    moving_steps = np.minimum((times - reading_times[-1]) / recent.step, _remaining_steps(regime, model.baseline))
+    # A long first step may have begun before the latest reading, but an earlier level is no prediction.
+    moving_steps = np.clip((times - reading_times[-1]) / recent.step, 0, _remaining_steps(regime, model.baseline))
     values = level.value + regime.slope.value * moving_steps + seasonal_at(model.decomposition, times)
     # The errors of the level and of the slope come from the same readings, so they add up.
     deviations = np.hypot(level.error + regime.slope.error * moving_steps, regime.line.noise[-1])

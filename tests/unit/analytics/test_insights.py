@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import math
+import pickle
+import subprocess
+import sys
 from collections.abc import Callable
 
 import pytest
 
 from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
+from raftchaos.analytics.insights.models import fit_all
 from raftchaos.analytics.insights.tracker import with_outcome
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.config import peer_settings
@@ -306,3 +310,36 @@ def test_a_brief_outage_does_not_end_the_warning_about_a_rise() -> None:
         insight = refreshed(engine)["latency_p95"]
         assert insight.status.is_warning
         assert insight.predicted > insight.limit.value
+
+
+def test_a_falling_metric_is_not_predicted_to_cross_the_limit_that_it_has_just_left() -> None:
+    recording = ChaosAnalytics()
+    for minute in range(3000):
+        recording.record_reading(START + 60 * minute, cpu_percent=20)
+    engine = AdvancedAnalyticsEngine(recording)
+    engine.generate_insights()
+    for minute in range(16):
+        recording.record_reading(START + 60 * (3000 + minute), cpu_percent=min(99, 99 - 6 * (minute - 10)))
+    insight = refreshed(engine)["cpu_percent"]
+    assert insight.step_seconds == 300
+    assert insight.current < insight.limit.value
+    assert not insight.status.is_warning
+
+
+def test_a_refresh_loads_no_library_for_statistics() -> None:
+    engine = engine_after(20, lambda minute: Traffic(latency_p95=100 + 8 * minute))
+    models = fit_all(engine.insight_tracker.subjects(engine.history()))
+    program = """
+import pickle, sys
+from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
+from tests.support.analytics.traffic import record_traffic
+engine = AdvancedAnalyticsEngine(record_traffic(ChaosAnalytics(), 0, 20))
+loaded = set(sys.modules)  # The anomaly detectors need scipy.special.
+engine.insight_tracker.update(pickle.load(sys.stdin.buffer), engine.history())
+added = [name for name in sys.modules.keys() - loaded if name.startswith("scipy")]
+print(len(engine.insight_tracker.current), *added, *{"statsmodels"} & sys.modules.keys())
+"""
+    result = subprocess.run(
+        [sys.executable, "-c", program], input=pickle.dumps(models), capture_output=True, check=True
+    )
+    assert result.stdout.split() == [b"3"]
