@@ -12,7 +12,7 @@ import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from statistics import NormalDist
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -23,10 +23,19 @@ from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline, 
 from raftchaos.analytics.series import Series
 from raftchaos.model.api.analytics import Crossing, Forecast, ForecastPoint, Insight, InsightStatus, Limit
 
-_WARNING_PROBABILITY: Final = 0.8
+
+class _WarningLevel(NamedTuple):
+    """What a warning ahead of a crossing needs."""
+
+    probability: float
+    used_headroom: float
+    """How far a rise must have come from the usual range toward the limit."""
+
+
+_TO_RAISE: Final = _WarningLevel(probability=0.8, used_headroom=0.3)
+_TO_KEEP: Final = _WarningLevel(probability=0.5, used_headroom=0.15)
+"""A warning lasts with less evidence than it began with (hysteresis), so that noise does not turn it on and off."""
 _WATCH_PROBABILITY: Final = 0.025  # Below this, the 95 % interval of the level stays within the limit.
-_MIN_USED_HEADROOM: Final = 0.3
-"""A rise causes a warning only once it has come this far from the usual range toward the limit."""
 _DECISIVE_READINGS: Final = CURRENT_READINGS // 2 + 1  # This many readings at another level move the current value.
 _MAX_WIDTH_RATIO: Final = 4.0
 """A forecast says nothing useful if its interval is this many times as wide as that of the current regime."""
@@ -43,6 +52,7 @@ class _Present:
     at: float
     recent: Series
     extrapolation: Extrapolation
+    warning_level: _WarningLevel
 
     @property
     def value(self) -> float:
@@ -50,13 +60,14 @@ class _Present:
         return self.extrapolation.level.value if self.extrapolation.is_moving else current_value(self.recent)
 
 
-def assess(model: MetricModel, recent: Series, now: float) -> Insight:
+def assess(model: MetricModel, recent: Series, now: float, *, has_warning: bool) -> Insight:
     """Compare a metric with the limit that is most at risk.
 
     Args:
         model: The latest model of the metric.
         recent: Its fault-free readings of about the last hour, of which there must be at least ten.
         now: The time from which to look ahead, in seconds since the epoch.
+        has_warning: Whether the previous insight of the metric was a warning.
     """
     step = model.forecast.step_seconds
     times = step * (now // step + np.arange(math.ceil(model.horizon_seconds / step), dtype=np.float64))
@@ -65,7 +76,8 @@ def assess(model: MetricModel, recent: Series, now: float) -> Insight:
     outlooks = [extrapolation.points]
     if not has_left_interval(model.forecast, recent) and _agree(forecast, extrapolation.points):
         outlooks = [forecast, extrapolation.points] if extrapolation.is_moving else [forecast]
-    present = _Present(at=now, recent=recent, extrapolation=extrapolation)
+    warning_level = _TO_KEEP if has_warning else _TO_RAISE
+    present = _Present(at=now, recent=recent, extrapolation=extrapolation, warning_level=warning_level)
     candidates = [_compare(model, present, points, limit) for points in outlooks for limit in model.baseline.limits]
     return wording.with_wording(min(candidates, key=urgency_rank))
 
@@ -125,11 +137,11 @@ def _compare(model: MetricModel, present: _Present, points: Sequence[ForecastPoi
     current = present.value
     probability = _probability_beyond(points, limit)
     if not _may_warn_ahead(model.baseline, present, points, limit):
-        probability = min(probability, _WARNING_PROBABILITY)
+        probability = min(probability, present.warning_level.probability)
     if _is_breached(present, limit):
         status = InsightStatus.BREACHED
         probability = 1.0
-    elif probability > _WARNING_PROBABILITY:
+    elif probability > present.warning_level.probability:
         status = InsightStatus.APPROACHING
     elif probability > _WATCH_PROBABILITY or limit.excess(current) > 0:
         status = InsightStatus.UNCERTAIN
@@ -167,7 +179,7 @@ def _may_warn_ahead(baseline: Baseline, present: _Present, points: Sequence[Fore
     # After a recovery, the forecast may lag behind the latest readings.
     level = min(points[0].value, float(present.recent.readings[-_DECISIVE_READINGS:].max()))
     is_exceeded_at_usual_peaks = limit.excess(baseline.high) >= 0
-    return is_exceeded_at_usual_peaks or baseline.used_headroom(level, limit) >= _MIN_USED_HEADROOM
+    return is_exceeded_at_usual_peaks or baseline.used_headroom(level, limit) >= present.warning_level.used_headroom
 
 
 def _probability_beyond(points: Sequence[ForecastPoint], limit: Limit) -> float:

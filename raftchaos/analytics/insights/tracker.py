@@ -105,6 +105,7 @@ class InsightTracker:
     def refresh(self, history: History) -> None:
         """Assess each metric with its latest readings. This fits no model, and takes milliseconds for each."""
         now = history.recording.complete_until(MIN_FORECAST_STEP)
+        warned_metrics = {insight.metric for insight in self.current if insight.status.is_warning}
         insights = {}
         self.outdated_metrics = set()
         for metric, model in self._models.items():
@@ -112,7 +113,7 @@ class InsightTracker:
             if recent is None and metric in EXHAUSTIBLE_RESOURCES:
                 recent = _recent_readings(History(history.recording), model)
             if recent is not None:
-                insights[metric] = assess(model, recent, now)
+                insights[metric] = assess(model, recent, now, has_warning=metric in warned_metrics)
                 if has_left_interval(model.forecast, recent):
                     self.outdated_metrics.add(metric)
                 self.missing.pop(metric, None)

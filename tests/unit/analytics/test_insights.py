@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 import pickle
 import subprocess
@@ -343,3 +344,20 @@ print(len(engine.insight_tracker.current), *added, *{"statsmodels"} & sys.module
         [sys.executable, "-c", program], input=pickle.dumps(models), capture_output=True, check=True
     )
     assert result.stdout.split() == [b"3"]
+
+
+def test_the_warning_about_a_noisy_rise_does_not_come_and_go() -> None:
+    def record(since_minute: int, until_minute: int) -> None:
+        record_traffic(engine.analytics, since_minute, until_minute, rising, latency_sigma=0.4, seed=4)
+
+    def rising(minute: float) -> Traffic:
+        return Traffic(requests=120, latency_p95=100 + 2 * max(0, minute - 40))
+
+    engine = AdvancedAnalyticsEngine(ChaosAnalytics())
+    record(0, 48)
+    engine.generate_insights()
+    has_warning = []
+    for minute in range(48, 75):
+        record(minute, minute + 1)
+        has_warning.append(refreshed(engine)["latency_p95"].status.is_warning)
+    assert [is_on for is_on, _ in itertools.groupby(has_warning)] == [False, True]
