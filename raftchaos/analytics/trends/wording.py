@@ -9,6 +9,7 @@ from typing import Final
 
 from raftchaos.analytics.forecasts.wording import duration, reading_count
 from raftchaos.model.api.analytics import Trend
+from raftchaos.model.recorded_metrics import PER_MINUTE, format_number, format_quantity, metric_label, unit_of
 
 _HOUR: Final = 3_600.0
 _RATE_UNITS: Final = (
@@ -41,12 +42,12 @@ class Context:
 
 def summary(trend: Trend, context: Context) -> str:
     """Say where a metric is going and since when, and mention its outliers."""
-    metric = trend.metric
+    metric = metric_label(trend.metric)
     elapsed = duration(context.seconds)
     if context.change is None:
         sentence = _direction(metric, trend, context)
     else:
-        levels = "from {:.4g} to {:.4g}".format(*context.change)
+        levels = _from_to(trend.metric, *context.change)
         if trend.direction in ("increasing", "decreasing"):
             sentence = f"{_direction(metric, trend, context)}; it has gone {levels} in the last {elapsed}"
         else:
@@ -57,8 +58,8 @@ def summary(trend: Trend, context: Context) -> str:
 def constant(metric: str, value: float, *, is_seasonal: bool) -> str:
     """Describe a metric whose seasonally adjusted readings are all equal."""
     if is_seasonal:
-        return f"{metric} only follows its seasonal pattern, around {value:.4g}"
-    return f"{metric} never changed: it is {value:g}"
+        return f"{metric_label(metric)} only follows its seasonal pattern, around {_quantity(metric, value)}"
+    return f"{metric_label(metric)} never changed: it is {_quantity(metric, value)}"
 
 
 def too_few_readings(count: int, needed: int) -> str:
@@ -76,7 +77,8 @@ def _direction(subject: str, trend: Trend, context: Context) -> str:
         unit, hours = next(
             (unit, hours) for min_hours, unit, hours in _RATE_UNITS if context.seconds >= min_hours * _HOUR
         )
-        return f"{subject} is {trend.direction} by {abs(trend.rate_per_hour) * hours:.3g} {unit} ({confidence})"
+        change = _quantity(trend.metric, abs(trend.rate_per_hour) * hours, digits=3)
+        return f"{subject} is {trend.direction} by {change} {unit} ({confidence})"
     if context.is_mostly_zero:
         return f"{subject} is {trend.direction}: no trend, and most of its readings are 0"
     comparison = "less" if trend.direction == "stable" else "more"
@@ -97,6 +99,18 @@ def _outlier_note(trend: Trend, outliers: Sequence[float]) -> str:
     ]
     if outages:
         begin, end = max(outages, key=lambda outage: abs(outage[0].after - outage[0].before))
-        return f"; it went from {begin.before:.4g} to {begin.after:.4g} for {duration(end.at - begin.at)}"
+        return f"; it went {_from_to(trend.metric, begin.before, begin.after)} for {duration(end.at - begin.at)}"
     subject = "1 reading is" if len(outliers) == 1 else f"{len(outliers)} readings are"
-    return f"; {subject} far from the rest, such as {outliers[0]:.7g}"
+    return f"; {subject} far from the rest, such as {_quantity(trend.metric, outliers[0])}"
+
+
+def _from_to(metric: str, before: float, after: float) -> str:
+    return f"from {_quantity(metric, before)} to {_quantity(metric, after)}"
+
+
+def _quantity(metric: str, value: float, digits: int = 4) -> str:
+    """Format a value with its unit. A count, or a series from elsewhere, may have any scale, and gets `digits`."""
+    unit = unit_of(metric)
+    if unit != PER_MINUTE:
+        return format_quantity(value, unit)
+    return format_number(value) if abs(value) >= 10 ** (digits - 1) else f"{value:.{digits}g}"

@@ -54,7 +54,7 @@ def test_the_example_of_the_documentation_runs(capsys: pytest.CaptureFixture[str
     exec(compile(code, "analytics.md", "exec"), {})
     output = capsys.readouterr().out
     assert "high_error_rate error_ratio 1.00" in output
-    assert "total_events never changed" in output
+    assert "event rate never changed" in output
     assert 0 <= float(output.split()[-1]) <= 100
 
 

@@ -44,6 +44,13 @@ def test_the_unit_of_a_rate_fits_the_time_span(step: float, phrase: str) -> None
     assert phrase in find_trend(series, "sales").summary
 
 
+def test_a_recorded_metric_is_described_with_its_name_and_unit() -> None:
+    errors = minutes(0.002 + 0.0026 * np.maximum(np.arange(60) - 39, 0))
+    assert find_trend(errors, "error_ratio").summary == (
+        "error rate is increasing by 0.26 % a minute (99.99 % sure); it has gone from 0.2 % to 5.4 % in the last 21 min"
+    )
+
+
 def test_the_confidence_follows_the_claim_that_it_refers_to() -> None:
     sentence = find_trend(minutes(100 + ar1(200, 0.3, 3)), "latency").summary
     assert "it varies by less than 30 % of its median (99.99 % sure)" in sentence
@@ -198,7 +205,7 @@ def test_a_few_errors_are_neither_changes_nor_compared_with_a_median_of_0() -> N
     values[[30, 200, 444]] = 1
     trend = find_trend(minutes(values), "errors")
     assert not trend.change_points
-    assert trend.summary == "errors is volatile: no trend, and most of its readings are 0"
+    assert trend.summary == "number of errors is volatile: no trend, and most of its readings are 0"
 
 
 def test_increasingly_frequent_errors_have_a_rate() -> None:
