@@ -16,7 +16,7 @@ from raftchaos.cli.contexts import Login, credentials_for, read_contexts
 from raftchaos.cli.options import is_peer_named
 from raftchaos.cli.views.output import print_note
 from raftchaos.client import Client, Credentials
-from raftchaos.errors import HostEnvironmentError, RaftchaosError, Unauthenticated, Unreachable
+from raftchaos.errors import HostEnvironmentError, OutcomeUnknown, RaftchaosError, Unauthenticated, Unreachable
 from raftchaos.identity import unix_socket
 from raftchaos.identity.address_book import AddressBook, read_address_book
 from raftchaos.network.blocking_http import BlockingConnection, HttpEndpoint
@@ -40,20 +40,28 @@ class AbsentPeer(NamedTuple):
 
 
 def call_peer_or_members(
-    peers: str, call_own_peer: Callable[[], T], request: Callable[[Client], Coroutine[Any, Any, T]]
+    peers: str,
+    call_own_peer: Callable[[], T],
+    request: Callable[[Client], Coroutine[Any, Any, T]],
+    *,
+    even_if_named: bool = False,
 ) -> tuple[T, AbsentPeer | None]:
     """Return the result of `call_own_peer`, or else that of `request` at the other members, with the absent peer.
 
-    The other members are an option only if `peers`, the value of `--peer`, names no peer.
+    Args:
+        peers: The value of `--peer`.
+        even_if_named: Whether the other members also stand in for a peer of this machine that `peers` names. Otherwise
+            they are an option only if it names no peer.
     """
-    if is_peer_named(peers):
+    is_named = is_peer_named(peers)
+    if is_named and not even_if_named:
         return call_own_peer(), None
-    absent_peer = _absent_machine_peer()
+    absent_peer = None if is_named else _absent_machine_peer()
     if absent_peer is None:
         try:
             return call_own_peer(), None
-        except Unreachable:
-            absent_peer = _stopped_peer_of_called_cluster(peers)
+        except (Unreachable, OutcomeUnknown):  # A frozen peer accepts a request, but never answers it.
+            absent_peer = _absent_peer_of_called_cluster(peers)
             if absent_peer is None:
                 raise
     return _call_members(absent_peer, request), absent_peer
@@ -73,8 +81,8 @@ def _absent_machine_peer() -> AbsentPeer | None:
     return None
 
 
-def _stopped_peer_of_called_cluster(peers: str) -> AbsentPeer | None:
-    """Return a stopped peer whose members may stand in for the addresses that did not respond.
+def _absent_peer_of_called_cluster(peers: str) -> AbsentPeer | None:
+    """Return a peer of this machine whose members may stand in for the addresses that did not respond.
 
     If the call went to a running peer or to a login, the user means that cluster. An old data directory of another one
     must not lead to a report that the faults are reverted.
@@ -83,12 +91,17 @@ def _stopped_peer_of_called_cluster(peers: str) -> AbsentPeer | None:
     running_addresses = addresses & {peer.address for peer in unix_socket.local_peers() if not peer.is_temporary}
     login = next((login for login in read_contexts().values() if addresses.intersection(login.peers)), None)
 
-    def is_meant(book: AddressBook) -> bool:
+    def is_meant(peer: AbsentPeer) -> bool:
+        book = peer.book
+        if is_peer_named(peers):
+            return book.address in addresses and (login is None or _is_same_cluster(login, book))
+        if peer.is_running:
+            return False
         if running_addresses:
             return not running_addresses.isdisjoint(book.members.values())
         return login is None or _is_same_cluster(login, book)
 
-    return next((peer for peer in _peers_with_members() if not peer.is_running and is_meant(peer.book)), None)
+    return next(filter(is_meant, _peers_with_members()), None)
 
 
 def _is_same_cluster(login: Login, book: AddressBook) -> bool:

@@ -95,7 +95,10 @@ def _halt_cluster(
         return scan_halts.pop(address).result() if address in scan_halts else _halt_local_peer(address, reason)
 
     try:
-        response, absent_peer = call_peer_or_members(peers, halt_own_peer, lambda client: client.halt(reason))
+        # A halt is meant for the cluster, and hints and RAFTCHAOS_PEER name the very peer that has just died.
+        response, absent_peer = call_peer_or_members(
+            peers, halt_own_peer, lambda client: client.halt(reason), even_if_named=True
+        )
     except Unreachable as error:
         hint_text = f"{error.hint}; to revert the faults of a machine without its peer"
         error.hint = RunCommand(hint_text, "raftchaos fault revert --all")

@@ -146,6 +146,20 @@ def test_halt_and_status_reach_the_other_members_if_the_peer_is_frozen_or_stoppe
     assert machine.cli("status", "--peer", f"127.0.0.1:{machine.peer.api}").returncode == 3
 
 
+def test_a_halt_that_names_the_absent_peer_reaches_the_other_members(cluster: Cluster, machine: Machine) -> None:
+    """An interrupted `run --wait` suggests this command if its peer is frozen or has died."""
+    address = f"127.0.0.1:{machine.peer.api}"
+    machine.peer.signal(signal.SIGSTOP)
+    assert machine.cli("halt", "--peer", "127.0.0.1:1").returncode == 3
+    assert not cluster["node-2"].status()["halted"]
+    halt = machine.cli("halt", "--peer", address)
+    assert halt.returncode == 6, halt.stdout + halt.stderr
+    wait_until(lambda: cluster["node-2"].status()["halted"], 60, "node-2 is halted")
+    machine.peer.kill()
+    halt = machine.cli("halt", "--peer", address)
+    assert halt.returncode == 0, halt.stdout + halt.stderr
+
+
 def test_halt_names_the_faults_that_a_killed_peer_has_left(cluster: Cluster, machine: Machine, tmp_path: Path) -> None:
     task = cluster.submit(machine.stuck_experiment, cluster["node-2"])
     wait_until((tmp_path / "active").exists, 60, "the fault is on")
