@@ -216,8 +216,8 @@ async def _finish_submission(submission: Awaitable[list[TaskView]]) -> list[Task
 async def cancel_tasks(client: Client, tasks: Sequence[str], cause: str, *, success_suffix: str = "") -> None:
     """Cancel tasks, have the nodes confirm that their faults are reverted, and wait until the tasks have ended.
 
-    If all nodes confirm, print "all faults are reverted", followed by `success_suffix`. If the wait is interrupted,
-    print which tasks are still running.
+    If all nodes confirm, say so, followed by `success_suffix`. If the wait is interrupted, print which tasks are still
+    running.
 
     Args:
         cause: Why the tasks are cancelled, as the first clause of the error.
@@ -231,9 +231,11 @@ async def cancel_tasks(client: Client, tasks: Sequence[str], cause: str, *, succ
     if not tasks:
         return
     pending = list(tasks)
+    # The faults of other tasks stay active, so no message may speak of all faults.
+    faults = "its faults" if len(tasks) == 1 else "their faults"
     try:
         print_note(
-            f"cancelling {', '.join(tasks)} and reverting all faults (press Ctrl-C again to exit within "
+            f"cancelling {', '.join(tasks)} and reverting {faults} (Ctrl-C ends the wait within "
             f"{_CLEANUP_GRACE_SECONDS:g} s)"
         )
         try:
@@ -247,7 +249,7 @@ async def cancel_tasks(client: Client, tasks: Sequence[str], cause: str, *, succ
                 details={"tasks": list(tasks)},
             ) from error
         if confirmation.reverted:
-            print_note(f"all faults are reverted{success_suffix}")
+            print_note(f"{faults} are reverted{success_suffix}")
         # A report needs the end of its task. If that does not come, the note below says so.
         with contextlib.suppress(RaftchaosError, TimeoutError):
             async with asyncio.timeout(_END_TIMEOUT_SECONDS if confirmation.reverted else _UNCONFIRMED_END_SECONDS):

@@ -80,7 +80,7 @@ def command(
     implies --wait, and are summarized in one table; the exit code is that of the worst verdict.
 
     With --wait, the experiments end when this command does. Ctrl-C, SIGTERM and --timeout cancel them, and the command
-    returns only after all their faults have been reverted.
+    waits for the nodes to confirm their reverts. If one does not, the exit code is 6.
 
     \b
     Examples:

@@ -46,7 +46,7 @@ def test_faults_are_off_when_the_command_returns(cluster: Cluster, shop: Shop, t
             process.wait()
         assert not active_faults(cluster[peer]), stderr
         assert process.returncode == code, stderr
-        assert "all faults are reverted" in stderr
+        assert "its faults are reverted" in stderr
         assert "cancelled" in (tmp_path / "report.xml").read_text(), "CI shows what there is"
         (tmp_path / "report.xml").unlink()
 
@@ -84,7 +84,7 @@ def test_without_wait_ctrl_c_cancels_a_task_whose_id_was_not_printed_yet(
             cluster[peer].signal(signal.SIGCONT)
         _, stderr = process.communicate(timeout=60)
     assert process.returncode == 130, stderr
-    assert f"all faults are reverted; to run it again: `raftchaos run {file} --peer " in stderr
+    assert f"its faults are reverted; to run it again: `raftchaos run {file} --peer " in stderr
     assert [task["status"] for task in cluster[peer].get("/api/v1/tasks")["tasks"]] == ["cancelled"]
 
 
@@ -107,7 +107,7 @@ def test_a_second_sigterm_does_not_keep_it_from_reverting(cluster: Cluster, shop
         cluster[peer].signal(signal.SIGCONT)
         process.kill()
         process.communicate()
-    assert "all faults are reverted" in stderr
+    assert "its faults are reverted" in stderr
     assert not active_faults(cluster[peer]), stderr
 
 

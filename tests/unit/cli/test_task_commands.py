@@ -243,7 +243,7 @@ async def test_run_wait_leaves_nothing_behind_if_only_a_part_is_accepted(
     TaskDriver(served.log, next(iter(peer.state.tasks))).finish()
     result = await asyncio.wait_for(run_command, 20)
     assert result.code == 5
-    assert "all faults are reverted" in result.err
+    assert "its faults are reverted" in result.err
     assert "node-9" in result.err
 
 
