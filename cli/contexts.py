@@ -141,6 +141,9 @@ def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[l
         peers = list(dict.fromkeys([*peers, *login.peers]))
     if login is None:
         credentials = Credentials(insecure=True) if peer_option.startswith(HTTP_PREFIX) else None
+        if peer_option == AUTO_PEER and find_socket(peers[0]) is None and (killed_peer := killed_machine_peer()):
+            # The error must be about that peer. Otherwise it advises starting a new one, which founds another cluster.
+            return [killed_peer], credentials
         return peers, credentials
     certificate = Path(login.certificate) if login.certificate else None
     if certificate is not None:

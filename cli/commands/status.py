@@ -119,7 +119,8 @@ def status_notes(status: ClusterStatus) -> list[Any]:
     """Return a line for each halt, each problem, each warning, and each fault that is active at this peer."""
     parts: list[Any] = []
     parts += [
-        f"[red]halt[/] {escape(halt.id)} by {escape(halt.origin)}: {escape(halt.reason)}" for halt in status.halts
+        f"[red]halt[/] {escape(halt.id)} (received by {escape(halt.origin)}): {escape(halt.reason)}"
+        for halt in status.halts
     ]
     if status.halts:
         parts.append("`raftchaos resume` lifts the halt")

@@ -310,7 +310,7 @@ def command_with_peer(root: click.Command, command_line: str, peers: str) -> str
     if arguments[:1] != ["raftchaos"] or options & {"--peer", "--all"}:
         return command_line
     _, command = find_command(root, arguments[1:])
-    if not any(parameter.name == "peers" for parameter in command.params):
+    if not any("--peer" in parameter.opts for parameter in command.params):
         return command_line
     return f"{invocation} --peer {peers}{redirect_operator}{redirect_target}"
 

@@ -124,6 +124,15 @@ def test_a_killed_peer_with_its_own_address_falls_back_only_to_its_cluster(own_p
     assert credentials_for(AUTO_PEER)[0] == [REMOTE_ADDRESS, address]
 
 
+def test_a_killed_peer_with_its_own_address_is_named_in_the_error(own_peer: socket.socket) -> None:
+    own_peer.close()
+    unix_socket.remove_stale_socket(LOCAL_ADDRESS)
+    with peer_at("10.9.0.1:7480"):
+        pass
+    with pytest.raises(Unreachable, match=r"10\.9\.0\.1:7480: your peer was killed"):
+        call_peer(AUTO_PEER, lambda client: client.status())
+
+
 def test_faults_for_a_killed_peer_do_not_go_to_another_local_one(own_peer: socket.socket) -> None:
     other_address = "127.0.0.1:7490"
     own_peer.close()

@@ -26,6 +26,10 @@ def test_the_peer_option_is_added_only_to_commands_that_need_it() -> None:
     assert text_with_peer(cli, "`raftchaos halt`", "b:1") == "`raftchaos halt --peer b:1`"
 
 
+def test_a_command_that_takes_its_peers_as_an_argument_gets_no_peer_option() -> None:
+    assert text_with_peer(cli, "`raftchaos login b:1`", "b:1") == "`raftchaos login b:1`"
+
+
 @pytest.mark.parametrize(("terminal", "redraws"), [("xterm", True), ("dumb", False), ("unknown", False)])
 def test_only_a_capable_terminal_is_redrawn(terminal: str, redraws: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TERM", terminal)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 
 import pytest
 
@@ -26,6 +27,11 @@ async def test_halt_exits_with_0_only_if_all_nodes_confirm(served: ServedPeers, 
     result = await ask("halt", "-o", "json")
     reverts = json.loads(result.out)["reverts"]
     assert (result.code, reverts["reverted"], reverts["confirmedNodes"]) == (6, False, ["node-1", "node-3"])
+
+
+async def test_the_status_does_not_blame_a_halt_on_the_peer_that_received_it(ask: AsyncCliRunner) -> None:
+    await ask("halt", "--reason", "customers complain")
+    assert re.search(r"\(received by node-\d\): customers complain", (await ask("status")).out)
 
 
 async def test_halt_asks_a_peer_on_each_side_of_a_partition(served: ServedPeers, ask: AsyncCliRunner) -> None:
