@@ -37,7 +37,7 @@ const insightColumns = (labels) => [
   ["Latest", ({ current, unit }) => formatQuantity(current, unit)],
   ["Forecast", ({ predicted, unit }) => formatQuantity(predicted, unit)],
   ["95 % interval", ({ low, high, unit }) => `${formatQuantity(low, unit)} to ${formatQuantity(high, unit)}`],
-  ["Due", ({ dueAt }) => <RelativeTime ms={dueAt * 1000} />],
+  ["Forecast time", ({ dueAt }) => <RelativeTime ms={dueAt * 1000} />],
   ["Limit", ({ limit, unit }) => `${limit.side === "upper" ? "≤" : "≥"} ${formatQuantity(limit.value, unit)}`],
 ];
 
