@@ -14,13 +14,14 @@ import numpy as np
 
 from raftchaos.analytics.analyses import seasonal_at, widened_to_resolution
 from raftchaos.analytics.insights.models import MetricModel
-from raftchaos.analytics.insights.thresholds import Baseline
+from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.analytics.trends.regime import Regime, find_regime
 from raftchaos.analytics.trends.segmentation import Estimate
 from raftchaos.model.api.analytics import ForecastPoint
 from raftchaos.model.recorded_metrics import value_bounds
 
+_MIN_MOVING_SECONDS: Final = 180  # A briefer slope is more likely the flank of a spike, or a burst of errors.
 _MAX_CONTINUATION_RATIO: Final = 3.0  # A change is continued for at most this many times as long as it has lasted.
 _Z_80: Final = NormalDist().inv_cdf(0.9)
 _Z_95: Final = NormalDist().inv_cdf(0.975)
@@ -33,7 +34,7 @@ class Extrapolation:
     level: Estimate
     """The value at the latest reading, with the seasons but without the noise."""
     is_moving: bool
-    """Whether the regime is a clear rise or fall."""
+    """Whether the regime is a clear rise or fall that has lasted long enough to be continued."""
     points: tuple[ForecastPoint, ...]
 
 
@@ -44,9 +45,13 @@ def extrapolate(model: MetricModel, recent: Series, times: Floats) -> Extrapolat
     steps = np.round((reading_times - reading_times[0]) / recent.step)
     regime = find_regime(steps, recent.readings - seasonal)
     level = regime.line.level(steps[-1])
+    is_moving = regime.is_moving and (steps[-1] - steps[regime.start]) * recent.step >= _MIN_MOVING_SECONDS
+    if regime.is_moving and not is_moving:
+        level = Estimate(float(np.median((recent.readings - seasonal)[-CURRENT_READINGS:])), level.error)
+    remaining_steps = _remaining_steps(regime, model.baseline) if is_moving else 0.0
 
     # A long first step may have begun before the latest reading, but an earlier level is no prediction.
-    moving_steps = np.clip((times - reading_times[-1]) / recent.step, 0, _remaining_steps(regime, model.baseline))
+    moving_steps = np.clip((times - reading_times[-1]) / recent.step, 0, remaining_steps)
     values = level.value + regime.slope.value * moving_steps + seasonal_at(model.decomposition, times)
     # The errors of the level and of the slope come from the same readings, so they add up.
     deviations = np.hypot(level.error + regime.slope.error * moving_steps, regime.line.noise[-1])
@@ -59,15 +64,13 @@ def extrapolate(model: MetricModel, recent: Series, times: Floats) -> Extrapolat
     )
     return Extrapolation(
         level=Estimate(float(np.clip(level.value + seasonal[-1], *bounds)), level.error),
-        is_moving=regime.is_moving,
+        is_moving=is_moving,
         points=tuple(widened_to_resolution(model.metric, point) for point in points),
     )
 
 
 def _remaining_steps(regime: Regime, baseline: Baseline) -> float:
-    """Return for how many more steps a regime is assumed to move."""
-    if not regime.is_moving:
-        return 0.0
+    """Return for how many more steps a rise or a fall is assumed to go on."""
     steps = regime.line.steps
     longest = _MAX_CONTINUATION_RATIO * float(steps[-1] - steps[regime.start])
     steps_to_usual = (baseline.usual - float(regime.line.fitted[-1])) / regime.slope.value

@@ -219,6 +219,15 @@ def test_a_recovery_is_continued_only_to_the_usual_value() -> None:
     assert refreshed(engine)["latency_p95"].predicted == pytest.approx(100, rel=0.1)
 
 
+def test_the_flank_of_a_spike_is_not_extrapolated() -> None:
+    def traffic_at(minute: float) -> Traffic:
+        return Traffic(requests=3000, latency_p95=100 + 50 * max(0, minute - 13.5))
+
+    insights = {insight.metric: insight for insight in engine_after(15, traffic_at).generate_insights()}
+    assert not insights["latency_p95"].status.is_warning
+    assert insights["latency_p95"].predicted < 200
+
+
 def test_creeping_errors_are_announced_before_their_objective() -> None:
     def creeping(minute: float) -> Traffic:
         return Traffic(requests=360, error_ratio=0.002 + 0.0026 * max(0, minute - 60))
