@@ -11,7 +11,7 @@ from raftchaos.compose.docker import Container
 
 
 class VolumePolicy(Enum):
-    """What becomes of the volumes that a capture has created."""
+    """The treatment of the volumes that a capture has created."""
 
     KEEP = "keep"
     """The user works with the service, so the data is theirs."""

@@ -26,7 +26,7 @@ class TlsFiles(Record, frozen=True):
 
 
 class AddressBook(Record, frozen=True):
-    """What a peer last knew about how to reach its cluster."""
+    """The addresses at which a peer last knew its cluster to be reachable."""
 
     node: str
     """The name of the peer itself."""

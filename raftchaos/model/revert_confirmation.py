@@ -19,7 +19,7 @@ MAX_LISTED_FAULTS: Final = 20
 
 
 class NodeReport(Struct, frozen=True, rename="camel"):
-    """What a node says about its own faults, or about those of one task."""
+    """A node's account of its own faults, or of those of one task."""
 
     is_stopped: bool
     """Whether the node knows of the halt, or that the task may inject no faults."""

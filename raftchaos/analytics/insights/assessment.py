@@ -47,7 +47,7 @@ _Z_80: Final = NormalDist().inv_cdf(0.9)  # The half-width of an 80 % interval, 
 
 @dataclass(frozen=True, kw_only=True)
 class _Present:
-    """What the latest readings say about a metric."""
+    """The present state of a metric, according to its latest readings."""
 
     at: float
     recent: Series

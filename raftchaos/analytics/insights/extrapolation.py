@@ -76,6 +76,6 @@ def _remaining_steps(regime: Regime, baseline: Baseline) -> float:
     steps_to_usual = (baseline.usual - float(regime.line.fitted[-1])) / regime.slope.value
     if steps_to_usual > 0:
         return min(longest, steps_to_usual)  # A recovery ends at the usual value.
-    # A latency that falls below its usual value does not go on to 0, and nobody would be warned if it did.
+    # A latency that falls below its usual value does not go on to 0, and has no limit on that side.
     side = "upper" if regime.slope.value > 0 else "lower"
     return longest if any(limit.side == side for limit in baseline.limits) else 0.0

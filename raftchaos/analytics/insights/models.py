@@ -30,7 +30,7 @@ class Subject:
 
 @dataclass(frozen=True, kw_only=True)
 class MetricModel:
-    """What the history of a metric says about it. It serves for every assessment until the next one is fitted."""
+    """The forecast, seasons and limits of a metric, which every assessment uses until the next fit."""
 
     metric: str
     forecast: Forecast

@@ -39,7 +39,7 @@ _ROUNDING_ERROR: Final = 1e-9  # Relative to the largest reading.
 
 
 class BreakKind(Enum):
-    """What changes at a break."""
+    """The property of a line that changes at a break."""
 
     JUMP = "jump"
     """The level changes at once."""
@@ -175,7 +175,7 @@ class SegmentedRegression:
         return float(self._criteria(squares, len(breaks), self._total_penalty(breaks))[0])
 
     def _best_addition(self, breaks: Sequence[Break]) -> Break | None:
-        """Return the further break that lowers the BIC most, or None if there is no room for one.
+        """Return the further break that lowers the BIC most, or None if no position is free.
 
         A new column lowers the sum of squares by the square of its product with the residuals, divided by the squared
         norm of its part that the other columns do not span (the Frisch-Waugh-Lovell theorem). Each column is 0 before

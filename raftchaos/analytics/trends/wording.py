@@ -24,7 +24,7 @@ _MAX_CONFIDENCE: Final = 0.9999  # More would be rounded to 100 %.
 
 @dataclass(frozen=True, kw_only=True)
 class Context:
-    """What a summary mentions beside the fields of its trend."""
+    """The facts that a summary mentions beside the fields of its trend."""
 
     seconds: float
     """The length of the current regime."""
