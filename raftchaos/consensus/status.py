@@ -77,16 +77,17 @@ def replica_metrics(node: RaftNode) -> ReplicaMetrics:
 def replication_lag(node: RaftNode) -> dict[str, int]:
     """Return how many committed entries each other member has not acknowledged, or {} if this peer does not lead.
 
-    A member that has acknowledged nothing to this leader is left out, because its log is unknown and not empty.
+    The log of a member that has acknowledged nothing to this leader is unknown, and not empty. Only the entries of
+    the present term count for it.
     """
     state = node.state
     if not state.is_leader:
         return {}
     commit_index = state.library.commit_index
     return {
-        name: max(0, commit_index - node.flow_control.match_index(name))
+        name: max(0, commit_index - (node.flow_control.match_index(name) or state.no_op_index - 1))
         for name in sorted(state.configuration.members)
-        if name != state.name and node.flow_control.match_index(name)
+        if name != state.name
     }
 
 

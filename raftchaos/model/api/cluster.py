@@ -170,7 +170,7 @@ class NodeView(ApiResponse, frozen=True):
     lag_entries: int | None
     """The number of committed entries that the node has not acknowledged.
 
-    Only the leader reports this number, and only once the node has acknowledged an entry to it.
+    Only the leader reports this number. If the node has never answered it, only the entries of its term count.
     """
     live_runs: tuple[str, ...]
     """The IDs of the node's runs whose faults may be active."""

@@ -205,3 +205,15 @@ async def test_a_leader_that_stops_does_not_claim_that_a_pending_change_was_not_
     await cluster.stop(leader.name)
     with pytest.raises(OutcomeUnknown):
         await removal
+
+
+async def test_a_member_that_the_new_leader_never_heard_from_lags_by_the_entries_of_its_term(
+    cluster: RealCluster,
+) -> None:
+    await cluster.grow("a", "b", "c")
+    await write(cluster, 20)
+    former_leader = (await cluster.settled()).status().name
+    await cluster.stop(former_leader)
+    await write(cluster, 3, prefix="later")
+    # A new leader begins its term with an empty entry.
+    assert (await cluster.leader()).replication_lag()[former_leader] == 3 + 1
