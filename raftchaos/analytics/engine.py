@@ -331,10 +331,21 @@ class AdvancedAnalyticsEngine:
         return compute_health(self._incident_detector.node or "recording", known_measurements)
 
     def slowdown(self) -> float:
-        """Return the factor of a lasting rise in latency that no fault explains, or 1 if there is no such rise."""
+        """Return the factor of a lasting rise in latency that no fault explains, or 1 if there is no such rise.
+
+        An anomaly or a current warning confirms a rise. The warning usually comes first.
+        """
         self._incident_detector.advance()
-        degradation = self._incident_detector.latency_degradation
-        return 1.0 if degradation is None else slowdown_factor(degradation.level, degradation.usual)
+        factors = [
+            slowdown_factor(insight.current, insight.usual)
+            for insight in self.insight_tracker.current
+            if insight.metric == "latency_p95"
+            and insight.status.is_warning
+            and self.analytics.present - insight.made_at <= HEALTH_WINDOW_SECONDS
+        ]
+        if degradation := self._incident_detector.latency_degradation:
+            factors.append(slowdown_factor(degradation.level, degradation.usual))
+        return max(factors, default=1.0)
 
     def max_severity(self, *, expected: bool = True) -> float:
         """Return the highest severity among the open anomalies, from 0 to 1.

@@ -228,6 +228,21 @@ def test_the_flank_of_a_spike_is_not_extrapolated() -> None:
     assert insights["latency_p95"].predicted < 200
 
 
+def test_a_warning_lowers_the_health_although_a_restless_start_delays_the_anomaly() -> None:
+    def traffic_at(minute: float) -> Traffic:
+        return Traffic(latency_p95=300 if minute < 3 else 150 + 12 * max(0, minute - 9))
+
+    engine = engine_after(28, traffic_at)
+    assert engine.slowdown() == 1
+    assert warnings_of(engine)
+    assert engine.slowdown() == pytest.approx(2.4, abs=0.2)
+    health = engine.calculate_health_score()
+    assert health is not None
+    assert health.factors[0].component == "slowdown"
+    record_traffic(engine.analytics, 28, 35, lambda minute: Traffic(latency_p95=150))
+    assert engine.slowdown() == 1
+
+
 def test_creeping_errors_are_announced_before_their_objective() -> None:
     def creeping(minute: float) -> Traffic:
         return Traffic(requests=360, error_ratio=0.002 + 0.0026 * max(0, minute - 60))
