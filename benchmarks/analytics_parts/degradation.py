@@ -240,7 +240,7 @@ def main(arguments: list[str]) -> None:
     parser.add_argument("--warnings", type=int, default=120, help="degrading recordings, of which 3 in 4 are gradual")
     parser.add_argument("--healthy", type=int, default=16, help="healthy recordings")
     parser.add_argument("--hours", type=float, default=3.0, help="of each healthy recording")
-    parser.add_argument("--first-seed", type=int, default=100_000, help="seeds below 60,000 were used in development")
+    parser.add_argument("--first-seed", type=int, default=200_000, help="seeds below 200,000 were used in development")
     options = parser.parse_args(arguments)
 
     def seeds(count: int) -> Iterator[int]:

@@ -15,6 +15,7 @@ from statistics import NormalDist
 from typing import Final, NamedTuple
 
 import numpy as np
+from msgspec.structs import replace
 
 from raftchaos.analytics.insights import wording
 from raftchaos.analytics.insights.extrapolation import Extrapolation, extrapolate
@@ -65,10 +66,20 @@ def assess(model: MetricModel, recent: Series, now: float, *, has_warning: bool)
 
     Args:
         model: The latest model of the metric.
-        recent: Its fault-free readings of about the last hour, of which there must be at least ten.
+        recent: Its fault-free readings of about the last hour, of which there must be more than ten.
         now: The time from which to look ahead, in seconds since the epoch.
         has_warning: Whether the previous insight of the metric was a warning.
     """
+    insight = _assess_readings(model, recent, now, _TO_KEEP if has_warning else _TO_RAISE)
+    if insight.status is InsightStatus.APPROACHING and not has_warning:
+        # Among a day's readings, some run looks like the start of a rise. A real one is still there a reading later.
+        earlier = recent.between(0, recent.times[np.isfinite(recent.values)][-1])
+        if not _assess_readings(model, earlier, now, _TO_RAISE).status.is_warning:
+            insight = replace(insight, status=InsightStatus.UNCERTAIN, crossing_probability=_TO_RAISE.probability)
+    return wording.with_wording(insight)
+
+
+def _assess_readings(model: MetricModel, recent: Series, now: float, warning_level: _WarningLevel) -> Insight:
     step = model.forecast.step_seconds
     times = step * (now // step + np.arange(math.ceil(model.horizon_seconds / step), dtype=np.float64))
     extrapolation = extrapolate(model, recent, times)
@@ -76,10 +87,9 @@ def assess(model: MetricModel, recent: Series, now: float, *, has_warning: bool)
     outlooks = [extrapolation.points]
     if not has_left_interval(model.forecast, recent) and _agree(forecast, extrapolation.points):
         outlooks = [forecast, extrapolation.points] if extrapolation.is_moving else [forecast]
-    warning_level = _TO_KEEP if has_warning else _TO_RAISE
     present = _Present(at=now, recent=recent, extrapolation=extrapolation, warning_level=warning_level)
     candidates = [_compare(model, present, points, limit) for points in outlooks for limit in model.baseline.limits]
-    return wording.with_wording(min(candidates, key=urgency_rank))
+    return min(candidates, key=urgency_rank)
 
 
 def has_left_interval(forecast: Forecast, recent: Series) -> bool:

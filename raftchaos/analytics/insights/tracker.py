@@ -255,7 +255,7 @@ def _recent_readings(history: History, model: MetricModel) -> Series | None:
         count = min(_RECENT_STEPS, math.ceil((end - history.recording.start_time) / step))
         series = _read_steps(history, model.metric, end - count * step, step, max(1, count))
         latest = series.between(end - step - _MAX_READING_AGE_SECONDS, end)
-        if series.reading_count >= MIN_READINGS and latest.reading_count:
+        if series.reading_count > MIN_READINGS and latest.reading_count:
             return series
     return None
 

@@ -243,11 +243,27 @@ def test_a_warning_lowers_the_health_although_a_restless_start_delays_the_anomal
     assert engine.slowdown() == 1
 
 
+def test_a_warning_ahead_needs_two_readings_that_support_it() -> None:
+    recording = ChaosAnalytics()
+    engine = AdvancedAnalyticsEngine(recording, objectives={"error_ratio": 0.05})
+    statuses = []
+    errors_by_minute = [*[0, 1, 0, 0, 0, 1, 1, 0, 0, 0] * 9, 1, 0, 1, 2, 3, 0, 0]
+    for minute, errors in enumerate(errors_by_minute):
+        recording.record_events([START + 60 * minute] * 120, "request", error=[index < errors for index in range(120)])
+        recording.record_reading(START + 60 * minute + 90, oldest_request_seconds=0.0)
+        if minute == 89:
+            engine.generate_insights()
+        elif minute > 89:
+            statuses.append(refreshed(engine)["error_ratio"].status)
+    assert InsightStatus.UNCERTAIN in statuses
+    assert not any(status.is_warning for status in statuses)
+
+
 def test_creeping_errors_are_announced_before_their_objective() -> None:
     def creeping(minute: float) -> Traffic:
         return Traffic(requests=360, error_ratio=0.002 + 0.0026 * max(0, minute - 60))
 
-    (warning,) = warnings_of(engine_after(74, creeping, error_ratio=0.05))
+    (warning,) = warnings_of(engine_after(75, creeping, error_ratio=0.05))
     assert (warning.metric, warning.status) == ("error_ratio", InsightStatus.APPROACHING)
 
 
