@@ -78,7 +78,7 @@ def read_documents(
 
     readable_names = [name for name in os.environ if environment and not name.startswith("RAFTCHAOS_")]
     overrides = VariableOverrides(_parse_settings(settings), {name: os.environ[name] for name in readable_names})
-    texts = read_texts(files)
+    texts = _read_texts(files)
     application_files = ApplicationFiles(_read_application, None if application is None else str(application))
     try:
         documents = load_files(texts, overrides, application_files)
@@ -170,7 +170,7 @@ def experiments_of(documents: Sequence[Document]) -> list[Document]:
     return top_level_experiments(documents)
 
 
-def read_texts(files: Sequence[Path]) -> list[tuple[str, bytes]]:
+def _read_texts(files: Sequence[Path]) -> list[tuple[str, bytes]]:
     """Return the name and contents of each file.
 
     `-` is standard input. For a folder, only the files that contain raftchaos documents are returned.

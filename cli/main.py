@@ -61,7 +61,6 @@ OTHER_COMMANDS: dict[str, str] = {
     "schedule": "List, show, suspend, resume, trigger and remove scheduled experiments.",
     "freeze": "Add, list and remove periods in which no experiment starts.",
     "template": "Print a ready-made experiment, to run or to adapt.",
-    "import": "Translate experiments of Chaos Mesh, mockforge.io and toxiproxy.",
     "analytics": "Show anomalies, trends, forecasts and health.",
     "mcp": "Serve the Model Context Protocol, for assistants.",
     "operator": "Run experiments that are defined as Kubernetes resources.",

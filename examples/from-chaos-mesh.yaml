@@ -1,4 +1,4 @@
-# What a Workflow of Chaos Mesh says, in our words. docs/guides/importing.md lists what has no equivalent.
+# What a Workflow of Chaos Mesh says, in our words. docs/guides/migrating.md lists what has no equivalent.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: from-chaos-mesh, namespace: shop}

@@ -21,5 +21,5 @@ the resolved experiment, it becomes a task, which consists of one run per step a
   other packages share.
 - `recorded_metrics` has the names, units and objectives of the metrics that a peer records.
 - `safe_regex` and `json_paths` match the patterns and queries that users write, in bounded time.
-- `unsupported_formats` recognizes the documents of tools that raftchaos cannot import.
+- `unsupported_formats` recognizes the documents of other chaos tools.
 """

@@ -19,7 +19,7 @@ from zoneinfo import ZoneInfo
 
 from raftchaos.model.state.schedules import ScheduleTiming
 
-CRON_MACROS: Final = {
+_CRON_MACROS: Final = {
     "@hourly": "0 * * * *",
     "@daily": "0 0 * * *",
     "@midnight": "0 0 * * *",
@@ -104,7 +104,7 @@ def latest_due_ms(timing: ScheduleTiming, due_ms: int, now_ms: int) -> int:
 def _cron_times(line: str, after: datetime) -> Iterator[datetime]:
     from cronsim import CronSim, CronSimError
 
-    expanded_line = CRON_MACROS.get(line.strip(), line)
+    expanded_line = _CRON_MACROS.get(line.strip(), line)
     if len(expanded_line.split()) != 5:  # The library would also accept a sixth field for seconds.
         raise ValueError(f"found the cron line {line!r}, expected five fields, or a word such as @daily")
     for field, (unit, size) in zip(expanded_line.split(), _CRON_FIELD_SIZES.items(), strict=True):

@@ -1,7 +1,6 @@
-"""Detection of experiment files that were written for other tools and that raftchaos can neither run nor import.
+"""Detection of experiment files that were written for other tools.
 
-The commands `raftchaos validate` and `raftchaos import` reject such a file, and refer the user to the table of
-equivalent raftchaos features in docs/guides/migrating.md.
+Validation rejects such a file, and refers the user to the tables of equivalents in docs/guides/migrating.md.
 """
 
 from __future__ import annotations
@@ -9,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-_TOOLS_BY_API_GROUP: Final = {"litmuschaos.io": "Litmus", "argoproj.io": "Argo"}
+_TOOLS_BY_API_GROUP: Final = {"chaos-mesh.org": "Chaos Mesh", "litmuschaos.io": "Litmus", "argoproj.io": "Argo"}
 _CHAOS_TOOLKIT_FIELDS: Final = ("method", "steady-state-hypothesis")
 
 
@@ -28,4 +27,4 @@ def unsupported_tool(document: Mapping[str, Any]) -> str | None:
 
 def migration_advice(tool: str) -> str:
     """Return the sentence that tells users how to proceed with a file of this tool."""
-    return f"{tool} files cannot be imported, but docs/guides/migrating.md lists the equivalents"
+    return f"{tool} files must be rewritten by hand, and docs/guides/migrating.md lists the equivalents"

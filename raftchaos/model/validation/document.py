@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence, Set
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -94,8 +94,6 @@ from raftchaos.model.validation.steps import (
     variables_in_conditions,
 )
 
-_CHAOS_MESH_API_GROUP: Final = "chaos-mesh.org/"
-
 
 class Document(Struct, frozen=True):
     """A document of a known kind, which may still be invalid."""
@@ -134,12 +132,7 @@ def check_structure(data: object, origin: Origin, problems: Problems, prefix: Pa
         problems.add(origin, (*prefix, "kind"), actual, kind_violation, word=misspelled_kind)
         if data.get("apiVersion") != API_VERSION:
             actual = format_value(data["apiVersion"]) if "apiVersion" in data else "nothing"
-            import_hint = (
-                "; `raftchaos import FILE` translates it"
-                if str(data.get("apiVersion")).startswith(_CHAOS_MESH_API_GROUP)
-                else ""
-            )
-            problems.add(origin, (*prefix, "apiVersion"), actual, InvalidValue(API_VERSION + import_hint))
+            problems.add(origin, (*prefix, "apiVersion"), actual, InvalidValue(API_VERSION))
         return None
     model_class = DOCUMENT_KINDS[kind]
     rendered_data, origin = render_document(data, origin, problems, prefix)

@@ -86,11 +86,11 @@ CASES: list[tuple[str, str | bytes, str, int, str, str, str | None]] = [
     ("unknown version", HEAD.replace("v1", "v2") + STEP, "apiVersion", 1, "not-a-choice", "raftchaos.io/v1", None),
     (
         "another tool's",
-        "apiVersion: chaos-mesh.org/v1alpha1\nkind: PodChaos",
+        "apiVersion: apps/v1\nkind: Deployment",
         "apiVersion",
         1,
         "invalid-value",
-        "raftchaos import FILE",
+        "raftchaos.io/v1",
         None,
     ),
     (
