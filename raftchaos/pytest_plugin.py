@@ -32,11 +32,3 @@ def raftchaos(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFact
         folder = folder.parent
     with join_shared_peer(folder / "raftchaos") as membership:
         yield Chaos(membership)
-
-
-def pytest_assertrepr_compare(op: str, left: object, right: object) -> list[str] | None:
-    """Show each failing set of faults with its error when `assert raftchaos.scan(call) == []` fails."""
-    scan_module = sys.modules.get("raftchaos.testing.function_scan")
-    if scan_module is None or op != "==" or not isinstance(left, scan_module.WeakSpots):
-        return None
-    return [f"{left!r} == {right!r}", *left.lines()]

@@ -52,7 +52,7 @@ class Gap(StrEnum):
     UNREADABLE_PROTOCOL = "unreadable_protocol"
     """The proxy cannot tell the dependency's reads from its writes."""
     NOT_CONCURRENT = "not_concurrent"
-    """The check needs concurrent requests, and the request is a command or a function."""
+    """The check needs concurrent requests, and the request is a command or a test."""
     TOO_MANY_CALLS = "too_many_calls"
     """The request makes more calls than a scan tries or records."""
     FAULT_REFUSED = "fault_refused"

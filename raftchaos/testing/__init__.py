@@ -10,7 +10,6 @@ starts the peer, and stops it after the last test process has disconnected.
 - `chaos` defines the fixture's class, and exports the types that tests use in annotations.
 - `injection` injects and reverts faults, and defines the handles for proxies and faults.
 - `captured_command` runs a program whose connections get proxies by themselves.
-- `function_scan` runs a scan for *weak spots*, the minimal sets of faults under which a function fails.
 - `job_audit` checks that the workers of a queue do every job once.
 - `shared_peer` connects a test process to the keeper.
 - `__main__` is the keeper.

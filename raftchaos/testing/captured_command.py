@@ -48,11 +48,6 @@ class CapturedCommand:
         return [self._handle(dependency) for dependency in self._capture.dependencies]
 
     @property
-    def proxy_owner(self) -> str:
-        """The name under which the peer groups the program's proxies."""
-        return self._capture.proxies.owner
-
-    @property
     def untouched_destinations(self) -> tuple[UntouchedDestination, ...]:
         """The destinations that got no proxy, each with the reason."""
         return self._capture.untouched_destinations

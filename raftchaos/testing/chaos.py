@@ -1,16 +1,15 @@
 """The object behind the pytest fixture `raftchaos`, and the types that tests use in annotations.
 
-All methods can be called from synchronous and asynchronous tests alike. They block, except that `scan` returns a
-coroutine for an asynchronous function.
+All methods can be called from synchronous and asynchronous tests alike. They block.
 """
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, overload
+from typing import TYPE_CHECKING
 
 from raftchaos.capture.process import ProcessOptions, Stream
 from raftchaos.capture.unavailable import CaptureUnavailable
@@ -19,21 +18,18 @@ from raftchaos.testing.injection import Fault, FaultInjector, NoEffectWarning, P
 from raftchaos.testing.shared_peer import Member
 
 if TYPE_CHECKING:
-    from raftchaos.testing.function_scan import ProxyFaultFactory, WeakSpots
     from raftchaos.testing.job_audit import CompletedJobs, Jobs
 
 __all__ = ["CaptureUnavailable", "CapturedCommand", "Chaos", "Fault", "NoEffectWarning", "Proxy", "ProxyFault"]
 
 
 class Chaos(FaultInjector):
-    """The fixture `raftchaos`, which opens proxies, injects faults and searches for weak spots."""
+    """The fixture `raftchaos`, which opens proxies and injects faults."""
 
     def __init__(self, member: Member) -> None:
         super().__init__(member)
         self._proxy_numbers = itertools.count(1)
         """A counter that keeps proxy names unique, since a test and a fixture may choose the same name."""
-        self._open_proxies: list[Proxy] = []
-        self._running_commands: list[CapturedCommand] = []
 
     @contextmanager
     def proxy(self, name: str, upstream: str, *, listen: str = "127.0.0.1:0", **files: str) -> Iterator[Proxy]:
@@ -53,11 +49,9 @@ class Chaos(FaultInjector):
         unique_name = f"{name}-{self._member.number}-{next(self._proxy_numbers)}"
         proxy_info = self.call_api(lambda client: client.add_proxy(unique_name, listen, upstream, **files))
         proxy = Proxy(self, unique_name, proxy_info.listen, name)
-        self._open_proxies.append(proxy)
         try:
             yield proxy
         finally:
-            self._open_proxies.remove(proxy)
             self._revert_abandoned_tasks()
             self.call_api(lambda client: client.remove_proxy(unique_name))
 
@@ -88,11 +82,9 @@ class Chaos(FaultInjector):
         """
         options = ProcessOptions(env, None if cwd is None else Path(cwd), stdout=stdout, stderr=stderr)
         with run_captured(self, list(map(str, command)), hosts, options) as captured_command:
-            self._running_commands.append(captured_command)
             try:
                 yield captured_command
             finally:
-                self._running_commands.remove(captured_command)
                 self._revert_abandoned_tasks()
 
     def audit_jobs(
@@ -132,78 +124,3 @@ class Chaos(FaultInjector):
             jobs_per_second, backlog, recovery_timeout_seconds, max_drain_seconds, settle_seconds, allow_duplicates
         )
         return keep_ledger(write, read, settings)
-
-    @overload
-    def scan(  # type: ignore[overload-overlap]
-        self,
-        call: Callable[[], Coroutine[Any, Any, object]],
-        *,
-        max_faults: int = ...,
-        proxies: Iterable[Proxy] | None = ...,
-        faults: Mapping[str, ProxyFaultFactory] | None = ...,
-        accepted: Iterable[Iterable[str]] = ...,
-        recovery_timeout_seconds: float = ...,
-    ) -> Coroutine[Any, Any, WeakSpots]: ...
-
-    @overload
-    def scan(
-        self,
-        call: Callable[[], object],
-        *,
-        max_faults: int = ...,
-        proxies: Iterable[Proxy] | None = ...,
-        faults: Mapping[str, ProxyFaultFactory] | None = ...,
-        accepted: Iterable[Iterable[str]] = ...,
-        recovery_timeout_seconds: float = ...,
-    ) -> WeakSpots: ...
-
-    def scan(
-        self,
-        call: Callable[[], object],
-        *,
-        max_faults: int = 2,
-        proxies: Iterable[Proxy] | None = None,
-        faults: Mapping[str, ProxyFaultFactory] | None = None,
-        accepted: Iterable[Iterable[str]] = (),
-        recovery_timeout_seconds: float = 10.0,
-    ) -> WeakSpots | Coroutine[Any, Any, WeakSpots]:
-        """Return the weak spots: the minimal sets of faults under which `call` raises or returns False.
-
-        If `call` is an `async def` function, await the result. The function then runs in the awaiting task.
-
-        No fault remains active afterward, even after an error. Errors from injecting a fault are propagated.
-
-        Args:
-            max_faults: The largest number of faults in a set.
-            proxies: The proxies at which to inject faults. The default is all open proxies, including those of
-                the programs that `exec` is running.
-            faults: The faults to try at each proxy, by name, such as
-                `{"slow": lambda proxy: proxy.latency(latency_ms=500)}`. The defaults are `down` (status 503, or a
-                connection reset for protocols other than HTTP) and `slow` (3 s of latency).
-            accepted: Weak spots that you already know about, which the search skips. Each is a list of fault names of
-                the form PROXY.FAULT.
-            recovery_timeout_seconds: The time limit for recovery after each set of faults is reverted. `call` has
-                recovered once it succeeds again and uses the same proxies as it did before any fault.
-
-        Raises:
-            ScanFailed: `call` fails even when no fault is active, is flaky, does not recover, or uses no proxy.
-            Refused: One of the proxies already has a fault.
-            ScanEnded: The search was halted, or one of its proxies got another fault.
-            ValueError: An argument is invalid.
-        """
-        # Imported lazily because that module imports pytest, which the rest of this class does not need.
-        from raftchaos.testing.function_scan import FunctionScan, FunctionScanSettings
-
-        if max_faults < 1:
-            raise ValueError(f"max_faults must be at least 1, got {max_faults}")
-        self._revert_abandoned_tasks()
-        settings = FunctionScanSettings(
-            proxies=list(self._open_proxies if proxies is None else proxies),
-            commands=list(self._running_commands) if proxies is None else [],
-            factories=faults,
-            max_faults=max_faults,
-            known_weak_spots=[[names] if isinstance(names, str) else list(names) for names in accepted],
-            recovery_seconds=recovery_timeout_seconds,
-        )
-        exploration = FunctionScan(self._member, settings)
-        return exploration.run(call)

@@ -40,7 +40,7 @@ T = TypeVar("T")
 
 _MAX_FAULT_SECONDS: Final = 3600.0
 """The time after which a fault ends even if its test hangs."""
-TRANSITION_TIMEOUT_SECONDS: Final = 30.0
+_TRANSITION_TIMEOUT_SECONDS: Final = 30.0
 """The time allowed for injecting or reverting a fault. It is generous because the machine may be busy."""
 _POLL_INTERVAL_SECONDS: Final = 0.01
 _BLOCK_ENDED_REASON: Final = "its block has ended"
@@ -207,17 +207,14 @@ class ProxyFault(ContextDecorator):
     """The description of a fault at a proxy. As a context manager, it injects the fault for the block's duration."""
 
     def __init__(self, injector: FaultInjector, proxy: str, type_: str, parameters: Mapping[str, Any]) -> None:
-        self.proxy = proxy
-        """The name under which the proxy is registered with the peer."""
-        self.type = type_
-        self.parameters = parameters
-        """The parameters as in an experiment document, but without `proxy`."""
+        self._type = type_
+        self._parameters = {**parameters, "proxy": proxy}
         self._injector = injector
         self._injections: list[AbstractContextManager[Fault]] = []
 
     def __enter__(self) -> Fault:
         # The warning must point past this method and `contextlib`, at the test's `with` statement.
-        injection = self._injector.fault(self.type, {**self.parameters, "proxy": self.proxy}, warning_stack_level=4)
+        injection = self._injector.fault(self._type, self._parameters, warning_stack_level=4)
         fault = injection.__enter__()
         self._injections.append(injection)
         return fault
@@ -291,14 +288,14 @@ async def _inject(client: Client, document: Mapping[str, Any], task: str) -> Non
     A run's `active_ms` is the time at which its fault became active, or 0 until then.
     """
     try:
-        async with asyncio.timeout(TRANSITION_TIMEOUT_SECONDS):
+        async with asyncio.timeout(_TRANSITION_TIMEOUT_SECONDS):
             view = await client.submit(document, task_id=task)
             while view.status not in FINAL_TASK_STATUSES and not any(run.active_ms for run in view.steps[0].runs):
                 await asyncio.sleep(_POLL_INTERVAL_SECONDS)
                 view = await client.task(task)
     except TimeoutError:
         reason = _run_reason(await client.task(task))
-        raise InjectionFailed(f"{task} was not active within {TRANSITION_TIMEOUT_SECONDS:.0f} s: {reason}") from None
+        raise InjectionFailed(f"{task} was not active within {_TRANSITION_TIMEOUT_SECONDS:.0f} s: {reason}") from None
     if view.status in FINAL_TASK_STATUSES and not any(run.active_ms for run in view.steps[0].runs):
         raise InjectionFailed(f"{task} could not be injected: {view.reason or _run_reason(view)}")
 
@@ -325,8 +322,8 @@ async def _revert(client: Client, task: str) -> TaskView:
     """Cancel the fault's task and wait until the fault is reverted. Raises `RevertFailed` if it is not."""
     await client.cancel(task, reason=_BLOCK_ENDED_REASON)
     with suppress(TimeoutError):  # The confirmation says what is in the way.
-        await client.wait(task, timeout=TRANSITION_TIMEOUT_SECONDS)
+        await client.wait(task, timeout=_TRANSITION_TIMEOUT_SECONDS)
     confirmation = await client.confirm_reverts(task)
     if not confirmation.reverted:
         raise unconfirmed_error(f"the block of {task} has ended", confirmation)
-    return await client.wait(task, timeout=TRANSITION_TIMEOUT_SECONDS)
+    return await client.wait(task, timeout=_TRANSITION_TIMEOUT_SECONDS)

@@ -9,7 +9,7 @@ The search has no state. Its caller runs the sets that it returns as untried, an
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from itertools import combinations
 
@@ -39,7 +39,6 @@ def search_minimal_sets(
     dependency_by_fault: Mapping[str, str],
     results: Mapping[FaultSet, SetResult],
     max_size: int,
-    excluded: Collection[FaultSet] = (),
 ) -> SearchState:
     """Return the minimal failing sets that `results` show, and the sets that remain to be tried.
 
@@ -47,7 +46,6 @@ def search_minimal_sets(
         dependency_by_fault: The faults by name, each with its dependency. No set has two faults at one dependency.
         results: The results so far. They must include the empty set, which has passed.
         max_size: The largest number of faults in a set.
-        excluded: Sets that are not tried, for example because they are known to fail. Neither are their supersets.
     """
     state = SearchState()
     reached_by_passing_set: dict[FaultSet, frozenset[str]] = {(): results[()].reached_dependencies}
@@ -56,7 +54,7 @@ def search_minimal_sets(
             subset_without = {
                 dependency_by_fault[omitted]: tuple(fault for fault in faults if fault != omitted) for omitted in faults
             }
-            if len(subset_without) < size or faults in excluded:
+            if len(subset_without) < size:
                 continue
             if not all(subset in reached_by_passing_set for subset in subset_without.values()):
                 continue

@@ -8,7 +8,7 @@ from raftchaos.scan.history.outcomes import Outcome
 
 
 class ScanRequest(Protocol):
-    """Something that makes a service call its dependencies: an HTTP request, a test command or a function."""
+    """Something that makes a service call its dependencies: an HTTP request, a command or a test."""
 
     @property
     def name(self) -> str:
@@ -20,7 +20,7 @@ class ScanRequest(Protocol):
 
     @property
     def is_concurrent(self) -> bool:
-        """Whether `send` may be called again before it has returned. It is false for commands and functions."""
+        """Whether `send` may be called again before it has returned. It is false for commands and tests."""
 
     async def prepare(self) -> None:
         """Do what must precede the request, such as logging in.

@@ -24,10 +24,10 @@ PRODUCT = profile("GET /product", [CACHE_READ, QUERY])
 CART = profile("GET /cart", [CACHE_READ])
 
 
-def search(dependency_by_fault, run, max_size, excluded=()):
+def search(dependency_by_fault, run, max_size):
     """Run a search to its end, and return the minimal failing sets and all sets that it tried."""
     results = {(): run(())}
-    while (state := search_minimal_sets(dependency_by_fault, results, max_size, excluded)).untried:
+    while (state := search_minimal_sets(dependency_by_fault, results, max_size)).untried:
         results.update((fault_set, run(fault_set)) for fault_set in state.untried)
     return state.failing, list(results)[1:]
 
@@ -46,10 +46,6 @@ def test_the_search_tries_only_sets_whose_outcome_is_open():
     failing, tried = search({name: name for name in "abcd"}, with_fallbacks, 3)
     assert failing == [("a",), ("b", "c", "d")]
     assert tried == [("a",), ("b",), ("b", "c"), ("b", "c", "d")]
-
-
-def test_the_search_skips_excluded_sets_and_their_supersets():
-    assert search({name: name for name in "abcd"}, with_fallbacks, 3, [("b",)]) == ([("a",)], [("a",)])
 
 
 def test_the_search_puts_one_fault_at_a_dependency():
