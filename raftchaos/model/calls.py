@@ -24,8 +24,6 @@ AMQP_PUBLISH_CALL: Final = "basic.publish"
 """The name of the call that publishes an AMQP message. Its reply is the confirm, if the channel uses confirms."""
 AMQP_DELIVER_CALL: Final = "basic.deliver"
 """The name of the call that delivers an AMQP message to a consumer. The delivery is the reply; there is no request."""
-AMQP_ACK_CALL: Final = "basic.ack"
-"""The name of the call with which a consumer acknowledges a delivery. It is itself a reply, and gets none."""
 
 
 class CallProtocol(StrEnum):
