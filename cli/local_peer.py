@@ -16,16 +16,13 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import fcntl
 import importlib
 import os
-import re
 import shlex
 import shutil
 import signal
 import socket
 import sys
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from subprocess import TimeoutExpired
@@ -35,15 +32,15 @@ import click
 
 from raftchaos.cli.options import is_peer_named
 from raftchaos.cli.project import find_config
-from raftchaos.errors import Conflict, HostEnvironmentError, Refused, Unreachable
+from raftchaos.errors import Conflict, Refused, Unreachable
 from raftchaos.hints import RunCommand
+from raftchaos.identity.temporary_peer import startup_lock, use_temporary_peer
 from raftchaos.identity.unix_socket import (
     choose_peer,
     find_peer_pid,
     find_socket,
     listener_pid,
     local_peers,
-    remove_stale_socket,
     runtime_directory,
     server_socket_path,
     usage_lock_path,
@@ -63,9 +60,6 @@ _SAFE_PROXY_SETTINGS: Final = frozenset({"name", "listen", "upstream", "certific
 
 The setting `cluster` is the port range for proxying a clustered service, such as Kafka.
 """
-_LOG_TAIL_CHARACTERS: Final = 2_000  # An error message quotes this much of the end of the peer's log.
-_STARTUP_LOCK_SECONDS: Final = 180.0  # Several commands may be ahead, each of which starts a peer.
-_POLL_INTERVAL_SECONDS: Final = 0.02
 
 
 def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "", for_capture: bool = False) -> str:
@@ -86,10 +80,10 @@ def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "",
     if _names_cluster(peers):
         return peers
     plan = _PeerPlan.read(files)
-    with _startup_lock():
+    with startup_lock(runtime_directory()):
         if plan.config is None and (address := _permanent_peer(include_projects=True)):
             return address
-        if not no_start_reason and (usage_lock := _use_temporary_peer(plan.settings.listen)):
+        if not no_start_reason and (usage_lock := use_temporary_peer(plan.settings.listen)):
             click.get_current_context().call_on_close(usage_lock.close)
         if _is_listening(plan.settings.listen):
             _check_running_peer(plan)
@@ -119,7 +113,7 @@ def temporary_peer(peers: str, files: Sequence[Path], *, needs_proxies: bool) ->
         return
     plan = _PeerPlan.read(files)
     with contextlib.ExitStack() as stack:
-        with _startup_lock():
+        with startup_lock(runtime_directory()):
             address = _permanent_peer(include_projects=needs_proxies) if plan.config is None else None
             address = address or _use_or_start_peer(plan, stack)
         yield address
@@ -127,7 +121,7 @@ def temporary_peer(peers: str, files: Sequence[Path], *, needs_proxies: bool) ->
 
 def keep_peer_after_exec(address: str) -> None:
     """Make the program that replaces this process a user of the peer at this address, if that peer is temporary."""
-    if find_socket(address) and (usage_lock := _use_temporary_peer(address)):
+    if find_socket(address) and (usage_lock := use_temporary_peer(address)):
         usage_lock.make_inheritable()
 
 
@@ -201,7 +195,7 @@ def _permanent_peer(*, include_projects: bool) -> str | None:
 def _use_or_start_peer(plan: _PeerPlan, stack: contextlib.ExitStack) -> str:
     """Return the address of the project's running peer, or of a new temporary one. It runs until `stack` closes."""
     with contextlib.ExitStack() as usage:
-        if usage_lock := _use_temporary_peer(plan.settings.listen):
+        if usage_lock := use_temporary_peer(plan.settings.listen):
             usage.callback(usage_lock.close)
         is_address_taken = _is_listening(plan.settings.listen)
         if is_address_taken and plan.config is not None and plan.is_running():
@@ -213,20 +207,6 @@ def _use_or_start_peer(plan: _PeerPlan, stack: contextlib.ExitStack) -> str:
         plan = plan.as_scratch()
     stack.enter_context(_started_peer(plan, for_run=False))
     return plan.settings.listen
-
-
-def _use_temporary_peer(listen: str) -> UsageLock | None:
-    """Become a user of the temporary peer at this address, if there is one. If it is stopping, wait for its exit."""
-    from raftchaos.limits import SHUTDOWN_TIMEOUT
-
-    usage_lock = UsageLock.open(usage_lock_path(server_socket_path(listen)))
-    deadline = time.monotonic() + SHUTDOWN_TIMEOUT
-    while usage_lock is not None and not usage_lock.try_share():
-        if time.monotonic() > deadline:
-            usage_lock.close()
-            raise Unreachable(f"the peer at {listen} did not stop within {SHUTDOWN_TIMEOUT} s", hint="try again")
-        time.sleep(_POLL_INTERVAL_SECONDS)
-    return usage_lock
 
 
 def _check_may_start(plan: _PeerPlan, no_start_reason: str = "") -> None:
@@ -297,29 +277,6 @@ def _names_cluster(peers: str) -> bool:
     return is_peer_named(peers) or bool(os.environ.get(TOKEN_VARIABLE) or read_contexts())
 
 
-@contextlib.contextmanager
-def _startup_lock() -> Iterator[None]:
-    """Hold a lock so that concurrent commands start only one peer. Raises `HostEnvironmentError`."""
-    from raftchaos.system.files import open_lock
-
-    lock = open_lock(runtime_directory() / "starting")
-    try:
-        deadline = time.monotonic() + _STARTUP_LOCK_SECONDS
-        while True:
-            with contextlib.suppress(BlockingIOError):
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                break
-            if time.monotonic() > deadline:
-                raise HostEnvironmentError(
-                    f"another raftchaos command has been starting a peer for over {_STARTUP_LOCK_SECONDS:g} s",
-                    hint="resume or end that command, and try again",
-                )
-            time.sleep(_POLL_INTERVAL_SECONDS)
-        yield
-    finally:
-        os.close(lock)
-
-
 def _is_listening(listen: str) -> bool:
     """Return whether any process accepts connections at this address, even one that is not a peer."""
     with contextlib.suppress(OSError), socket.create_connection(parse_address(listen), 1):
@@ -370,39 +327,28 @@ def _started_peer(plan: _PeerPlan, *, for_run: bool) -> Iterator[tuple[spawn.Pro
     Raises:
         HostEnvironmentError: The peer did not start. The message quotes its log.
     """
-    from raftchaos.subprocesses.local_peer import READY_TIMEOUT, responds_ok
+
+    from raftchaos.subprocesses.local_peer import becomes_ready, peer_startup_error, start_temporary_peer
 
     settings = plan.settings
-    arguments = ["-m", "raftchaos.cli.main", *plan.arguments, "--temporary"]
+    arguments = ["-m", "raftchaos.cli.main", *plan.arguments]
     if for_run:
         arguments.append("--for-run")
     log_path = settings.data_dir / ("scratch-peer.log" if plan.is_scratch else "peer.log")
     log_path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     log_path.unlink(missing_ok=True)  # Another scratch peer may still write to it.
-    remove_stale_socket(settings.listen)
     _remove_killed_scratch_peers(plan.scratch_folder)
-    usage_lock = UsageLock.create(usage_lock_path(server_socket_path(settings.listen)))
-    with log_path.open("wb") as log, usage_lock.path.open("rb") as lock_file:
-        process = spawn.start(
-            spawn.python_command(*arguments),
-            spawn.inherited_environment(),
-            stdin=lock_file,
-            stdout=log,
-            stderr=log,
-            start_new_session=True,
-            cwd=Path.cwd(),
-        )
+    process, usage_lock = start_temporary_peer(
+        spawn.python_command(*arguments), settings.listen, log_path, cwd=Path.cwd()
+    )
     try:
         # These imports are slow and are needed as soon as the peer is ready, so they overlap with its startup.
         importlib.import_module("raftchaos.cli.runner")
         importlib.import_module("raftchaos.client" if for_run else "raftchaos.scan.workflow")
 
-        deadline = time.monotonic() + READY_TIMEOUT
-        while not responds_ok(settings.listen, "/readyz"):
-            if process.poll() is not None or time.monotonic() > deadline:
-                process.terminate()
-                raise _startup_error(settings.name, log_path)
-            time.sleep(_POLL_INTERVAL_SECONDS)
+        if not becomes_ready(settings.listen, lambda: process.poll() is None):
+            process.terminate()
+            raise peer_startup_error(settings.name, log_path)
         yield process, usage_lock
     finally:
         _leave_peer(process, usage_lock)
@@ -451,19 +397,3 @@ def _announce(settings: PeerSettings, pid: int, for_capture: bool) -> None:
         )
     with contextlib.suppress(OSError):
         print(message, file=sys.stderr, flush=True)
-
-
-def _startup_error(name: str, log: Path) -> HostEnvironmentError:
-    """Return the error for a peer that did not start.
-
-    If the log ends with an error, the message quotes it without its prefix. Otherwise it quotes the end of the log.
-    """
-    log_tail = log.read_text(errors="replace")[-_LOG_TAIL_CHARACTERS:].strip()
-    # An error may continue with indented lines and a line for its hint.
-    if logged_error := re.search(r"^error: (.+(?:\n(?: |hint: ).+)*)\Z", log_tail, re.MULTILINE):
-        reason = logged_error[1]
-        hint = ""
-    else:
-        reason = log_tail
-        hint = f"to see its log: `cat {shlex.quote(str(log))}`"
-    return HostEnvironmentError(f"the peer {name} did not start: {reason}", hint=hint)

@@ -135,13 +135,15 @@ def _report_scan(address: str, halt: Future[HaltResponse]) -> int:
     try:
         reverts = halt.result().reverts
     except RaftchaosError as error:
-        print_note(f"warning: could not halt the scan at {address}: {error.message}")
+        print_note(f"warning: could not halt the scan or test run at {address}: {error.message}")
         return RevertFailed.spec.exit_code
     if exit_code := revert_exit_code(reverts):
         problems = "its peer stopped responding" if reverts is None else "; ".join(describe_unconfirmed(reverts))
-        print_note(f"warning: the scan at {address} is halted, but not every revert is confirmed: {problems}")
+        print_note(
+            f"warning: the scan or test run at {address} is halted, but not every revert is confirmed: {problems}"
+        )
     else:
-        print_note(f"note: halted the scan at {address}")
+        print_note(f"note: halted the scan or test run at {address}")
     return exit_code
 
 

@@ -14,7 +14,8 @@ The identity of peers and callers:
 - `tokens` creates and verifies tokens, and `joining` fetches the CA certificate that a join token identifies.
 - `tls` builds the TLS contexts, and `tls_listener` accepts connections, limiting the number and duration of handshakes.
 - `unix_socket` locates the API sockets of local peers.
-- `usage_lock` counts the users of a temporary peer.
+- `usage_lock` counts the users of a temporary peer, and tracks the owners of its tasks.
+- `temporary_peer` takes the locks for starting or joining such a peer.
 
 TLS interception by the proxies that inject faults:
 

@@ -1,7 +1,10 @@
-"""The lock that counts the users of a *temporary peer*, one that a command has started for its own use.
+"""The lock that counts the users of a *temporary peer*, one that a command or a test run has started for its own use.
 
 Each user holds a shared lock on a file beside the peer's socket. The kernel releases it however the user ends. The peer
 stops once it has no task and gets the exclusive lock, which it holds until it exits. A permanent peer has no such file.
+
+The processes of a test run are also *owners* of tasks, and each locks a file of its own. The peer cancels the tasks of
+an owner that has ended. No task may outlast a test run, so a peer with owners stops without waiting for its tasks.
 """
 
 from __future__ import annotations
@@ -10,6 +13,8 @@ import fcntl
 import os
 from pathlib import Path
 from typing import Self
+
+from raftchaos.system.files import is_locked
 
 
 class UsageLock:
@@ -80,3 +85,31 @@ class UsageLock:
         except BlockingIOError:
             return False
         return True
+
+
+class TaskOwners:
+    """The lock files of a peer's owners, each named after the prefix of its task IDs. Methods may raise OSError."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self._folder = data_dir / "owners"
+        self.is_enabled = self._folder.is_dir()
+
+    def enable(self) -> None:
+        """Let a peer that is about to start have owners."""
+        self._folder.mkdir()
+        self.is_enabled = True
+
+    def count(self) -> int:
+        """Return the number of owners, including those that have ended."""
+        return len(list(self._folder.iterdir()))
+
+    def register(self, task_id_prefix: str) -> UsageLock:
+        """Own the tasks with a new prefix, until the returned lock is released."""
+        path = self._folder / task_id_prefix
+        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        return UsageLock(path, descriptor)
+
+    def is_abandoned(self, task_id: str) -> bool:
+        """Return whether a task has an owner that has ended."""
+        return any(task_id.startswith(file.name) and not is_locked(file) for file in self._folder.glob("*"))

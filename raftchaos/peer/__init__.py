@@ -15,6 +15,7 @@ The logic that acts on the replicated state is in `raftchaos.agent`. This packag
   `membership` founds or joins a cluster, or reopens the peer's Raft data. `wiring` connects all components, and
   `shutdown` detects when the peer must stop. `join_hint` builds the startup message. `recovery` restores a lost cluster
   from a backup or from the data of a stopped peer. `address_book` stores how to reach the other members.
+  `owned_tasks` cancels the tasks of a test process that has ended.
 - Faults: `data_plane` builds the proxies, the fault executor and the reaper. `drift_check` compares the faults found on
   the machine with those that the peer has recorded. In Kubernetes, `pod_lookup` chooses target pods, and
   `orphan_cleanup` reverts the faults that lost peers have left behind.

@@ -23,7 +23,7 @@ from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.errors import RaftchaosError
 from raftchaos.faults.plugins import packages
 from raftchaos.http_server import validator_pool
-from raftchaos.identity.usage_lock import UsageLock
+from raftchaos.identity.usage_lock import TaskOwners, UsageLock
 from raftchaos.peer.membership import open_replica
 from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.peer.shutdown import await_unwrapped
@@ -104,7 +104,7 @@ async def _run(
             tls_identity = PeerIdentity(settings, directory.path, stored_identity.directory_id, clock, token_text)
         state_machine = ReplicatedState()
         if usage_lock is not None:
-            _stop_when_unused(usage_lock, state_machine, stop_requested)
+            _stop_when_unused(usage_lock, TaskOwners(directory.path), state_machine, stop_requested)
         log_clock = LogClock(clock, state_machine)
         replica = await _run_unless_stopped(
             stop_requested, open_replica(settings, directory, state_machine, tls_identity, log_clock)
@@ -117,16 +117,20 @@ async def _run(
         LOGGER.info("%s was stopped during startup", settings.name)
 
 
-def _stop_when_unused(lock: UsageLock, machine: ReplicatedState, stop_requested: asyncio.Event) -> None:
-    """Request a shutdown as soon as a temporary peer has no user and no unfinished task."""
-    is_unused = not machine.state.tasks and lock.try_exclude()
+def _stop_when_unused(
+    lock: UsageLock, owners: TaskOwners, machine: ReplicatedState, stop_requested: asyncio.Event
+) -> None:
+    """Request a shutdown as soon as a temporary peer has no user and no task to wait for."""
+    is_unused = (owners.is_enabled or not machine.state.tasks) and lock.try_exclude()
     if lock.is_permanent:  # This is checked second, because the last user may have set it just before leaving.
         lock.try_share()
     elif is_unused:
         LOGGER.info("no command uses this temporary peer any more: shutting down")
         stop_requested.set()
     else:
-        asyncio.get_running_loop().call_later(_USAGE_POLL_SECONDS, _stop_when_unused, lock, machine, stop_requested)
+        asyncio.get_running_loop().call_later(
+            _USAGE_POLL_SECONDS, _stop_when_unused, lock, owners, machine, stop_requested
+        )
 
 
 def _install_signal_handlers(stop_requested: asyncio.Event) -> None:

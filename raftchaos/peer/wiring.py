@@ -42,6 +42,7 @@ from raftchaos.core.fsm.log_clock import LogClock
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.errors import Halted, HostEnvironmentError
 from raftchaos.identity.unix_socket import describe_peer, server_socket_path
+from raftchaos.identity.usage_lock import TaskOwners
 from raftchaos.network.address import parse_address
 from raftchaos.network.kubernetes import NODE_LABEL
 from raftchaos.peer.address_book import keep_address_book
@@ -51,6 +52,7 @@ from raftchaos.peer.drift_check import DriftChecker
 from raftchaos.peer.join_hint import startup_message
 from raftchaos.peer.membership import PeerReplica, advertised_address, wait_for_membership
 from raftchaos.peer.orphan_cleanup import revert_for_lost_nodes
+from raftchaos.peer.owned_tasks import cancel_abandoned_tasks
 from raftchaos.peer.probe_manager import Monitoring
 from raftchaos.peer.processes import PeerProcesses
 from raftchaos.peer.readiness import ReadinessMonitor
@@ -325,6 +327,7 @@ class Peer:
                 self.drift_checker.run(),
                 self.reporting.run(),
                 keep_address_book(self._settings, self._context),
+                cancel_abandoned_tasks(self._context, TaskOwners(self._settings.data_dir)),
                 self._join_and_register(),
             ):
                 group.create_task(coroutine)

@@ -1,6 +1,6 @@
-"""Peers that run as child processes on this machine, for the demo and the Python quick start.
+"""Peers that run as child processes on this machine, for commands, test runs, the demo and the Python quick start.
 
-A peer's helper processes run in their own sessions, and keep running if the peer is killed. Each peer is therefore
+A peer's helper processes run in their own sessions, and keep running if the peer is killed. A peer can therefore be
 started with a *mark*, a unique value in an environment variable. The helpers inherit the mark, so they can be found and
 stopped.
 """
@@ -9,16 +9,19 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import secrets
+import shlex
 import signal
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import psutil
 
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.identity.unix_socket import find_socket, remove_stale_socket
+from raftchaos.identity.unix_socket import find_socket, remove_stale_socket, server_socket_path, usage_lock_path
+from raftchaos.identity.usage_lock import UsageLock
 from raftchaos.network.blocking_http import HttpEndpoint, fetch
 from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.ports import free_port
@@ -106,13 +109,14 @@ async def _wait_for_exit(processes: Sequence[psutil.Process], seconds: float) ->
     """Wait until the processes have exited or the time is up, and return those that are still running."""
     deadline = time.monotonic() + seconds
     while True:
-        survivors = [process for process in processes if _is_running(process)]
+        survivors = [process for process in processes if is_running(process)]
         if not survivors or time.monotonic() > deadline:
             return survivors
         await asyncio.sleep(_POLL_INTERVAL_SECONDS)
 
 
-def _is_running(process: psutil.Process) -> bool:
+def is_running(process: psutil.Process) -> bool:
+    """Return whether a process exists and is not a zombie."""
     try:
         return process.is_running() and process.status() != psutil.STATUS_ZOMBIE
     except psutil.Error:
@@ -262,3 +266,51 @@ def responds_ok(address: str, path: str, *, timeout: float = 2.0) -> bool:
         return fetch(endpoint, "GET", path, timeout=timeout, max_bytes=_MAX_HEALTH_RESPONSE_BYTES).status == 200
     except OSError:
         return False
+
+
+# ---- Temporary peers; see `raftchaos.identity.usage_lock`
+
+
+def start_temporary_peer(
+    command: Sequence[str], listen: str, log_path: Path, *, cwd: Path, mark: str | None = None
+) -> tuple[spawn.Process, UsageLock]:
+    """Run a `raftchaos peer` command as a temporary peer, and become its first user. Raises OSError."""
+    remove_stale_socket(listen)
+    usage_lock = UsageLock.create(usage_lock_path(server_socket_path(listen)))
+    with log_path.open("wb") as log, usage_lock.path.open("rb") as lock_file:
+        process = spawn.start(
+            [*command, "--temporary"],
+            spawn.inherited_environment(None if mark is None else {MARK_VARIABLE: mark}),
+            stdin=lock_file,
+            stdout=log,
+            stderr=log,
+            start_new_session=True,
+            cwd=cwd,
+        )
+    return process, usage_lock
+
+
+def becomes_ready(listen: str, is_alive: Callable[[], bool]) -> bool:
+    """Wait for a starting peer. Return False if it exits, or is not ready within `READY_TIMEOUT`."""
+    deadline = time.monotonic() + READY_TIMEOUT
+    while not responds_ok(listen, "/readyz"):
+        if not is_alive() or time.monotonic() > deadline:
+            return False
+        time.sleep(_POLL_INTERVAL_SECONDS)
+    return True
+
+
+def peer_startup_error(name: str, log: Path) -> HostEnvironmentError:
+    """Return the error for a peer that did not start.
+
+    If the log ends with an error, the message quotes it without its prefix. Otherwise it quotes the end of the log.
+    """
+    log_tail = log.read_text(errors="replace")[-_LOG_TAIL_LENGTH:].strip()
+    # An error may continue with indented lines and a line for its hint.
+    if logged_error := re.search(r"^error: (.+(?:\n(?: |hint: ).+)*)\Z", log_tail, re.MULTILINE):
+        reason = logged_error[1]
+        hint = ""
+    else:
+        reason = log_tail
+        hint = f"to see its log: `cat {shlex.quote(str(log))}`"
+    return HostEnvironmentError(f"the peer {name} did not start: {reason}", hint=hint)

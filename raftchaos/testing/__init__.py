@@ -4,15 +4,14 @@ A test opens *proxies* in front of its program's dependencies and injects *fault
 submitted as an ordinary chaos experiment to a local peer when the `with` block begins. The experiment is cancelled when
 the block ends. Tests need no event loop.
 
-All processes of a test run, such as the workers of pytest-xdist, share that peer. A helper process, the *keeper*,
-starts the peer, and stops it after the last test process has disconnected.
+All processes of a test run, such as the workers of pytest-xdist, share that peer. It is a temporary peer, like that
+of a scan, and stops after the last test process has ended.
 
 - `chaos` defines the fixture's class, and exports the types that tests use in annotations.
 - `injection` injects and reverts faults, and defines the handles for proxies and faults.
 - `captured_command` runs a program whose connections get proxies by themselves.
 - `job_audit` checks that the workers of a queue do every job once.
-- `shared_peer` connects a test process to the keeper.
-- `__main__` is the keeper.
+- `shared_peer` makes a test process a user of that peer.
 
 The fixture itself is registered in `raftchaos.pytest_plugin` and documented in docs/guides/pytest.md.
 """

@@ -1,31 +1,31 @@
-"""Reference-counted sharing of one peer among the processes of a test run.
+"""The temporary peer of a test run; see `raftchaos.identity.usage_lock`.
 
-The first process that needs the peer starts a *keeper* process (`raftchaos.testing.__main__`), which starts the peer.
-Each test process stays connected to the keeper for as long as it needs the peer. If a test process is killed, the
-kernel closes its connection. When the last connection closes, the keeper stops the peer, and all faults are reverted.
+The first process that needs the peer starts it, and writes its address to a folder that all processes of the run share.
 """
 
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
-import socket
+import time
 import zlib
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
-from raftchaos.errors import HostEnvironmentError
-from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
-from raftchaos.subprocesses import spawn
-from raftchaos.subprocesses.local_peer import HELPER_GRACE_SECONDS, READY_TIMEOUT, STOP_TIMEOUT
-from raftchaos.system.portability import short_socket_path
+from raftchaos.identity.temporary_peer import startup_lock, use_temporary_peer
+from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE, remove_stale_socket
+from raftchaos.identity.usage_lock import TaskOwners, UsageLock
+from raftchaos.subprocesses import local_peer, spawn
+from raftchaos.subprocesses.ports import free_ports
+from raftchaos.system.files import is_locked
 
 NODE_NAME: Final = "tests"
 """The name of the shared peer, which experiments use to target it."""
-_LOG_TAIL_CHARACTERS: Final = 2_000
+_DETACH_SCRIPT: Final = "import os, sys; os.fork() or os.execv(sys.argv[1], sys.argv[1:])"
+"""Runs a command outside of the process tree. The peer must revert faults even if pytest's whole tree is killed."""
+_EXIT_POLL_SECONDS: Final = 0.05
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,17 +41,24 @@ class Member:
     def task_id_prefix(self) -> str:
         """The prefix of the IDs of this process's tasks, which are the experiments that it submits to the peer.
 
-        When the process ends, the keeper cancels all tasks that have this prefix.
+        When the process ends, the peer cancels all tasks that have this prefix.
         """
         return f"test-{self.number}-"
 
 
+class _UsedPeer(NamedTuple):
+    address: str
+    mark: str
+    """The mark of its processes, after which its data directory is named."""
+    usage_lock: UsageLock
+
+
 @contextlib.contextmanager
 def join_shared_peer(folder: Path) -> Iterator[Member]:
-    """Use the shared peer for the duration of the block, starting the peer and its keeper if necessary.
+    """Use the shared peer for the duration of the block, starting it if necessary.
 
-    `folder` holds the keeper's socket and files. If this process is the last user of the peer, exiting the block waits
-    until the peer has stopped.
+    `folder` holds the peer's files. If this process is the last user of the peer, exiting the block waits until the
+    peer has stopped.
 
     Raises:
         HostEnvironmentError: The peer does not start.
@@ -60,76 +67,67 @@ def join_shared_peer(folder: Path) -> Iterator[Member]:
         # Only processes with the same runtime folder can reach the same peer.
         folder = folder.with_name(f"{folder.name}-{zlib.crc32(os.fsencode(runtime_folder)):x}")
     folder.mkdir(mode=0o700, exist_ok=True)
-    connection, member = _join(folder)
-    # A forked child that outlives this process must not keep the peer alive.
-    os.register_at_fork(after_in_child=connection.close)
-    with connection:
+    with contextlib.ExitStack() as locks:
+        with startup_lock(folder):
+            peer = _use_running_peer(folder) or _start_peer(folder)
+            locks.callback(peer.usage_lock.close)
+            owners = TaskOwners(folder / peer.mark)
+            member = Member(peer.address, owners.count() + 1)
+            locks.callback(owners.register(member.task_id_prefix).close)
+        # A forked child that outlives this process must keep neither the peer nor the faults alive.
+        os.register_at_fork(after_in_child=locks.close)
+        member_pid = os.getpid()
         yield member
-        connection.shutdown(socket.SHUT_WR)
-        connection.settimeout(STOP_TIMEOUT + 2 * HELPER_GRACE_SECONDS)
-        with contextlib.suppress(OSError):
-            connection.recv(1)  # Wait until the keeper closes the connection.
+        if os.getpid() != member_pid:
+            return
+        with startup_lock(folder):  # Nobody may join a peer whose exit is awaited.
+            is_last_user = peer.usage_lock.try_exclude()
+            locks.close()
+            if is_last_user:
+                _wait_for_exit(peer)
 
 
-def _join(folder: Path) -> tuple[socket.socket, Member]:
-    while True:
-        connection, started_keeper = _connect_to_keeper(folder)
-        connection.settimeout(READY_TIMEOUT + STOP_TIMEOUT + 2 * HELPER_GRACE_SECONDS)
-        try:
-            greeting = connection.recv(200).decode()
-        except OSError:
-            greeting = ""
-        if greeting:
-            peer_address, number = greeting.split()
-            return connection, Member(peer_address, int(number))
-        connection.close()
-        if started_keeper:
-            log_path = folder / "keeper.log"
-            log_tail = log_path.read_text(errors="replace")[-_LOG_TAIL_CHARACTERS:].strip()
-            raise HostEnvironmentError(
-                f"the peer for the tests did not start: {log_tail}", hint=f"the log is {log_path}"
-            )
-        # The keeper was shutting down because all other processes had left, so try again.
+def _use_running_peer(folder: Path) -> _UsedPeer | None:
+    for address_file in folder.glob("*.address"):
+        address = address_file.read_text()
+        mark = address_file.stem
+        if usage_lock := use_temporary_peer(address):
+            if is_locked(folder / mark / "lock"):  # Otherwise it has ended, and another peer may have its address.
+                return _UsedPeer(address, mark, usage_lock)
+            usage_lock.close()
+    return None
 
 
-def _connect_to_keeper(folder: Path) -> tuple[socket.socket, bool]:
-    """Connect to the keeper, starting it if necessary.
-
-    Return the connection, and whether this call started the keeper.
-    """
-    socket_path = folder / "keeper"
-    with contextlib.ExitStack() as stack:
-        folder_fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-        stack.callback(os.close, folder_fd)
-        fcntl.flock(folder_fd, fcntl.LOCK_EX)
-        connection = socket.socket(socket.AF_UNIX)
-        stack.callback(connection.close)
-        socket_address = stack.enter_context(short_socket_path(socket_path))
-        try:
-            connection.connect(socket_address)
-            started_keeper = False
-        except (FileNotFoundError, ConnectionRefusedError):
-            started_keeper = True
-            socket_path.unlink(missing_ok=True)
-            listener = stack.enter_context(socket.socket(socket.AF_UNIX))
-            listener.bind(socket_address)
-            listener.listen()
-            connection.connect(socket_address)
-            _start_keeper(folder, listener)
-        # Return a duplicate, because leaving this block closes `connection`.
-        return connection.dup(), started_keeper
+def _start_peer(folder: Path) -> _UsedPeer:
+    mark = local_peer.new_mark()
+    data_dir = folder.absolute() / mark
+    data_dir.mkdir(mode=0o700)
+    TaskOwners(data_dir).enable()
+    address, raft_address = (f"127.0.0.1:{port}" for port in free_ports(2))
+    command = spawn.python_command(
+        *("-m", "raftchaos.cli.main", "peer", "--name", NODE_NAME, "--data-dir", str(data_dir)),
+        *("--listen", address, "--raft-listen", raft_address),
+    )
+    log_path = data_dir.with_suffix(".log")
+    launcher, usage_lock = local_peer.start_temporary_peer(
+        spawn.python_command("-c", _DETACH_SCRIPT, *command), address, log_path, cwd=Path("/"), mark=mark
+    )
+    with contextlib.ExitStack() as on_error:
+        on_error.callback(usage_lock.close)
+        on_error.callback(local_peer.kill_marked, mark)
+        launcher.wait()
+        processes = local_peer.find_marked(mark)
+        if not local_peer.becomes_ready(address, lambda: any(map(local_peer.is_running, processes))):
+            raise local_peer.peer_startup_error(NODE_NAME, log_path)
+        data_dir.with_suffix(".address").write_text(address)
+        on_error.pop_all()
+    return _UsedPeer(address, mark, usage_lock)
 
 
-def _start_keeper(folder: Path, listener: socket.socket) -> None:
-    command = spawn.python_command("-m", "raftchaos.testing", str(listener.fileno()), str(folder))
-    with (folder / "keeper.log").open("ab") as log:
-        process = spawn.start(
-            command,
-            spawn.inherited_environment(),
-            stdout=log,
-            stderr=log,
-            pass_fds=[listener.fileno()],
-            start_new_session=True,
-        )
-        # The process forks and exits at once. Its child is the keeper, which may outlive the test process.
-        process.wait()
+def _wait_for_exit(peer: _UsedPeer) -> None:
+    """Wait for an unused peer and its helpers, and kill what remains, such as the proxy process of a killed peer."""
+    deadline = time.monotonic() + local_peer.STOP_TIMEOUT + local_peer.HELPER_GRACE_SECONDS
+    while local_peer.find_marked(peer.mark) and time.monotonic() < deadline:
+        time.sleep(_EXIT_POLL_SECONDS)
+    local_peer.kill_marked(peer.mark)
+    remove_stale_socket(peer.address)

@@ -251,6 +251,8 @@ def test_a_killed_process_takes_its_faults_with_it(suite: pytest.Pytester, other
         assert psutil.Process(victim.pid).status() == psutil.STATUS_STOPPED
         if others:
             member = stack.enter_context(join_shared_peer(suite.path / "temp" / "raftchaos"))
+            assert member.number == 2
+        assert psutil.Process(run.pid).children() == [], "killing the process tree would kill the peer"
         run.kill()
         run.wait(30)
         wait_until(lambda: psutil.Process(victim.pid).status() != psutil.STATUS_STOPPED, 30, "the victim goes on")
@@ -259,6 +261,47 @@ def test_a_killed_process_takes_its_faults_with_it(suite: pytest.Pytester, other
         else:
             wait_until(lambda: not remaining_processes(suite.path), 30, "the peer has ended")
     assert remaining_processes(suite.path) == []
+
+
+FORKING_SUITE = """
+import os, time
+from pathlib import Path
+
+def test_forking(raftchaos):
+    with raftchaos.fault("process_pause", {"pidFile": str(Path("pid").absolute())}):
+        if os.fork() == 0:
+            while Path("pid").exists():
+                time.sleep(0.05)
+        os._exit(0)
+"""
+
+
+def test_a_forked_child_keeps_neither_faults_nor_the_peer(suite: pytest.Pytester) -> None:
+    with subprocess.Popen(["sleep", "600"], env={}) as victim, contextlib.ExitStack() as stack:
+        stack.callback(victim.kill)
+        (suite.path / "pid").write_text(str(victim.pid))
+        stack.callback((suite.path / "pid").unlink)
+        suite.makepyfile(FORKING_SUITE)
+        assert suite.runpytest_subprocess(timeout=80).ret == 0
+        wait_until(lambda: len(remaining_processes(suite.path)) == 1, 30, "only the child is left")
+        assert psutil.Process(victim.pid).status() != psutil.STATUS_STOPPED
+
+
+def test_the_last_user_ends_the_peer_despite_a_task_without_an_owner(suite: pytest.Pytester) -> None:
+    step = {"name": "slow", "scenario": "latency", "durationSeconds": 600, "parameters": {"proxy": "web"}}
+    document = {
+        "apiVersion": "raftchaos.io/v1",
+        "kind": "ChaosOrchestration",
+        "metadata": {"name": "unowned"},
+        "spec": {"steps": [step]},
+    }
+    with join_shared_peer(suite.path / "peer") as member:
+        chaos = Chaos(member)
+        chaos.call_api(lambda client: client.add_proxy("web", "127.0.0.1:0", "127.0.0.1:9"))
+        chaos.call_api(lambda client: client.submit(document))
+    assert remaining_processes(suite.path) == []
+    (log,) = suite.path.glob("peer*/*.log")
+    assert "tests has ended" in log.read_text(), "the peer had to be killed"
 
 
 @pytest.mark.servers

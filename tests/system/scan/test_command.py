@@ -430,7 +430,7 @@ def test_a_halt_also_reaches_a_scan_whose_peer_has_other_ports(project: Project)
     project.start(f"raftchaos peer --config chaos/peer.yaml --data-dir {project.folder}/other")
     project.type("raftchaos status --wait")
     with waiting_scan(project):
-        (address,) = re.findall(r"halted the scan at (\S+)", project.type("raftchaos halt 2>&1 || true"))
+        (address,) = re.findall(r"halted the scan or test run at (\S+)", project.type("raftchaos halt 2>&1 || true"))
         assert address != project.peer_address
 
 

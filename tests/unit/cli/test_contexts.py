@@ -16,6 +16,8 @@ from raftchaos.cli.contexts import Login, credentials_for, write_context
 from raftchaos.client import Client
 from raftchaos.errors import HostEnvironmentError, Unreachable, UsageError
 from raftchaos.identity import unix_socket
+from raftchaos.identity.temporary_peer import startup_lock
+from raftchaos.identity.unix_socket import runtime_directory
 from raftchaos.network.address import DEFAULT_API
 from raftchaos.system.portability import short_socket_path
 
@@ -149,6 +151,6 @@ def test_faults_for_a_killed_peer_do_not_go_to_another_local_one(own_peer: socke
 
 
 def test_a_command_does_not_wait_forever_for_another_to_start_a_peer(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(local_peer, "_STARTUP_LOCK_SECONDS", 0.1)
-    with local_peer._startup_lock(), pytest.raises(HostEnvironmentError, match="another raftchaos command"):
+    monkeypatch.setattr("raftchaos.identity.temporary_peer._STARTUP_LOCK_SECONDS", 0.1)
+    with startup_lock(runtime_directory()), pytest.raises(HostEnvironmentError, match="another raftchaos command"):
         local_peer.ensure_peer(AUTO_PEER, ())

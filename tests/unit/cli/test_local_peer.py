@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.cli.local_peer import _startup_error, manual_start_reason
+from raftchaos.cli.local_peer import manual_start_reason
 from raftchaos.config import peer_settings
+from raftchaos.subprocesses.local_peer import peer_startup_error
 
 
 @pytest.mark.parametrize(
@@ -31,4 +32,4 @@ def test_a_proxy_that_grants_others_access_needs_a_manual_start(
 def test_the_error_of_a_peer_is_quoted_without_its_prefix(tmp_path: Path, message: str) -> None:
     log = tmp_path / "peer.log"
     log.write_text(f"starting\nerror: {message}\n")
-    assert _startup_error("shop", log).message == f"the peer shop did not start: {message}"
+    assert peer_startup_error("shop", log).message == f"the peer shop did not start: {message}"
