@@ -17,7 +17,7 @@ from raftchaos.model.spec.safety import Safety
 from raftchaos.model.spec.schedule import ScheduleSpec
 from raftchaos.model.spec.steps import ScenarioFault, Step
 from raftchaos.model.spec.targets import TargetNodes, TargetPods, TargetService
-from raftchaos.model.spec.write_audit import CompletionSource, WriteAuditSpec
+from raftchaos.model.spec.write_audit import WriteAuditSpec
 
 _HEAD: Final = """# Experiments
 
@@ -193,16 +193,9 @@ spec:
         "load: audit",
         "An [audit](../guides/lost-writes.md) writes numbered records, and reads them back after the faults. The "
         "experiment fails if a confirmed write is lost, duplicated or out of order.\n\n"
-        "| url | a write is | confirmed by |\n|---|---|---|\n"
-        "| `http://`, `https://` | your request, with the name of a record in place of `{record}` in URL, headers and "
-        "body | a [good response](probes.md#what-counts-as-a-good-response), such as a 2xx status or the usual "
-        "redirect of a form |\n"
-        "| `redis://:PASSWORD@HOST:PORT/0`, `rediss://`, `redis+sentinel://HOST:PORT/NAME` | `RPUSH` to a list "
-        "`raftchaos-…`, which expires after a day; `MOVED` is followed | its reply |\n"
-        "| `postgresql://USER:PASSWORD@HOST:PORT/DATABASE`, for TLS with `?sslmode=require` | `INSERT` into the table "
-        "`raftchaos_ledger`, which the load creates; later loads delete rows older than a day | its commit |\n"
-        "| `kafka://HOST:PORT/TOPIC`, without TLS and SASL | a message to the first partition of a topic reserved for "
-        "audits; the producer is not idempotent | all in-sync replicas, or with `?acks=1` the leader |\n\n"
+        "A write is your HTTP request, with the name of a record in place of `{record}` in its URL, headers and body. "
+        "A [good response](probes.md#what-counts-as-a-good-response) confirms it, such as a 2xx status or the usual "
+        "redirect of a form.\n\n"
         "The verdict is *inconclusive* if the records cannot be read back in full, or if a sending node is lost.",
         WriteAuditSpec,
         """\
@@ -220,31 +213,6 @@ spec:
       audit: {read: "http://shop:8080/orders?reference={record}", retries: 2}
   steps:
     - {name: answers are lost, scenario: reset_peer, durationSeconds: 10, parameters: {proxy: database}}
-""",
-    ),
-    _Section(
-        "load: jobs",
-        "A load with a `command` submits jobs through a [producer](../guides/job-queues.md#scan-a-worker), which must "
-        "be in the peer's `--plugins` folder. On a cluster, name that node in `from`. Connect the producer directly to "
-        "the queue, and only the workers through a proxy.\n\n"
-        "The experiment fails if an accepted job is done twice, or not within `recoveryTimeoutSeconds`. Each job "
-        "records its ID when it is done, and `audit.read` says where: at a URL, or in one of these fields.",
-        CompletionSource,
-        """\
-apiVersion: raftchaos.io/v1
-kind: ChaosOrchestration
-metadata: {name: mails-are-sent}
-spec:
-  recoveryTimeoutSeconds: 120
-  load:
-    - name: mails
-      command: [enqueue]
-      requestsPerSecond: 5
-      audit: {read: {file: done.log}, backlog: 20}
-  steps:
-    - {name: connections break, scenario: reset_peer, durationSeconds: 5, parameters: {proxy: redis}}
-  assertions:
-    - {load: mails, maxDrainSeconds: 30}
 """,
     ),
     _Section(

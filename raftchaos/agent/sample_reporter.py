@@ -376,6 +376,8 @@ class SampleReporter:
                     probes[f"{task_id}/{index}"] = probe
                     self._probe_sources[f"{task_id}/{index}"] = task_id, ProbeSource(index)
             for index, load in enumerate(task.orchestration.load):
+                if load.is_removed:
+                    continue
                 senders = assigned_nodes(load.source_nodes, task, state.nodes)
                 if self._peer.name in senders and load.parameters.audit is not None:
                     read_back_due = task.status is TaskStatus.RECOVERING
@@ -385,8 +387,6 @@ class SampleReporter:
                         read_back_due,
                         read_timeout_seconds(task.orchestration),
                         task.orchestration.recovery_timeout_seconds,
-                        have_faults_begun=task.may_have_injected,
-                        faults_ended_ms=task.recovering_since_ms,
                     )
                 if self._peer.name in senders and task.status is not TaskStatus.PAUSED:
                     rate = load.parameters.requests_per_second / len(senders)

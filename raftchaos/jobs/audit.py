@@ -1,4 +1,4 @@
-"""The check of a queue's workers around a period of faults, which experiments and the pytest fixture share.
+"""The check of a queue's workers around a period of faults, for `audit_jobs` of the pytest fixture.
 
 The caller keeps submitting jobs at its own rate. Before the faults, the audit confirms that jobs get done at all, and
 can build a backlog. After the faults, it waits until the queue accepts jobs again and nothing is missing.

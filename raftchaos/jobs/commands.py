@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from raftchaos.subprocesses import spawn
-from raftchaos.subprocesses.plugin_files import plugin_executable, run_as_owner_options
 
 _MAX_STDERR_BYTES: Final = 4096
 _EXIT_TIMEOUT_SECONDS: Final = 1.0
@@ -27,7 +26,7 @@ class Command(NamedTuple):
 
 
 def user_command(argv: Sequence[str], environment: Mapping[str, str] | None = None) -> Command:
-    """Return a command that the user has typed, to be run as a shell would. The peer never calls this.
+    """Return a command that the user has typed, to be run as a shell would.
 
     Args:
         environment: The whole environment of the command. The default is that of this process.
@@ -35,20 +34,6 @@ def user_command(argv: Sequence[str], environment: Mapping[str, str] | None = No
     environment = dict(os.environ) if environment is None else environment
     program = shutil.which(argv[0], path=environment.get("PATH")) or argv[0]  # noqa: TID251 - The user's PATH.
     return Command([os.path.abspath(program), *argv[1:]], environment, {"cwd": Path.cwd()})
-
-
-def plugin_command(plugin_dir: Path | None, argv: Sequence[str]) -> Command:
-    """Return a command that an experiment names. It must be in the peer's plug-in folder, and runs there as its owner.
-
-    Raises:
-        Refused: The peer may not run the command.
-        OSError: The owner of the command is unknown.
-    """
-    path = plugin_executable(plugin_dir, argv[0], for_owner=True)
-    options, owner_environment = run_as_owner_options(path)
-    return Command(
-        [str(path), *argv[1:]], spawn.minimal_environment(owner_environment), {"cwd": path.parent, **options}
-    )
 
 
 class StderrTail:

@@ -115,7 +115,7 @@ class CommandReader(CompletionReader):
 
 
 class UrlReader(CompletionReader):
-    """Requests a URL for each read. The response lists all completions so far. The peer has its own HTTP client."""
+    """Requests a URL for each read. The response lists all completions so far."""
 
     def __init__(self, url: str, ledger_id: str) -> None:
         self._url = url
@@ -123,10 +123,10 @@ class UrlReader(CompletionReader):
 
     async def _read(self) -> Mapping[int, int]:
         async with http_session() as session, session.get(self._url, allow_redirects=False) as response:
-            return await count_response(response, self._ledger_id)
+            return await _count_response(response, self._ledger_id)
 
 
-async def count_response(response: aiohttp.ClientResponse, ledger_id: str) -> Counter[int]:
+async def _count_response(response: aiohttp.ClientResponse, ledger_id: str) -> Counter[int]:
     """Count the job IDs in the body of a response. Raises JobLedgerError unless the status is a success."""
     if not 200 <= response.status < 300:
         raise JobLedgerError(CompletionsUnreadable(f"the response has the status {response.status}, expected 2xx"))
@@ -157,10 +157,6 @@ class _OpenFile:
             self._fingerprint = (self._fingerprint + chunk)[-_FINGERPRINT_BYTES:]
 
 
-def _open_for_reading(path: Path) -> int:
-    return os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
-
-
 class FileReader(CompletionReader):
     """Follows a file to which the jobs append their IDs, like `tail -F`.
 
@@ -168,11 +164,9 @@ class FileReader(CompletionReader):
     worker may have it open. A file that was truncated is read from its start, and sets `has_gaps`.
     """
 
-    def __init__(self, path: Path, ledger_id: str, open_file: Callable[[Path], int] = _open_for_reading) -> None:
-        """Create the reader. `open_file` returns a descriptor for reading, or raises OSError to deny access."""
+    def __init__(self, path: Path, ledger_id: str) -> None:
         self._path = path
         self._ledger_id = ledger_id
-        self._open_file = open_file
         self._totals: Counter[int] = Counter()
         self._files: deque[_OpenFile] = deque()
         """The files that have had the path, from the oldest to the current one."""
@@ -210,7 +204,7 @@ class FileReader(CompletionReader):
     def _follow_path(self) -> None:
         """Open the file that now has the path, unless it is already open."""
         try:
-            fd = self._open_file(self._path)
+            fd = os.open(self._path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
         except FileNotFoundError:
             return
         if not stat.S_ISREG(os.fstat(fd).st_mode):

@@ -7,7 +7,6 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.faults.plugin_command import Command
 from raftchaos.model.http_requests import (
     Form,
     Login,
@@ -23,7 +22,7 @@ from raftchaos.model.probes.base import Address, FilePath, ProbeHeaders
 from raftchaos.model.schema.base import SpecModel
 from raftchaos.model.schema.values import HttpToken, RequestBody
 from raftchaos.model.schema.violations import FieldConflict, Violation
-from raftchaos.model.spec.write_audit import LoadUrl, WriteAuditSpec, protocol_of
+from raftchaos.model.spec.write_audit import JOB_LOAD_REPLACEMENT, LoadUrl, WriteAuditSpec
 
 _MAX_REQUEST_TIMEOUT_SECONDS: Final = 60.0
 
@@ -31,18 +30,14 @@ _MAX_REQUEST_TIMEOUT_SECONDS: Final = 60.0
 class LoadParameters(SpecModel):
     """Requests that are sent at a constant rate, whether or not the service responds (an open-loop load)."""
 
+    removed_fields = {"command": JOB_LOAD_REPLACEMENT}
+
     url: Annotated[
         LoadUrl | None,
-        "URL of the requests, such as http://shop.example:8080/checkout; redirects are not followed. With a write "
-        "audit, it may also be a Redis, PostgreSQL or Kafka URL.",
+        "URL of the requests, such as http://shop.example:8080/checkout; redirects are not followed.",
     ] = None
     address: Annotated[
         Address | None, "HOST:PORT to use instead of a URL; each request only opens and closes a connection."
-    ] = None
-    command: Annotated[
-        Command | None,
-        "Producer to use instead of a URL; each request submits a [job](#load-jobs) through it. The file name of an "
-        "executable in the peer's --plugins folder, followed by its arguments. Requires `audit`.",
     ] = None
     requests_per_second: Annotated[
         float,
@@ -81,7 +76,7 @@ class LoadParameters(SpecModel):
     audit: Annotated[
         WriteAuditSpec | None,
         "Write audit: each request writes a numbered record, and every confirmed record must still exist after "
-        "the faults. Use `{}` for the defaults, or set any of {read, ordered, allow, retries, settleSeconds, backlog}.",
+        "the faults. Requires `read`, and may set any of {ordered, allow, retries, settleSeconds}.",
     ] = None
 
     def _single_request(self) -> SequenceRequest:
@@ -89,9 +84,9 @@ class LoadParameters(SpecModel):
         return SequenceRequest(path=path, method=self.method, form=self.form, body=self.body)
 
     def _read_requests(self) -> tuple[SequenceRequest, ...]:
-        if self.audit is None or self.audit.read_url is None:
+        if self.audit is None:
             return ()
-        _, path = split_origin(self.audit.read_url)
+        _, path = split_origin(self.audit.read)
         return (*(self.audit.before_read or ()), SequenceRequest(path=path))
 
     def request_plan(self) -> RequestPlan:
@@ -114,31 +109,25 @@ class LoadParameters(SpecModel):
 
     def validate(self) -> Violation | None:
         """Return the first conflict between the fields, or None. A conflict's text says what was expected instead."""
-        if sum(target is not None for target in (self.url, self.address, self.command)) != 1:
-            return FieldConflict("either url or address or command")
+        if (self.url is None) == (self.address is None):
+            return FieldConflict("either url or address")
         optional_http_fields = (self.body, self.form, self.login, self.sequence, self.session_seconds, self.expect)
         has_http_fields = (
             self.method != "GET" or self.headers or any(field is not None for field in optional_http_fields)
         )
         if self.url is None and has_http_fields:
             return FieldConflict("url together with method, headers or body: without it, no request is sent")
-        if self.url is not None and protocol_of(self.url) != "http" and (has_http_fields or self.audit is None):
-            return FieldConflict("`audit: {}` and no method, headers or body, because url names a data store")
         if self.ca_file is not None and not self.verify:
             return FieldConflict("caFile or verify: false, not both")
-        if self.command is not None:
-            if self.audit is None:
-                return FieldConflict("command together with audit, which says where to read the completed jobs")
-            return self.audit.validate_for_jobs()
         if self.url is None:
             if self.audit is not None:
                 return FieldConflict("url together with audit: with `address`, no record is written")
             return None
         if self.sequence is not None and (violation := validate_sequence_base(self._single_request())):
             return violation
-        return self.request_plan().validate() or self._validate_ledger(self.url)
+        return self.request_plan().validate() or self._validate_audit(self.url)
 
-    def _validate_ledger(self, url: str) -> Violation | None:
+    def _validate_audit(self, url: str) -> Violation | None:
         if self.audit is None:
             return None
         if self.expect is not None and self.expect.max_latency_ms is not None:
@@ -149,9 +138,9 @@ class LoadParameters(SpecModel):
         plan = self.request_plan()
         templates = [value for value in plan.headers.values() if isinstance(value, str)]
         templates += [template for request in plan.requests for template in request.templates()]
-        if violation := self.audit.validate_for(url, " ".join([url, *templates])):
+        if violation := self.audit.validate_for(" ".join([url, *templates])):
             return violation
-        read_origin, _ = split_origin(self.audit.read_url or url)
+        read_origin, _ = split_origin(self.audit.read)
         if read_origin != plan.origin and (plan.login or plan.secret_names() or self.audit.before_read):
             return FieldConflict("audit.read with the same scheme, host and port as url, where the session is valid")
         return None

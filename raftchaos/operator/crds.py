@@ -9,7 +9,10 @@ import yaml
 
 from raftchaos.model.schema.json_schema import Json, schema_of
 from raftchaos.model.schema.names import NAME_PATTERN, NAME_RULE
+from raftchaos.model.spec.assertions import Assertion
 from raftchaos.model.spec.documents import API_VERSION, ChaosOrchestration, ChaosScenario, OrchestrationSpec
+from raftchaos.model.spec.load import Load
+from raftchaos.model.spec.write_audit import WriteAuditSpec
 from raftchaos.operator.schema import CelRules, to_structural_schema
 from raftchaos.operator.status import ResourceStatus
 
@@ -91,6 +94,7 @@ def build_crds() -> list[Json]:
     version = orchestration["spec"]["versions"][0]
     version["schema"]["openAPIV3Schema"]["properties"]["status"] = to_structural_schema(schema_of(ResourceStatus), {})
     _refuse_removed_fields(version["schema"]["openAPIV3Schema"]["properties"]["spec"])
+    _declare_removed_job_fields(version["schema"]["openAPIV3Schema"]["properties"]["spec"])
     version["subresources"] = {"status": {}}
     version["additionalPrinterColumns"] = [
         {"name": name, "type": type_, "jsonPath": path, "priority": priority}
@@ -104,6 +108,15 @@ def as_yaml(documents: list[Json]) -> str:
     # The JSON round trip duplicates shared objects, which YAML would otherwise write as aliases.
     copies = json.loads(json.dumps(documents))
     return yaml.safe_dump_all(copies, sort_keys=False, width=120, allow_unicode=True)
+
+
+def _declare_removed_job_fields(spec: Json) -> None:
+    """Declare the removed fields of loads and assertions, so that they are refused with advice and not pruned."""
+    load = spec["properties"]["load"]["items"]
+    assertion = spec["properties"]["assertions"]["items"]
+    for schema, model in ((load, Load), (load["properties"]["audit"], WriteAuditSpec), (assertion, Assertion)):
+        for name, replacement in model.removed_fields.items():
+            schema["properties"][name] = to_structural_schema({"description": f"Removed. Use {replacement}."}, {})
 
 
 def _refuse_removed_fields(spec: Json) -> None:

@@ -47,7 +47,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="raftchaos.probes", description="runs the probes of a raftchaos peer")
     parser.add_argument("--socket", required=True, type=int, help="file descriptor of a connected socket")
     parser.add_argument("--load", action="store_true", help="send loads instead of running probes")
-    parser.add_argument("--plugins", type=Path, help="folder of the commands that probes and loads may run")
+    parser.add_argument("--plugins", type=Path, help="folder of the commands that probes may run")
     parser.add_argument("--secrets", type=Path, help="folder of the secrets that probes and loads may send")
     parser.add_argument("--link-local", action="store_true", help="allow link-local and metadata addresses")
     parser.add_argument(
@@ -127,10 +127,7 @@ async def _serve_unsandboxed(main_socket: socket.socket, policy: ProbePolicy, se
     operations = AssignedOperations(policy)
     channel = await MainProcessChannel.from_socket(main_socket)
     channel.observer = operations.assign
-    try:
-        await _run(channel, UnsandboxedAccess(policy, operations), sends_loads)
-    finally:
-        await operations.close()
+    await _run(channel, UnsandboxedAccess(policy, operations), sends_loads)
 
 
 async def _run(channel: MainProcessChannel, access: ProbeAccess, sends_loads: bool) -> None:

@@ -10,7 +10,6 @@ place on a system that has no sandbox.
 
 from __future__ import annotations
 
-import asyncio
 from typing import Any
 
 from raftchaos.model.load_parameters import LoadParameters
@@ -39,11 +38,11 @@ class DirectAccess:
         """Return a worker that runs its calls in a thread."""
         return DedicatedThread(description)
 
-    async def run_privileged(self, key: str, *arguments: str) -> Any:
+    async def run_privileged(self, key: str) -> Any:
         """Perform the probe's privileged operation in this process."""
         if self._privileged_operation is None:
             raise ProbeUnavailableError(HelperFailed("this peer has no secrets for this request"))
-        return await self._privileged_operation.run(key, *arguments)
+        return await self._privileged_operation.run(key)
 
 
 def _owners_by_key(assignment: AnyAssignment) -> dict[str, ResolvedProbe | LoadParameters]:
@@ -62,30 +61,22 @@ class AssignedOperations:
         self._policy = policy
         self._owners: dict[str, ResolvedProbe | LoadParameters] = {}
         self._operations: dict[str, PrivilegedOperation] = {}
-        self._closing_tasks: set[asyncio.Task[None]] = set()
 
     def assign(self, assignment: AnyAssignment) -> None:
         """Replace the probes or loads. An unchanged one keeps its operation, which may still be running."""
         new_owners = _owners_by_key(assignment)
         stale_keys = [key for key in self._operations if new_owners.get(key) != self._owners[key]]
         for key in stale_keys:
-            closing_task = asyncio.create_task(self._operations.pop(key).close())
-            self._closing_tasks.add(closing_task)
-            closing_task.add_done_callback(self._closing_tasks.discard)
+            del self._operations[key]
         self._owners = new_owners
 
-    async def run(self, key: str, *arguments: str) -> Any:
+    async def run(self, key: str) -> Any:
         """Perform the operation of the probe or load with this key. Raises ProbeUnavailableError if there is none."""
         if key not in self._owners:
             raise ProbeUnavailableError(HelperFailed("the probe is no longer running"))
         if key not in self._operations:
             self._operations[key] = PrivilegedOperation(self._owners[key], self._policy)
-        return await self._operations[key].run(key, *arguments)
-
-    async def close(self) -> None:
-        """End all operations, and refuse further ones."""
-        self._owners = {}
-        await asyncio.gather(*self._closing_tasks, *(operation.close() for operation in self._operations.values()))
+        return await self._operations[key].run(key)
 
 
 class UnsandboxedAccess(DirectAccess):
@@ -95,9 +86,9 @@ class UnsandboxedAccess(DirectAccess):
         super().__init__(policy)
         self._operations = operations
 
-    async def run_privileged(self, key: str, *arguments: str) -> Any:
+    async def run_privileged(self, key: str) -> Any:
         """Perform the privileged operation of the probe or load with this key."""
-        return await self._operations.run(key, *arguments)
+        return await self._operations.run(key)
 
 
 class SandboxedAccess:
@@ -115,6 +106,6 @@ class SandboxedAccess:
         """Return a worker that runs its calls in the unprivileged helper."""
         return BrokeredWorker(description, self._unprivileged_broker)
 
-    async def run_privileged(self, key: str, *arguments: str) -> Any:
+    async def run_privileged(self, key: str) -> Any:
         """Ask the privileged helper to perform the privileged operation of the probe or load with this key."""
-        return await self._privileged_broker.call("run_privileged", key, *arguments)
+        return await self._privileged_broker.call("run_privileged", key)

@@ -68,12 +68,12 @@ class ProbeAccess(Protocol):
         """
         ...
 
-    async def run_privileged(self, key: str, *arguments: str) -> Any:
+    async def run_privileged(self, key: str) -> Any:
         """Perform the privileged operation of the probe or load with this key, and return its result.
 
         A privileged operation, such as reading a secret, needs the rights of the OS user that runs raftchaos.
-        `raftchaos.probes.privileged_ops` defines the operation for each probe type. Only a load of jobs passes
-        `arguments`. Raises ProbeUnavailableError or OSError.
+        `raftchaos.probes.privileged_ops` defines the operation for each probe type. Raises ProbeUnavailableError or
+        OSError.
         """
         ...
 

@@ -85,7 +85,6 @@ async def _serve_privileged(
     ]
     tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
     await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-    await operations.close()
 
 
 async def _relay(source: socket.socket, target: socket.socket, on_data: Callable[[bytes], None]) -> None:

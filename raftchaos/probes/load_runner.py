@@ -26,7 +26,6 @@ from raftchaos.probes.base import ProbeAccess
 from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.ipc import LoadAssignment, LoadReport, LoadResult, MainProcessChannel
 from raftchaos.probes.load_generator import LoadGenerator, RequestResult
-from raftchaos.probes.write_audit.jobs import JobRecorder
 from raftchaos.probes.write_audit.recorder import WriteAuditRecorder
 from raftchaos.system.clock import SystemClock
 
@@ -45,7 +44,7 @@ class _RunningLoad:
         load: ResolvedLoad,
         access: ProbeAccess,
         has_lease: Callable[[], bool],
-        audit: WriteAuditRecorder | JobRecorder | None,
+        audit: WriteAuditRecorder | None,
     ) -> None:
         self.key = key
         self.load = load
@@ -118,7 +117,7 @@ class LoadRunner:
         self._assigned_loads: dict[str, _RunningLoad] = {}
         self._running_loads: list[_RunningLoad] = []
         """The assigned loads, and the withdrawn loads that still have open requests."""
-        self._audits: dict[str, tuple[WriteAuditRecorder | JobRecorder, asyncio.Task[None]]] = {}
+        self._audits: dict[str, tuple[WriteAuditRecorder, asyncio.Task[None]]] = {}
         self._withdrawn_audits: list[tuple[str, asyncio.Task[None]]] = []
         """The load key and asyncio task of each withdrawn audit. A task is cancelled once its load has finished."""
 
@@ -149,8 +148,7 @@ class LoadRunner:
             self._withdrawn_audits.append((key, task))
         for key, audit_request in assignments.items():
             if key not in self._audits:
-                recorder_type = WriteAuditRecorder if audit_request.load_parameters.command is None else JobRecorder
-                audit = recorder_type(audit_request, self._access, self._has_lease, key)
+                audit = WriteAuditRecorder(audit_request, self._access, self._has_lease, key)
                 self._audits[key] = audit, asyncio.create_task(audit.run())
             audit, _ = self._audits[key]
             audit.update(audit_request)

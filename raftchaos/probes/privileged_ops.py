@@ -5,8 +5,7 @@ secrets, run commands, count processes, and list pods with raftchaos's Kubernete
 
 The sandboxed process sends only a probe's *key* (its unique ID). The operation and its arguments come from the probe's
 definition in the experiment, so the sandboxed process cannot choose them. That process receives only the data that the
-probe needs. A *load*, which is a stream of requests, obtains its secrets in the same way. A load of jobs also
-passes the IDs of its jobs.
+probe needs. A *load*, which is a stream of requests, obtains its secrets in the same way.
 """
 
 from __future__ import annotations
@@ -34,7 +33,6 @@ from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.network.kubernetes import Json, Kubernetes, in_cluster_url, list_pods
 from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.secret_files import read_secrets
-from raftchaos.probes.write_audit.job_operations import JobOperations
 from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.plugin_files import plugin_executable, run_as_owner_options
 from raftchaos.system.threads import DedicatedThread
@@ -52,26 +50,16 @@ class PrivilegedOperation:
             self._parameters = convert(owner.parameters, probe_type(owner.type).parameters)
         else:
             self._parameters = owner
-        self._jobs: JobOperations | None = None
-        if isinstance(owner, LoadParameters) and owner.command is not None:
-            self._jobs = JobOperations(owner, policy)
         self._thread = DedicatedThread("the probe's privileged operation")
         self._command_lock = asyncio.Lock()
 
-    async def close(self) -> None:
-        """End what outlasts a call, which is only the producer of a load of jobs."""
-        if self._jobs is not None:
-            await self._jobs.close()
-
-    async def run(self, key: str, *arguments: str) -> Any:
+    async def run(self, key: str) -> Any:
         """Perform the operation for the probe with this key. Raises ProbeUnavailableError or OSError.
 
         Returns:
             Depending on the probe type: an exit code and output, a number of processes, a list of pods, or secrets
-            by name. For a load of jobs, `JobOperations.run` describes the arguments and the result.
+            by name.
         """
-        if self._jobs is not None:
-            return await self._jobs.run(*arguments)
         parameters = self._parameters
         try:
             if isinstance(parameters, CommandParameters):

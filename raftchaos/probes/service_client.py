@@ -166,7 +166,6 @@ class ServiceClient:
         self._access = access
         self._resolver = _WorkerResolver(access.create_worker("the DNS lookup"))
         self._certificate_worker = access.create_worker("loading the CA certificates")
-        self._lookup_lock = asyncio.Lock()
         self._awaiting_secrets = False
         self._tls: ssl.SSLContext | None = None
         self._tls_lock = asyncio.Lock()
@@ -213,12 +212,6 @@ class ServiceClient:
                     if not await loop.sock_recv(connection, 1):
                         raise _ClosedAfterAcceptError
             return loop.time() - connected_at
-
-    async def open_stream(self, host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """Open a TCP stream. Concurrent calls are allowed. Raises OSError."""
-        async with self._lookup_lock:
-            addresses = await self.resolve(host, port)
-        return await asyncio.open_connection(sock=await self._connect_socket(addresses))
 
     async def _connect_socket(self, addresses: Sequence[AddrInfoType]) -> socket.socket:
         return await start_connection(

@@ -34,8 +34,6 @@ class _OnDemandProcess(ChildProcess):
 
     def __init__(self, name: str, clock: Clock, options: Sequence[str], policy: ProbePolicy) -> None:
         options = [*options, "--link-local"] if policy.allow_link_local else options
-        if policy.plugin_dir is not None:
-            options = [*options, f"--plugins={policy.plugin_dir.absolute()}"]
         if policy.secret_dir is not None:
             options = [*options, f"--secrets={policy.secret_dir.absolute()}"]
         options = [*options, *(f"--blocked-port={port}" for port in sorted(policy.blocked_ports))]
@@ -97,7 +95,8 @@ class ProbeProcess(_OnDemandProcess):
         policy: ProbePolicy,
         on_result: Callable[[ProbeResult], None],
     ) -> None:
-        super().__init__("probes", clock, [], policy)
+        options = [] if policy.plugin_dir is None else [f"--plugins={policy.plugin_dir.absolute()}"]
+        super().__init__("probes", clock, options, policy)
         self._on_result = on_result
         self._probes: Mapping[str, ResolvedProbe] = {}
 

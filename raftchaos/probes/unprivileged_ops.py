@@ -135,10 +135,10 @@ def _read_system_certificates() -> str:
     return "\n".join(unique_certificates)
 
 
-def open_public_file(path: Path | str) -> int:
+def _open_public_file(path: str) -> int:
     """Open a world-readable regular file, and return its descriptor. Raises OSError."""
     with _explaining_denial(), contextlib.ExitStack() as stack:
-        parent_fd, name, file_stat = _resolve_public_path(os.fspath(path), stack)
+        parent_fd, name, file_stat = _resolve_public_path(path, stack)
         if not stat.S_ISREG(file_stat.st_mode):
             raise OSError(errno.EINVAL, "it is not a regular file")
         fd = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY, dir_fd=parent_fd)
@@ -154,7 +154,7 @@ def _stat_and_read_public(path: str, max_bytes: int) -> tuple[os.stat_result, by
         with _explaining_denial(), contextlib.ExitStack() as stack:
             _, _, file_stat = _resolve_public_path(path, stack)
             return file_stat, b""
-    with open(open_public_file(path), "rb") as file:
+    with open(_open_public_file(path), "rb") as file:
         return os.fstat(file.fileno()), file.read(max_bytes)
 
 

@@ -29,7 +29,7 @@ MAX_HEADER_BYTES: Final = 64
 _UNVERSIONED: Final = "record"
 """The format name that early builds wrote into every header, before formats had their own names and versions."""
 
-PEER_PROTOCOL: Final = 5
+PEER_PROTOCOL: Final = 6
 """The version of the messages and log entries that peers exchange. Peers with different versions refuse each other."""
 
 UPGRADE_HINT: Final = "upgrade this peer to the release that the others run"
@@ -100,7 +100,7 @@ class Format:
 
 DATA_DIRECTORY: Final = Format(
     "data-directory",
-    11,
+    12,
     "revert any faults left there with `raftchaos fault revert --all --data-dir DIR` and start with an empty data "
     "directory",
 )
@@ -117,7 +117,7 @@ ADDRESS_BOOK: Final = Format("address-book", 1, "delete the file; the peer write
 PROXIES: Final = Format("proxies", 2, "move the file away and add the proxies again")
 CLUSTER_SERVERS: Final = Format("cluster-servers", 1, "move the file away; the servers then get new proxy ports")
 """The servers of a proxied cluster, in the order of the proxy ports that were assigned to them."""
-TASK_REPORT: Final = Format("task-report", 13, "do without this node's observations in the report")
+TASK_REPORT: Final = Format("task-report", 14, "do without this node's observations in the report")
 RECORDING: Final = Format("recording", 1, "start a new recording")
 """The metrics that this peer has recorded."""
 UNDO_JOURNAL: Final = Format("undo", 1, "revert its faults with that build and then move the file away")
@@ -131,7 +131,7 @@ RAFT_LOG: Final = Format("log", 2, _REJOIN)
 """The Raft log. Its version also covers the payloads of the entries, but not the commands inside those payloads."""
 RAFT_SNAPSHOT: Final = Format("raft-snapshot", 1, _REJOIN)
 RAFT_VOTE: Final = Format("raft-vote", 1, _REJOIN)
-BACKUP: Final = Format("backup", 12, "take a new backup from a cluster that runs this build")
+BACKUP: Final = Format("backup", 13, "take a new backup from a cluster that runs this build")
 
 DATA_DIRECTORY_FILES: Final = {
     "identity.msgpack": DATA_DIRECTORY,

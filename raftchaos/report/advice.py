@@ -27,19 +27,9 @@ _ADVICE_BY_FAILED_CLAIM: Final = {
         "Add a circuit breaker, so that clients pause when most of their requests fail."
     ),
     AssertionKind.AUDIT: "Confirm a write only when a replica has it, and give each write an idempotency key.",
-    AssertionKind.MAX_DRAIN_SECONDS: (
-        "Check how long the workers take to reconnect, and when the queue delivers a job again."
-    ),
     AssertionKind.MAX_UNEXPECTED_ANOMALIES: "Check what else the fault affected.",
 }
 """The advice for a failed assertion, keyed by the assertion's kind."""
-_ADVICE_FOR_JOBS: Final = {
-    "notDone": "Look for the jobs in the queue and in the workers' logs. If a worker still holds them, check when the "
-    "queue delivers an unacknowledged job again.",
-    "doneTwice": "Make the jobs idempotent, and then set audit.allow to duplicated.",
-    "refusal": "Make the producer reconnect after an error.",
-}
-"""The advice for a failed job ledger, keyed by the fact of its reason that shows the defect."""
 
 
 class Advice(NamedTuple):
@@ -115,17 +105,8 @@ def _advice_for_outcome(report: TaskReport) -> list[Advice]:
 
 def _advice_for_assertions(report: TaskReport) -> list[str]:
     """Return the advice for the failed assertions, without repetitions."""
-    texts = []
-    failed_claims = set()
-    for assertion in report_text.assertion_results(report):
-        if assertion.passed is False:
-            facts = assertion.reason.facts if assertion.reason else {}
-            job_texts = [text for fact, text in _ADVICE_FOR_JOBS.items() if facts.get(fact)]
-            texts += job_texts
-            if not job_texts:
-                failed_claims.add(assertion.kind)
-    texts += [text for claim, text in _ADVICE_BY_FAILED_CLAIM.items() if claim in failed_claims]
-    return list(dict.fromkeys(texts))
+    failed_claims = {assertion.kind for assertion in report_text.assertion_results(report) if assertion.passed is False}
+    return [text for claim, text in _ADVICE_BY_FAILED_CLAIM.items() if claim in failed_claims]
 
 
 def _has_bisection(report: TaskReport) -> bool:

@@ -1,7 +1,7 @@
 """Draw the timeline of an experiment's report as SVG.
 
 The timeline has a *lane* (a row of horizontal bars) for each step and each probe, followed by charts of the client
-traffic and of the backlog of jobs. The *baseline* is the period before the first fault.
+traffic. The *baseline* is the period before the first fault.
 
 All plots share one time axis and stretch to the width of the page. Horizontal positions are therefore percentages. Only
 the curves use SVG scaling, because scaling would distort text.
@@ -17,7 +17,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby, pairwise
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -57,7 +57,6 @@ The light theme comes first in the style sheet, so the matches are reversed to l
 its color as an SVG attribute, because CI servers strip the styles from reports and the shape would then be black.
 """
 
-T = TypeVar("T")
 Values = Sequence[float | None]
 
 
@@ -76,28 +75,22 @@ def crop_to_timeline(report: TaskReport) -> TaskReport:
     indexes_with_data = (index for index, point in enumerate(points) if any(value is not None for value in point))
     first_index = max(next(indexes_with_data, 0), (origin_ms - baseline_ms - report.start_ms) // interval_ms)
     end_index = max(len(traffic.requests) - math.ceil(_INCOMPLETE_TAIL_MS / interval_ms), first_index + 1)
-    # A task ends as soon as the backlog of its jobs is gone, so that chart needs the last seconds.
-    tail_length = max(0, len(traffic.requests) - end_index) if report.backlogs else 0
-
-    def crop(values: tuple[T | None, ...]) -> tuple[T | None, ...]:
-        return (*values[first_index:end_index], *[None] * tail_length)
-
+    visible = slice(first_index, end_index)
     return replace(
         report,
         start_ms=report.start_ms + first_index * interval_ms,
         traffic=replace(
             traffic,
-            requests=crop(traffic.requests),
-            failed=crop(traffic.failed),
-            p50=crop(traffic.p50),
-            p95=crop(traffic.p95),
-            p99=crop(traffic.p99),
+            requests=traffic.requests[visible],
+            failed=traffic.failed[visible],
+            p50=traffic.p50[visible],
+            p95=traffic.p95[visible],
+            p99=traffic.p99[visible],
             stalled_intervals=tuple(
                 index - first_index for index in traffic.stalled_intervals if first_index <= index < end_index
             ),
         ),
-        probes=tuple(replace(probe, states=crop(probe.states)) for probe in report.probes),
-        backlogs=tuple(replace(backlog, jobs=backlog.jobs[first_index:]) for backlog in report.backlogs),
+        probes=tuple(replace(probe, states=probe.states[visible]) for probe in report.probes),
     )
 
 
@@ -154,22 +147,7 @@ def render_timeline(report: TaskReport) -> Markup:
         else ()
     )
     lanes = *_fault_lanes(report, axis), *_probe_lanes(report, axis, shading)
-    return tag(
-        "div",
-        *lanes,
-        *_backlog_charts(report, axis, shading),
-        *charts,
-        _axis_row(axis),
-        class_="timeline",
-        id="timeline",
-    )
-
-
-def _backlog_charts(report: TaskReport, axis: TimeAxis, shading: Markup) -> Iterator[Markup]:
-    """Yield a chart of the accepted jobs that were not done yet, for each load of jobs."""
-    for backlog in report.backlogs:
-        curve = Curve("backlog", "rate", _fill_short_gaps(backlog.jobs, 1))
-        yield _chart(f"Backlog of {backlog.load}", [curve], axis, shading, lambda jobs: f"{jobs:g} jobs")
+    return tag("div", *lanes, *charts, _axis_row(axis), class_="timeline", id="timeline")
 
 
 def _traffic_charts(report: TaskReport, axis: TimeAxis, shading: Markup) -> Iterator[Markup]:

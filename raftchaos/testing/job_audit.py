@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 
-from raftchaos.core.evaluation.job_ledger import READY_TIMEOUT_SECONDS, evaluate_drain, evaluate_jobs
+from raftchaos.core.evaluation.job_ledger import evaluate_drain, evaluate_jobs
 from raftchaos.core.stats.job_ledger import BacklogPoint, Job, JobFindings, JobLedger, JobSummary
 from raftchaos.errors import UsageError
 from raftchaos.jobs.audit import JobAudit
@@ -32,6 +32,8 @@ T = TypeVar("T")
 CompletedJobs = Callable[[], Iterable[object] | str | bytes] | Path | str
 """A function that returns an entry for each completion, a file to which the jobs append, or a URL that lists them."""
 
+_READY_TIMEOUT_SECONDS: Final = 30.0
+"""The longest wait for the first job to be done and the backlog to be built."""
 _WRITE_TIMEOUT_SECONDS: Final = 5.0
 """The time in which `write` must return once the faults are over. It equals the default timeout of a load."""
 
@@ -168,7 +170,7 @@ class _JobAuditSession:
         submitter = asyncio.create_task(self._submit_jobs())
         self._cleanup.push_async_callback(asyncio.wait, [submitter])
         self._cleanup.callback(submitter.cancel)
-        deadline = self._tracker.now() + READY_TIMEOUT_SECONDS
+        deadline = self._tracker.now() + _READY_TIMEOUT_SECONDS
         while True:
             await self._audit.fill_backlog(lambda: self._tracker.now() < deadline)
             failure = self._audit.not_ready_reason()
@@ -235,9 +237,9 @@ def keep_ledger(write: Callable[[str], object], read: CompletedJobs, settings: J
             run(session.close())
     jobs.findings = findings
     name = getattr(write, "__name__", "write")
-    results = [evaluate_jobs(name, [findings], allows_duplicates=settings.allow_duplicates)]
+    results = [evaluate_jobs(name, findings, allows_duplicates=settings.allow_duplicates)]
     if settings.max_drain_seconds is not None:
-        results.append(evaluate_drain(name, [findings], settings.max_drain_seconds))
+        results.append(evaluate_drain(name, findings, settings.max_drain_seconds))
     for result in results:
         if result.passed is False:
             raise JobsFailed(describe(result.reason))

@@ -972,7 +972,7 @@ MUTANTS = (
     ),
     Mutant(
         "a ledger does not take its login to another origin",
-        "model.load_parameters:LoadParameters._validate_ledger",
+        "model.load_parameters:LoadParameters._validate_audit",
         "read_origin origin",
         REQUEST_PLANS,
     ),

@@ -27,6 +27,7 @@ LONG_RUNNING_COMMANDS = (
     "raftchaos peer ",
     "python3 -m http.server ",
     "python3 -m raftchaos.demo.",
+    "python3 examples/orders.py ",
     "raftchaos exec ",
 )
 """Prefixes of the commands that a user leaves running in a separate terminal."""

@@ -172,7 +172,8 @@ async def test_the_servers_of_a_proxied_cluster_in_another_version_are_not_overw
         await ClusterPortMap.load(ClusterSpec("kafka", "127.0.0.1:19092", "127.0.0.1:19093-19095", str(file)))
 
 
-def test_a_snapshot_or_command_of_an_earlier_version_is_refused() -> None:
+def test_a_snapshot_or_command_without_a_migration_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftchaos.records.migrations.MIGRATIONS", {})
     magic, version, *rest = msgpack.unpackb(ReplicatedState().snapshot())
     with pytest.raises(UnsupportedFormat) as snapshot_refusal:
         ReplicatedState().restore(msgpack.packb([magic, version - 1, *rest]))

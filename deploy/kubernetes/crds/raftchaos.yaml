@@ -240,22 +240,11 @@ spec:
                   properties:
                     url:
                       description: URL of the requests, such as http://shop.example:8080/checkout; redirects are not followed.
-                        With a write audit, it may also be a Redis, PostgreSQL or Kafka URL.
                       type: string
                       maxLength: 1024
                     address:
                       description: HOST:PORT to use instead of a URL; each request only opens and closes a connection.
                       type: string
-                    command:
-                      description: Producer to use instead of a URL; each request submits a [job](#load-jobs) through it.
-                        The file name of an executable in the peer's --plugins folder, followed by its arguments. Requires
-                        `audit`.
-                      type: array
-                      minItems: 1
-                      maxItems: 32
-                      items:
-                        type: string
-                        maxLength: 1024
                     requestsPerSecond:
                       description: Requests per second, in total over all sending nodes, above 0, at most 1000.
                       type: number
@@ -604,20 +593,20 @@ spec:
                       exclusiveMinimum: true
                     audit:
                       description: 'Write audit: each request writes a numbered record, and every confirmed record must still
-                        exist after the faults. Use `{}` for the defaults, or set any of {read, ordered, allow, retries, settleSeconds,
-                        backlog}.'
+                        exist after the faults. Requires `read`, and may set any of {ordered, allow, retries, settleSeconds}.'
                       type: object
+                      required:
+                      - read
                       properties:
                         read:
-                          description: 'URL from which the records are read back; if omitted, the URL to which they are written.
-                            Required for HTTP. If the URL contains `{record}`, it is requested once for each record, and `missingStatus`
-                            means that the record is missing. Otherwise, a single response must list all records. A response
-                            must contain the names of its records. For [jobs](#load-jobs): a URL that lists all completed
-                            jobs, {file} or {command}.'
-                          x-kubernetes-preserve-unknown-fields: true
+                          description: URL from which the records are read back. If the URL contains `{record}`, it is requested
+                            once for each record, and `missingStatus` means that the record is missing. Otherwise, a single
+                            response must list all records. A response must contain the names of its records.
+                          type: string
+                          maxLength: 1024
                         beforeRead:
-                          description: 'For HTTP: requests that precede each request to `read`, as in a `sequence`. `read`
-                            may contain values that they capture.'
+                          description: Requests that precede each request to `read`, as in a `sequence`. `read` may contain
+                            values that they capture.
                           type: array
                           minItems: 1
                           maxItems: 16
@@ -739,8 +728,8 @@ spec:
                             does not exist, or a list; if omitted, 404 and 410.'
                           x-kubernetes-preserve-unknown-fields: true
                         ordered:
-                          description: 'For HTTP: whether the single response lists the records in the order of their writes,
-                            so that the order can be checked; default false. For other stores, the order is always checked.'
+                          description: Whether the single response lists the records in the order of their writes, so that
+                            the order can be checked; default false.
                           type: boolean
                           default: false
                         allow:
@@ -755,22 +744,19 @@ spec:
                           minimum: 0
                           maximum: 5
                         settleSeconds:
-                          description: 'Delay between the first confirmed write after the faults and reading the records back,
-                            in seconds; if omitted, 15. A demoted Redis master keeps confirming writes for 11 s before it
-                            discards them, so a shorter delay could miss that loss. If `read` is set and records are missing,
-                            raftchaos waits this long once more for them to appear. While no write from after the faults is
-                            visible, it waits for up to `recoveryTimeoutSeconds`. For jobs: how long after the faults to keep
-                            looking for jobs that are done twice, even if none is missing; if omitted, 0.'
+                          description: Delay between the first confirmed write after the faults and reading the records back,
+                            in seconds; default 15. A demoted Redis master keeps confirming writes for 11 s before it discards
+                            them, so a shorter delay could miss that loss. If records are missing, raftchaos waits this long
+                            once more for them to appear. While no write from after the faults is visible, it waits for up
+                            to `recoveryTimeoutSeconds`.
                           type: number
+                          default: 15.0
                           minimum: 0
                           maximum: 86400.0
                         backlog:
-                          description: 'For jobs: number of jobs that are kept waiting until the first fault begins, 0 to
-                            1000; default 0. The fault waits until at least half as many have built up.'
-                          type: integer
-                          default: 0
-                          minimum: 0
-                          maximum: 1000
+                          description: Removed. Use `raftchaos scan --enqueue`, or `audit_jobs` in pytest, to count the jobs
+                            of a queue.
+                          x-kubernetes-preserve-unknown-fields: true
                     name:
                       description: Name of the load, unique within the experiment. Traffic probes refer to the load by this
                         name.
@@ -788,6 +774,10 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                     ledger:
                       description: Renamed. Use audit.
+                      x-kubernetes-preserve-unknown-fields: true
+                    command:
+                      description: Removed. Use `raftchaos scan --enqueue`, or `audit_jobs` in pytest, to count the jobs of
+                        a queue.
                       x-kubernetes-preserve-unknown-fields: true
               steps:
                 description: The steps, which run one after another.
@@ -1150,7 +1140,7 @@ spec:
                 type: array
                 maxItems: 32
                 items:
-                  description: A condition on a probe, on a proxy, on the jobs of a load, or on all recorded metrics.
+                  description: A condition on a probe, on a proxy, or on all recorded metrics.
                   type: object
                   properties:
                     probe:
@@ -1162,12 +1152,6 @@ spec:
                     proxy:
                       description: Name of the proxy that the assertion applies to, combined across all nodes.
                       type: string
-                    load:
-                      description: Name of the load of jobs that the assertion applies to.
-                      type: string
-                      pattern: ^[^/\s]([^/\n]*[^/\s])?$
-                      minLength: 1
-                      maxLength: 63
                     minSuccessRate:
                       description: 'For a probe: minimum share of its results that must be good, above 0, at most 1, such
                         as 0.99. For a traffic probe, this is a share of the requests. A missing result counts as bad.'
@@ -1202,13 +1186,6 @@ spec:
                       maximum: 86400.0
                       minimum: 0
                       exclusiveMinimum: true
-                    maxDrainSeconds:
-                      description: 'For a load of [jobs](#load-jobs): maximum time from the end of the last fault until all
-                        jobs that were submitted before then are done, in seconds.'
-                      type: number
-                      maximum: 86400.0
-                      minimum: 0
-                      exclusiveMinimum: true
                     maxUnexpectedAnomalies:
                       description: Maximum number of anomalies that are not explained by faults on the same node, 0 to 1000.
                         The task waits up to 80 s after the last fault for the peers' analysis.
@@ -1221,9 +1198,6 @@ spec:
                     detectsWithinSeconds:
                       description: Renamed. Use maxDetectionSeconds.
                       x-kubernetes-preserve-unknown-fields: true
-                    drainsWithinSeconds:
-                      description: Renamed. Use maxDrainSeconds.
-                      x-kubernetes-preserve-unknown-fields: true
                     holdsForShare:
                       description: Renamed. Use minSuccessRate.
                       x-kubernetes-preserve-unknown-fields: true
@@ -1235,6 +1209,14 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                     unexpectedAnomaliesAtMost:
                       description: Renamed. Use maxUnexpectedAnomalies.
+                      x-kubernetes-preserve-unknown-fields: true
+                    load:
+                      description: Removed. Use `raftchaos scan --enqueue`, or `audit_jobs` in pytest, to count the jobs of
+                        a queue.
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxDrainSeconds:
+                      description: Removed. Use `raftchaos scan --enqueue`, or `audit_jobs` in pytest, to count the jobs of
+                        a queue.
                       x-kubernetes-preserve-unknown-fields: true
               safety:
                 description: Safety limits.

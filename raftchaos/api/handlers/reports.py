@@ -32,7 +32,6 @@ from raftchaos.core.fsm.task_history import (
     SpanGrid,
     TaskRecord,
     TaskWithRuns,
-    merge_backlogs,
     merge_dependencies,
     merge_probes,
     merge_recorded_operations,
@@ -253,7 +252,6 @@ def _assemble_report(
         dependencies=merge_dependencies((calls for record in records for calls in record.proxy_calls), clients),
         probes=() if task_with_runs is None else merge_probes(spans, task_with_runs, records),
         operations=merge_recorded_operations(operation for record in records for operation in record.operations),
-        backlogs=merge_backlogs(spans, records),
         anomalies=None,
         nodes=tuple(
             ReportedNode(record.node, record.version) for record in sorted(records, key=lambda record: record.node)

@@ -5,9 +5,8 @@ such as a worker that polls a queue. This module collects the timing data that t
 `call_attribution` measure the calls per request, and compares the result with the faults.
 
 A *source* is a probe or load that sends requests to the service. It is *judged* unless it is a probe that applies only
-before the faults. Some checks see more than their own requests, for example a Prometheus query, the traffic of
-a proxy, or a load of jobs, which judges the workers. Any call may matter to those, so a task that has one is never held
-to have missed its traffic.
+before the faults. Some checks see more than their own requests, for example a Prometheus query or the traffic of
+a proxy. Any call may matter to those, so a task that has one is never held to have missed its traffic.
 
 A fault that selects calls, such as writes, can miss requests that do use its dependency. For such a fault, the
 attribution is repeated with only the calls that it affected.
@@ -170,8 +169,6 @@ def _sources_of(orchestration: ResolvedOrchestration) -> dict[int, _SourceInfo]:
                 is_judged=is_judged,
             )
     for index, load in enumerate(orchestration.load, start=len(orchestration.steady_state)):
-        if load.parameters.command is not None:  # The calls for a job are made by a worker, at any later time.
-            continue
         has_audit = load.parameters.audit is not None
         url = None if load.parameters.sequence else load.parameters.url
         request = _request_name(load.name, url, load.parameters.method)
@@ -196,8 +193,6 @@ def _judges_other_traffic(orchestration: ResolvedOrchestration) -> bool:
         is_about_sources = probe.type in (*_REQUEST_PROBE_TYPES, "health") or probe.parameters.get("load")
         if probe.during != (ProbePhase.BEFORE,) and not is_about_sources:
             return True
-    if any(load.parameters.command is not None for load in orchestration.load):
-        return True
     return any(assertion.kind is AssertionKind.MAX_UNEXPECTED_ANOMALIES for assertion in orchestration.assertions)
 
 

@@ -60,11 +60,10 @@ class WriteAuditEvaluator:
     def __init__(self, orchestration: ResolvedOrchestration, load_name: str) -> None:
         load_parameters = next(load.parameters for load in orchestration.load if load.name == load_name)
         assert load_parameters.audit is not None  # The assertion exists only for a load with a write audit.
-        self.load = load_name
-        self.allowed_defects = load_parameters.audit.allow or ()
-        # The store is allowed `settle_seconds` to make writes visible. If writes are read back individually
-        # (`audit.read`), the last write may need the same time again.
-        settle_seconds = load_parameters.audit.store_settle_seconds * (2 if load_parameters.audit.read else 1)
+        self._load = load_name
+        self._allowed_defects = load_parameters.audit.allow or ()
+        # The store is allowed `settle_seconds` to make writes visible. The last write may need the same time again.
+        settle_seconds = 2 * load_parameters.audit.settle_seconds
         self._timeout_ms = 1000 * (
             orchestration.recovery_timeout_seconds
             + settle_seconds
@@ -73,11 +72,6 @@ class WriteAuditEvaluator:
             + _REPORT_DELAY_SECONDS
         )
         self._reports: dict[str, WriteLogReport] = {}
-
-    @property
-    def reports(self) -> Collection[WriteLogReport]:
-        """The latest report on each write log."""
-        return self._reports.values()
 
     def on_status(self, node: str, at_ms: int, status: WriteAuditStatus) -> None:
         """Record the status of a write log at `at_ms`. The reports of a node arrive in order."""
@@ -93,11 +87,11 @@ class WriteAuditEvaluator:
             return None, False
         report_without_writes = next((report for report in reports if not report.status.confirmed), None)
         if report_without_writes is None:
-            return NoWriteConfirmed(self.load), False
+            return NoWriteConfirmed(self._load), False
         failure = report_without_writes.status.failure
         timeout_ms = RATE_LIMITED_LOAD_TIMEOUT_MS if is_rate_limited_login(failure) else _FIRST_WRITE_TIMEOUT_MS
         timed_out = now_ms - report_without_writes.opened_ms > timeout_ms
-        return NoWriteConfirmed(self.load, report_without_writes.node, failure), timed_out
+        return NoWriteConfirmed(self._load, report_without_writes.node, failure), timed_out
 
     def awaits_comparison(self, now_ms: int, faults_ended_ms: int, nodes: Collection[str]) -> bool:
         """Return whether to keep waiting for any of the nodes to compare its write log with the store.
@@ -116,17 +110,17 @@ class WriteAuditEvaluator:
             faults_started_ms: The time at which the first fault began.
         """
         compared_reports = [report for report in self._reports.values() if report.status.findings is not None]
-        inconclusive_reason = self.inconclusive_reason(faults_started_ms)
+        inconclusive_reason = self._inconclusive_reason(faults_started_ms)
         defects = {
             defect: _defective_writes(compared_reports, field, faults_started_ms)
             for defect, field in _FIELD_BY_DEFECT.items()
         }
-        is_breached = any(writes for defect, writes in defects.items() if defect not in self.allowed_defects)
+        is_breached = any(writes for defect, writes in defects.items() if defect not in self._allowed_defects)
         if inconclusive_reason and not is_breached:
             return inconclusive_reason, None
         statuses = [report.status for report in compared_reports]
         result = WritesVerified(
-            self.load,
+            self._load,
             confirmed=_clamp(sum(status.confirmed for status in statuses)),
             failed=_clamp(sum(status.failed for status in statuses)),
             failed_but_stored=_clamp(sum(status.findings.unconfirmed.count for status in statuses if status.findings)),
@@ -137,17 +131,17 @@ class WriteAuditEvaluator:
         )
         return result, not is_breached
 
-    def inconclusive_reason(self, faults_started_ms: int) -> WriteAuditGap | None:
+    def _inconclusive_reason(self, faults_started_ms: int) -> WriteAuditGap | None:
         """Return why the write logs do not account for all writes, or None if they do."""
         reports = self._reports.values()
         for node, _, status in reports:
             if not status.is_final:
-                return AuditNotFinished(self.load, node)
+                return AuditNotFinished(self._load, node)
             if status.failure is not None:
-                return AuditReadFailed(self.load, node, status.failure)
+                return AuditReadFailed(self._load, node, status.failure)
         complete_logs = sum(report.opened_ms <= faults_started_ms and report.status.confirmed > 0 for report in reports)
         if complete_logs < max((report.status.sender_count for report in reports), default=1):
-            return AuditStateLost(self.load)
+            return AuditStateLost(self._load)
         return None
 
 

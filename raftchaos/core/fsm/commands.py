@@ -43,7 +43,7 @@ from raftchaos.records import migrations, record
 from raftchaos.records.formats import EARLIER_BUILD_HINT, UPGRADE_HINT
 from raftchaos.records.record import Count, Finite, Integer, Record
 
-VERSION = 12
+VERSION = 13
 """The format version of commands; see `raftchaos.records.formats` for when to raise it."""
 FIRST_RELEASE = "0.1.0"
 """The first release of raftchaos. Every release supports the commands of this one."""

@@ -32,7 +32,7 @@ from raftchaos.records.record import pack as pack_record
 from raftchaos.records.record import unpack as unpack_record
 
 MAGIC: Final = "raftchaos-state"
-VERSION: Final = 12
+VERSION: Final = 13
 """The format version of snapshots; see `raftchaos.records.formats` for when to increment it."""
 
 _Counts = dict[str, Count]

@@ -22,7 +22,7 @@ import msgspec
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.core.evaluation.samples import AssertionSource, ProbeSample, ProbeSource, TaskSample
+from raftchaos.core.evaluation.samples import ProbeSample, ProbeSource, TaskSample
 from raftchaos.core.evaluation.traffic import TrafficProbe
 from raftchaos.core.fsm.client_traffic import (
     TRAFFIC_SAMPLE_DELAY_MS,
@@ -41,7 +41,6 @@ from raftchaos.model.api.report import (
     TASK_PERIODS,
     PeriodTotals,
     ProbeState,
-    ReportedBacklog,
     ReportedClient,
     ReportedDependency,
     ReportedFailure,
@@ -277,14 +276,6 @@ class TaskWithRuns(Record, frozen=True):
     runs: tuple[Run, ...]
 
 
-class RecordedBacklog(Record, frozen=True, array_like=True):
-    """The largest backlog that a load of jobs had on one node in one span."""
-
-    load: str
-    span: Count
-    jobs: Count
-
-
 class TaskRecord(Record, frozen=True):
     """A single node's record of a task."""
 
@@ -302,7 +293,6 @@ class TaskRecord(Record, frozen=True):
     clients: tuple[RecordedClient, ...] = ()
     scan: ScanReport | None = None
     """The result of a scan. Only the node on which the scan ran has it."""
-    backlogs: tuple[RecordedBacklog, ...] = ()
 
 
 def build_record(
@@ -341,32 +331,6 @@ def build_record(
         ),
         task_with_runs=redacted_task_with_runs,
         clients=record_clients(experiment, faults, samples_by_probe, seconds, listen_addresses or {}),
-        backlogs=_record_backlogs(spans, task, task_samples),
-    )
-
-
-def _record_backlogs(spans: SpanGrid, task: Task, samples: Iterable[TaskSample]) -> tuple[RecordedBacklog, ...]:
-    largest: dict[tuple[str, int], int] = {}
-    for task_sample in samples:
-        status = task_sample.sample.write_audit
-        span = spans.index_of(task_sample.sample.at_ms)
-        if status is None or status.backlog is None or span is None:
-            continue
-        assert isinstance(task_sample.source, AssertionSource)
-        load = task.orchestration.assertions[task_sample.source.index].subject
-        largest[load, span] = max(largest.get((load, span), 0), status.backlog)
-    return tuple(RecordedBacklog(load, span, jobs) for (load, span), jobs in largest.items())
-
-
-def merge_backlogs(spans: SpanGrid, records: Iterable[TaskRecord]) -> tuple[ReportedBacklog, ...]:
-    """Return the backlog of each load of jobs, summed over the nodes."""
-    totals_by_load: dict[str, dict[int, int]] = {}
-    for record in records:
-        for backlog in record.backlogs:
-            totals = totals_by_load.setdefault(backlog.load, {})
-            totals[backlog.span] = totals.get(backlog.span, 0) + backlog.jobs
-    return tuple(
-        ReportedBacklog(load, tuple(map(totals.get, range(spans.count)))) for load, totals in totals_by_load.items()
     )
 
 

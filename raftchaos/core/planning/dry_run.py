@@ -99,10 +99,7 @@ def _describe_loads(
     for load in orchestration.load:
         nodes = () if task is None else tuple(assigned_nodes(load.source_nodes, task, state.nodes))
         request = redact_load(load.parameters)
-        if (request.url or "").startswith("http"):
-            target = f"{request.method} {request.url}"
-        else:
-            target = request.url or request.address or " ".join(request.command or ())
+        target = request.address or f"{request.method} {request.url}"
         yield PlannedLoad(load.name, target, request.requests_per_second, nodes)
 
 

@@ -15,7 +15,6 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.core.stats.job_ledger import JobFindings
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.records.record import Count, Finite, Record
@@ -36,9 +35,6 @@ class WriteAuditRequest(Record, frozen=True):
     """How long the node keeps trying to read the store."""
     recovery_seconds: Finite = 0.0
     """How long after the faults the store may be unable to accept writes, or to make them visible."""
-    have_faults_begun: bool = False
-    faults_ended_ms: Count = 0
-    """The time at which the last fault ended, if `is_due`."""
 
 
 class WriteSummary(Record, frozen=True, array_like=True):
@@ -72,8 +68,7 @@ class WriteAuditFindings(Record, frozen=True, array_like=True):
 class WriteAuditStatus(Record, frozen=True, array_like=True):
     """A node's report on a write log.
 
-    A report is sent when the first write is confirmed, whenever `failure` changes, and when the audit ends. A job
-    ledger reports every second, and counts an accepted job as a confirmed write.
+    A report is sent when the first write is confirmed, whenever `failure` changes, and when the audit ends.
     """
 
     log_name: Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
@@ -95,13 +90,8 @@ class WriteAuditStatus(Record, frozen=True, array_like=True):
     failure: ProbeFailure | None = None
     """The reason why no write has been confirmed yet.
 
-    In the final report, it is instead the reason why the findings are missing or incomplete. For a job ledger, it is
-    the reason why the first fault may not begin yet.
+    In the final report, it is instead the reason why the findings are missing or incomplete.
     """
-    backlog: Count | None = None
-    """For a job ledger, the number of accepted jobs that are not done."""
-    job_findings: JobFindings | None = None
-    """For a job ledger, the result in the final report. It takes the place of `findings`."""
 
 
 class WriteLog:

@@ -123,7 +123,7 @@ def authorize_requests(server: Kubernetes, experiment: ResolvedOrchestration) ->
     for parameter_class, parameters in requests:
         named_hosts = set(find_hosts(parameter_class, parameters))
         hosts |= named_hosts
-        if not named_hosts or "command" in parameters:  # A command runs on the node, whatever else the load contacts.
+        if not named_hosts:
             namespaces.add(str(parameters.get("namespace", "")))
     _check_user(server, experiment.impersonation, namespaces | set(_namespaces_of_hosts(server, hosts)))
 

@@ -196,14 +196,6 @@ class ReportedTraffic(ApiObject, frozen=True):
     """Whose traffic this is, in words."""
 
 
-class ReportedBacklog(ApiObject, frozen=True):
-    """The backlog of a load of jobs over time."""
-
-    load: str
-    jobs: tuple[int | None, ...]
-    """For each interval, the largest number of accepted jobs that were not done, or null if it is unknown."""
-
-
 class ReportedNode(ApiObject, frozen=True):
     """A node that contributed to the report."""
 
@@ -245,8 +237,6 @@ class TaskReport(ApiResponse, frozen=True, kw_only=True):
     """What each probe and load saw before, during and after the faults."""
     dependencies: tuple[ReportedDependency, ...] = ()
     """The calls through each of the other proxies."""
-    backlogs: tuple[ReportedBacklog, ...] = ()
-    """The backlog of each load of jobs, in the same intervals as `traffic`."""
     diagnoses: tuple[ReportedDiagnosis, ...] = ()
     """Why the service failed, and what to change. It is empty unless the verdict is `failed`."""
     scan: ScanReport | None = None

@@ -77,8 +77,7 @@ def find_hosts(annotation: Any, value: Any) -> Iterator[str]:
         return
     type_arguments = get_args(annotation)
     if marker := next((argument for argument in type_arguments if isinstance(argument, ConnectsTo)), None):
-        if isinstance(value, str):  # Any other value belongs to another member of a union.
-            yield marker.extract_host(value)
+        yield marker.extract_host(value)
     elif isinstance(annotation, type) and issubclass(annotation, SpecModel) and isinstance(value, Mapping):
         for field in document_fields(annotation):
             yield from find_hosts(field.type, value.get(field.key))

@@ -4,14 +4,14 @@ A *reason* is a record that explains part of an experiment's verdict. The classe
 experiment document that declares the assertion.
 
 An *answer* is the result of one check by a probe. It is *good* if it meets the probe's expectation. The *write audit*
-of a load, called `Ledger` in class names, checks that confirmed writes can still be read after the faults. Each sending
+of a load checks that confirmed writes can still be read after the faults. Each sending
 node records its writes in a *write log*, and later compares that log with the service's data store.
 """
 
 from __future__ import annotations
 
 from raftchaos.model.reasons.base import BaseReason
-from raftchaos.model.reasons.observations import TooFewBaselineRequests
+from raftchaos.model.reasons.observations import LoadRemoved, TooFewBaselineRequests
 from raftchaos.model.state.probe_failures import JobLedgerFailure, JobRefused, ProbeFailure
 
 # ---- minSuccessRate
@@ -266,7 +266,8 @@ WriteAuditGap = AuditNotFinished | AuditReadFailed | AuditStateLost
 """Any reason why the writes of a load could not all be verified."""
 
 
-# ---- The job ledger of a load, and maxDrainSeconds. Times count from the end of the last fault.
+# ---- The job ledger of `audit_jobs`. Times count from the end of the last fault, and `load` names the function that
+# submits the jobs. Tasks that earlier builds have stored may also have these results.
 
 
 class DefectiveJobs(BaseReason, frozen=True):
@@ -327,7 +328,7 @@ class BacklogNotDrained(BaseReason, frozen=True):
 
 
 JobReason = JobsCounted | JobsStillRefused | JobsNotCounted | BacklogDrained | BacklogNotDrained
-"""Any result of an assertion about the jobs of a load."""
+"""Any result of a job ledger."""
 
 
 AssertionReason = (
@@ -338,5 +339,6 @@ AssertionReason = (
     | WritesVerified
     | WriteAuditGap
     | JobReason
+    | LoadRemoved
 )
 """Any result of an assertion."""

@@ -198,11 +198,10 @@ class TooFewBaselineRequests(BaseReason, frozen=True):
     required_seconds: int
 
 
-class JobsNotReady(BaseReason, frozen=True):
-    """A load submits jobs, but they are not yet known to get done, or their backlog is not built."""
+class LoadRemoved(BaseReason, frozen=True):
+    """An earlier build stored a load of a kind that no longer exists."""
 
     load: str
-    failure: ProbeFailure | None = None
 
 
 class NoWriteConfirmed(BaseReason, frozen=True):
@@ -241,7 +240,7 @@ Observation = (
     | NoTrafficToObserve
     | TooFewBaselineRequests
     | NoWriteConfirmed
-    | JobsNotReady
+    | LoadRemoved
     | NoResponseBaseline
 )
 """Any reason why a service is unhealthy, or not known to be healthy."""

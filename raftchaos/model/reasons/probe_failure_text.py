@@ -181,8 +181,6 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
             return f"not sent, because {failure.limit} other requests are waiting for a response"
         case probe_failures.StoreRequestFailed():
             return failure.error or "the store returned an error"
-        case probe_failures.StoreTlsFailed():
-            return f"TLS failed (check caFile and verify): {failure.verify_error or 'the store does not support TLS'}"
         case probe_failures.AmbiguousReadStatus():
             return (
                 f"a confirmed record got status {failure.status}, as a missing one does; to count it as lost, set "

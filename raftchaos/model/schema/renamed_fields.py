@@ -13,7 +13,6 @@ _NEW_NAMES: Final = {
     "calls": "externalHost",
     "detectsWithinSeconds": "maxDetectionSeconds",
     "disarm": "disableSafeguards",
-    "drainsWithinSeconds": "maxDrainSeconds",
     "errorShareBelow": "maxErrorRate",
     "errorsInRow": "consecutiveErrors",
     "forShare": "quantile",

@@ -1,6 +1,6 @@
 """The `assertions` of an experiment: conditions that are evaluated over all recorded data when the experiment ends.
 
-The *subject* of an assertion is the probe, proxy or load that it applies to. The *kind* of an assertion is the field
+The *subject* of an assertion is the probe or proxy that it applies to. The *kind* of an assertion is the field
 that states its condition, such as `minSuccessRate`.
 """
 
@@ -13,6 +13,7 @@ from msgspec import Meta
 from raftchaos.model.schema.base import SpecModel
 from raftchaos.model.schema.values import Duration, ProxyName, StepName
 from raftchaos.model.schema.violations import FieldConflict, Violation
+from raftchaos.model.spec.write_audit import JOB_LOAD_REPLACEMENT
 from raftchaos.model.state.resolved import AssertionKind, ResolvedAssertion
 
 SUBJECT_FIELDS: Final = {
@@ -21,20 +22,20 @@ SUBJECT_FIELDS: Final = {
     AssertionKind.MAX_RECOVERY_SECONDS: "probe",
     AssertionKind.MAX_RETRY_AMPLIFICATION: "proxy",
     AssertionKind.MAX_BREAKER_TRIP_SECONDS: "proxy",
-    AssertionKind.MAX_DRAIN_SECONDS: "load",
     AssertionKind.MAX_UNEXPECTED_ANOMALIES: "",
 }
 """For each kind of assertion, the field that names its subject, or "" if that kind has no subject."""
 
 
 class Assertion(SpecModel):
-    """A condition on a probe, on a proxy, on the jobs of a load, or on all recorded metrics."""
+    """A condition on a probe, on a proxy, or on all recorded metrics."""
+
+    removed_fields = dict.fromkeys(("load", "maxDrainSeconds"), JOB_LOAD_REPLACEMENT)
 
     probe: Annotated[StepName | None, "Name of the steady-state probe that the assertion applies to."] = None
     proxy: Annotated[
         ProxyName | None, "Name of the proxy that the assertion applies to, combined across all nodes."
     ] = None
-    load: Annotated[StepName | None, "Name of the load of jobs that the assertion applies to."] = None
     min_success_rate: Annotated[
         Annotated[float, Meta(gt=0, le=1)] | None,
         "For a probe: minimum share of its results that must be good, above 0, at most 1, such as 0.99. For a traffic "
@@ -58,11 +59,6 @@ class Assertion(SpecModel):
         "For a proxy: maximum time from the first fault until clients stop sending requests, in seconds. The clients "
         "must stop before the fault ends.",
     ] = None
-    max_drain_seconds: Annotated[
-        Duration | None,
-        "For a load of [jobs](#load-jobs): maximum time from the end of the last fault until all jobs that were "
-        "submitted before then are done, in seconds.",
-    ] = None
     max_unexpected_anomalies: Annotated[
         Annotated[int, Meta(ge=0, le=1000)] | None,
         "Maximum number of anomalies that are not explained by faults on the same node, 0 to 1000. The task waits up "
@@ -74,7 +70,7 @@ class Assertion(SpecModel):
         if len(kinds) != 1:
             return FieldConflict(f"exactly one of {', '.join(SUBJECT_FIELDS)}")
         subject_field = SUBJECT_FIELDS[kinds[0]]
-        given_subject_fields = [name for name in ("probe", "proxy", "load") if getattr(self, name) is not None]
+        given_subject_fields = [name for name in ("probe", "proxy") if getattr(self, name) is not None]
         required_subject_fields = [subject_field] if subject_field else []
         if given_subject_fields != required_subject_fields:
             requirement = f"together with the name of a {subject_field}" if subject_field else "without a subject"
@@ -89,4 +85,4 @@ class Assertion(SpecModel):
     def resolve(self) -> ResolvedAssertion:
         """Return the assertion in the form that the replicated log stores."""
         (kind,) = self._given_kinds()
-        return ResolvedAssertion(kind, float(self.to_document()[kind]), self.probe or self.proxy or self.load or "")
+        return ResolvedAssertion(kind, float(self.to_document()[kind]), self.probe or self.proxy or "")

@@ -561,12 +561,6 @@ class StoreRequestFailed(ServiceFailure, frozen=True, tag="storeRequestFailed"):
     error: FailureText
 
 
-class StoreTlsFailed(ServiceFailure, frozen=True, tag="storeTlsFailed"):
-    """The TLS handshake with a write audit's store failed. `verify_error` is set if the certificate was rejected."""
-
-    verify_error: FailureText | None = None
-
-
 class AmbiguousReadStatus(MeasurementFailure, frozen=True, tag="ambiguousReadStatus"):
     """Reading a record gave the same error as reading one that does not exist. The record is lost or unavailable."""
 
@@ -643,13 +637,7 @@ SessionFailure = (
 """A reason why an HTTP request could not be sent, or why its response could not be evaluated."""
 
 StoreFailure = (
-    RequestFailure
-    | SequenceFailed
-    | SessionFailure
-    | StoreRequestFailed
-    | StoreTlsFailed
-    | AmbiguousReadStatus
-    | SenderWithoutLease
+    RequestFailure | SequenceFailed | SessionFailure | StoreRequestFailed | AmbiguousReadStatus | SenderWithoutLease
 )
 """A failure of one attempt to write to, or read from, the store of a write audit."""
 
@@ -775,11 +763,11 @@ class TooManyJobs(MeasurementFailure, frozen=True, tag="tooManyJobs"):
     limit: Count
 
 
-ProducerFailure = ProducerNotStarted | ProducerExited | ProducerOutputInvalid | TooManyJobs
-"""A reason why a producer will never submit a job again."""
-
 JobLedgerFailure = (
-    ProducerFailure
+    ProducerNotStarted
+    | ProducerExited
+    | ProducerOutputInvalid
+    | TooManyJobs
     | ProducerUnresponsive
     | CompletionsUnreadable
     | CompletionsTruncated
@@ -836,7 +824,6 @@ ProbeFailure = (
     | AlertExpired
     | TooManyOpenRequests
     | StoreRequestFailed
-    | StoreTlsFailed
     | AmbiguousReadStatus
     | SenderOverloaded
     | SenderLoggingIn

@@ -26,7 +26,6 @@ from raftchaos.model.faults.common import CommonParameters
 from raftchaos.model.faults.proxy import SCAN
 from raftchaos.model.kubelet_probes import KubeletProbe
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.spec.write_audit import protocol_of
 from raftchaos.model.state.impersonation import Impersonation
 from raftchaos.model.state.statuses import CoordinationMode
 from raftchaos.records.record import Count, Finite, Integer, Record, is_plain, pack
@@ -357,9 +356,18 @@ class ResolvedLoad(Record, frozen=True, omit_defaults=True):
     """The nodes that send the requests."""
 
     @property
+    def is_removed(self) -> bool:
+        """Whether an earlier build stored this load, and its kind no longer exists.
+
+        `raftchaos.records.migrations` leaves such a load without a target. No node sends it, and its audit has no
+        result.
+        """
+        return self.parameters.url is None and self.parameters.address is None
+
+    @property
     def http_request_count(self) -> int:
-        """The number of HTTP requests in one iteration, not counting the login. It is 0 for other protocols."""
-        if protocol_of(self.parameters.url or "") != "http":
+        """The number of HTTP requests in one iteration, not counting the login. It is 0 without a URL."""
+        if self.parameters.url is None:
             return 0
         return 1 if self.parameters.sequence is None else len(self.parameters.sequence)
 
@@ -373,7 +381,6 @@ class AssertionKind(StrEnum):
     MAX_RETRY_AMPLIFICATION = "maxRetryAmplification"
     MAX_BREAKER_TRIP_SECONDS = "maxBreakerTripSeconds"
     MAX_UNEXPECTED_ANOMALIES = "maxUnexpectedAnomalies"
-    MAX_DRAIN_SECONDS = "maxDrainSeconds"
     AUDIT = "audit"
     """The assertion that a load's confirmed writes can still be read after the faults (the *write audit*).
 

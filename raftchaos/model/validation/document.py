@@ -488,8 +488,7 @@ def _build_experiment(
         for probe, arguments in zip(spec.steady_state, probes, strict=False)
     ]
     steady_state += spec.safety.implied_probes()
-    # The ledger of a load of jobs checks by itself that jobs are accepted again, and can say why they are not.
-    steady_state += recovery_checks([load.name for load in spec.load if load.command is None], tuple(steady_state))
+    steady_state += recovery_checks([load.name for load in spec.load], tuple(steady_state))
     return ResolvedOrchestration(
         name=model.metadata.name,
         mode=CoordinationMode(spec.coordination_mode),

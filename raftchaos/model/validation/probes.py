@@ -226,20 +226,6 @@ def check_thresholds(
         )
 
 
-def _check_drain_assertion(
-    context: ValidationContext, assertion: ResolvedAssertion, experiment: ResolvedOrchestration
-) -> None:
-    names = tuple(load.name for load in experiment.load if load.parameters.command is not None)
-    if assertion.subject not in names:
-        violation = UnknownReference(names, "" if names else "the name of a load with a command, but there is none")
-        context.problems.add(
-            context.origin, (*context.path, "load"), format_value(assertion.subject), violation, word=assertion.subject
-        )
-    if assertion.threshold > experiment.recovery_timeout_seconds:
-        conflict = FieldConflict(f"at most recoveryTimeoutSeconds, which is {experiment.recovery_timeout_seconds:g}")
-        context.problems.add(context.origin, (*context.path, str(assertion.kind)), f"{assertion.threshold:g}", conflict)
-
-
 def check_assertion(
     context: ValidationContext,
     assertion: ResolvedAssertion,
@@ -263,8 +249,6 @@ def check_assertion(
             actual,
             FieldConflict(f"steps of at least {needed_seconds:g} s"),
         )
-    if assertion.kind is AssertionKind.MAX_DRAIN_SECONDS:
-        _check_drain_assertion(context, assertion, experiment)
     if SUBJECT_FIELDS[assertion.kind] != "probe":
         return
     probe = next(

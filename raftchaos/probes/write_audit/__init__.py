@@ -5,7 +5,5 @@ field `audit` configures the audit. Each audit has a random *audit ID*, which di
 other audits in the same store.
 
 - `recorder` performs and logs the writes, reads the records back and reports the findings.
-- `store` defines the interface of a store client, and the connection pool that the TCP clients use.
-- `http`, `redis`, `postgresql` and `kafka` are minimal clients for these protocols.
-- `jobs` takes the place of `recorder` for a load that submits jobs to a queue, and `job_operations` runs its commands.
+- `http` is the client that writes and reads the records through the service.
 """

@@ -21,21 +21,38 @@ from raftchaos.model.http_requests import ResponseExpected, SequenceRequest, spl
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.probes.base import SecretReference
 from raftchaos.model.spec.write_audit import RECORD_PLACEHOLDER
-from raftchaos.model.state.probe_failures import AmbiguousReadStatus, RequestFailure, SequenceFailed, UnexpectedStatus
+from raftchaos.model.state.probe_failures import (
+    AmbiguousReadStatus,
+    RequestFailure,
+    SequenceFailed,
+    StoreFailure,
+    StoreRequestFailed,
+    UnexpectedStatus,
+)
 from raftchaos.probes.base import ProbeAccess
 from raftchaos.probes.http.response_checks import ResponseChecker, check_response
 from raftchaos.probes.http.sequence import ExpectationCheck
 from raftchaos.probes.http.session import HttpSession
 from raftchaos.probes.response import HttpResponse, drain_response
-from raftchaos.probes.service_client import HttpRequest, fetch_secrets
-from raftchaos.probes.write_audit.store import MAX_CONNECTIONS, Store, StoreOperationError, StoreResponseError
+from raftchaos.probes.service_client import HttpRequest, ServiceClient, fetch_secrets
 
 _MAX_RESPONSE_BYTES: Final = 64 * 1024 * 1024
+_MAX_CONCURRENT_READS: Final = 10  # This is a typical size of a connection pool.
 _SUCCESS_STATUSES: Final = range(200, 300)
 _NOT_FOUND_STATUSES: Final = (404, 410)
 _HEADERS: Final = {"User-Agent": "raftchaos", "Accept-Encoding": "identity"}
 
 _Fields = Mapping[str, str | SecretReference]
+
+
+class StoreOperationError(Exception):
+    """A write or read failed, and the cause is already classified as a `StoreFailure`."""
+
+    def __init__(self, failure: StoreFailure, status: int = 0) -> None:
+        super().__init__(failure)
+        self.failure = failure
+        self.status = status
+        """The HTTP status of the response, or 0 if there is none."""
 
 
 class _MissingRecordResponse(NamedTuple):
@@ -70,7 +87,7 @@ def _names_record(value: str | SecretReference) -> bool:
     return isinstance(value, str) and RECORD_PLACEHOLDER in value
 
 
-class HttpStore(Store):
+class HttpStore:
     """A store behind an HTTP API with an unknown response format.
 
     Each record has a name of the form `<audit ID>-<number>-r`, and counts as present if that name occurs in a response.
@@ -79,6 +96,9 @@ class HttpStore(Store):
 
     If the URL contains `RECORD_PLACEHOLDER`, each record is read with its own request. Otherwise, one request lists the
     records. Its response may be only one page of the list, so `reads_all_records` is false in that case.
+
+    Callers apply their own timeouts. The methods may raise StoreOperationError, ProbeUnavailableError, OSError or
+    ValueError.
     """
 
     def __init__(
@@ -92,8 +112,12 @@ class HttpStore(Store):
         write_checker: ResponseChecker | None,
     ) -> None:
         """Create a client. `write_checker` decides which responses confirm a write, and is None for a reader."""
-        super().__init__(url, load, audit_id, access)
-        self.preserves_order = load.audit is not None and load.audit.ordered
+        self.url = url
+        self.load = load
+        self.audit_id = audit_id
+        self.client = ServiceClient(access)
+        self.unreadable_records: dict[int, StoreFailure] = {}
+        """The records that the last `read` omitted although they may exist, each with the store's error."""
         self.reads_all_records = RECORD_PLACEHOLDER in url
         self._name_pattern = re.compile(rb"%s-(\d{1,9})-r" % audit_id.encode())
         self._session = session
@@ -127,9 +151,11 @@ class HttpStore(Store):
         )
 
     async def prepare(self) -> None:
+        """Do the work before a write that is not part of its latency, such as a login."""
         await self._session.prepare(self.load.timeout_seconds)
 
     async def write(self, number: int) -> int:
+        """Write a record without retrying, and return the status with which the service confirms it."""
         assert self._write_checker is not None, "only the writer writes"
         check = ExpectationCheck(self._write_checker, len(self._session.plan.requests), self.load.expect)
         iteration = self._session.begin(
@@ -141,6 +167,7 @@ class HttpStore(Store):
         return iteration.status
 
     async def read(self, last_number: int) -> list[int]:
+        """Return the numbers of the stored records, with duplicates twice. Those above `last_number` may be omitted."""
         await self.prepare()
         if RECORD_PLACEHOLDER not in self.url:
             # The URL has no placeholder, so the record number 0 is only a dummy.
@@ -159,7 +186,7 @@ class HttpStore(Store):
         numbers = iter(range(1, last_number + 1))
         try:
             async with asyncio.TaskGroup() as group:
-                for _ in range(MAX_CONNECTIONS):
+                for _ in range(_MAX_CONCURRENT_READS):
                     group.create_task(self._read_records(numbers, counts, missing_record.error_status))
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
@@ -231,7 +258,7 @@ class HttpStore(Store):
         max_name_length = len(self._insert_record_name(RECORD_PLACEHOLDER, 10**9))
         async for data in response.content.iter_any():
             if response.content.total_bytes > _MAX_RESPONSE_BYTES:
-                raise StoreResponseError(f"the response has more than {_MAX_RESPONSE_BYTES} bytes")
+                raise StoreOperationError(StoreRequestFailed(f"the response has more than {_MAX_RESPONSE_BYTES} bytes"))
             # The split alternates between other text and captured record numbers.
             *parts, tail = self._name_pattern.split(tail + data)
             mentioned_numbers = map(int, parts[1::2])

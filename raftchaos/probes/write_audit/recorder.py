@@ -10,15 +10,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-import socket
-import ssl
 from collections.abc import Callable
 from typing import Final
 
 from raftchaos import limits
 from raftchaos.core.stats.write_audit import WriteAuditFindings, WriteAuditRequest, WriteAuditStatus, WriteLog
-from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.spec.write_audit import protocol_of
 from raftchaos.model.state.probe_failures import (
     NewestRecordsMissing,
     NoRecordsListed,
@@ -33,26 +29,15 @@ from raftchaos.model.state.probe_failures import (
     SessionFailure,
     StoreFailure,
     StoreRequestFailed,
-    StoreTlsFailed,
     TooManyWrites,
 )
 from raftchaos.network.http_client import describe_connect_error
 from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.http.response_checks import ResponseChecker
-from raftchaos.probes.service_client import connect_failure, request_failure
-from raftchaos.probes.write_audit.http import open_http_stores
-from raftchaos.probes.write_audit.kafka import KafkaStore
-from raftchaos.probes.write_audit.postgresql import PostgreSqlStore
-from raftchaos.probes.write_audit.redis import RedisStore
-from raftchaos.probes.write_audit.store import Store, StoreOperationError, StoreResponseError
+from raftchaos.probes.service_client import request_failure
+from raftchaos.probes.write_audit.http import StoreOperationError, open_http_stores
 
-_STORE_TYPES: Final[dict[str, type[Store]]] = {
-    "redis": RedisStore,
-    "postgresql": PostgreSqlStore,
-    "kafka": KafkaStore,
-}
 _STORE_ERRORS: Final = (
-    StoreResponseError,
     StoreOperationError,
     OSError,
     ValueError,
@@ -89,7 +74,9 @@ class WriteAuditRecorder:
         self._sender_count = assignment.sender_count
         self.response_checker = ResponseChecker()
         """The checker that decides whether an HTTP response confirms a write."""
-        self._write_store, self._read_store = _open_stores(load, self._audit_id, access, key, self.response_checker)
+        self._write_store, self._read_store = open_http_stores(
+            load, load.audit.read, self._audit_id, access, key, write_checker=self.response_checker
+        )
         self._started_at = asyncio.get_running_loop().time()
         self._verification_due = asyncio.Event()
         self._last_number_under_faults = 0
@@ -195,7 +182,7 @@ class WriteAuditRecorder:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout_at(self._recovery_deadline):
                     await self._has_recovered.wait()
-            await asyncio.sleep(self._audit_spec.store_settle_seconds)
+            await asyncio.sleep(self._audit_spec.settle_seconds)
             last_number = min(self._write_log.last_number, limits.MAX_AUDITED_WRITES)
             overflow_failure = TooManyWrites(last_number) if self._write_log.last_number > last_number else None
             while not self._write_log.all_ended(last_number):  # noqa: ASYNC110 - Every write has a timeout.
@@ -214,16 +201,16 @@ class WriteAuditRecorder:
         """Read back the records up to `last_number`. Return the findings, or a failure if the result is inconclusive.
 
         A write may take time to become visible, for example while it is in a queue or on its way to a replica. Missing
-        records therefore count as lost only if another read finds at least as many missing. If the audit has a separate
-        read URL, the second read is delayed by `settle_seconds`, so that even the last write has that long to become
-        visible. As long as no write from after the faults is visible, the store has until the end of its recovery time.
+        records therefore count as lost only if another read finds at least as many missing. The second read is delayed
+        by `settle_seconds`, so that even the last write has that long to become visible. As long as no write from after
+        the faults is visible, the store has until the end of its recovery time.
         """
         confirmed_count = self._write_log.count_confirmed(last_number)
         failure: ProbeFailure = ReadBackTimeout()
         if not confirmed_count:
             return None, NothingToVerify(self._write_failure)
         previous_findings: WriteAuditFindings | None = None
-        settle_seconds = self._audit_spec.store_settle_seconds if self._audit_spec.read else 0.0
+        settle_seconds = self._audit_spec.settle_seconds
         now = asyncio.get_running_loop().time
         deadline = max(now(), self._recovery_deadline) + self._assignment.read_timeout_seconds + settle_seconds
         try:
@@ -263,7 +250,7 @@ class WriteAuditRecorder:
             if findings.lost.count > previous_findings.lost.count:
                 return None, RecordsDisappearing()
         # If no record is found at all, a wrong read URL is more likely than a total loss.
-        if findings.lost.count == confirmed_count and self._audit_spec.read is not None:
+        if findings.lost.count == confirmed_count:
             return None, NoRecordsListed(confirmed_count)
         return findings, None
 
@@ -277,22 +264,8 @@ class WriteAuditRecorder:
         for number, failure in self._read_store.unreadable_records.items():
             if self._write_log.is_confirmed(number):
                 raise StoreOperationError(failure)  # An error does not prove that the record is lost.
-        findings = self._write_log.compare(numbers, last_number, ordered=self._read_store.preserves_order)
+        findings = self._write_log.compare(numbers, last_number, ordered=self._audit_spec.ordered)
         return findings, max(numbers, default=0)
-
-
-def _open_stores(
-    load: LoadParameters, audit_id: str, access: ProbeAccess, key: str, write_checker: ResponseChecker
-) -> tuple[Store, Store]:
-    """Return the clients for writing and for reading. Reads use their own connections, and may have their own URL."""
-    assert load.audit is not None
-    assert load.url is not None
-    read_url = load.audit.read_url or load.url
-    protocol = protocol_of(load.url)
-    if protocol == "http":
-        return open_http_stores(load, read_url, audit_id, access, key, write_checker=write_checker)
-    store_type = _STORE_TYPES[protocol]
-    return store_type(load.url, load, audit_id, access), store_type(read_url, load, audit_id, access)
 
 
 def _store_failure(error: Exception, timeout_seconds: float) -> StoreFailure:
@@ -304,10 +277,6 @@ def _store_failure(error: Exception, timeout_seconds: float) -> StoreFailure:
         return error.failure
     if isinstance(error, TimeoutError):
         return ResponseTimeout(timeout_seconds)
-    if isinstance(error, ssl.SSLError):
-        return StoreTlsFailed(getattr(error, "verify_message", None))
     if isinstance(error, ValueError):
         return request_failure(error)
-    if isinstance(error, ConnectionRefusedError | socket.gaierror):
-        return connect_failure(error)
     return StoreRequestFailed(describe_connect_error(error) if isinstance(error, OSError) else str(error))

@@ -1,8 +1,7 @@
-"""A minimal job queue on a Redis list, with a producer and a worker whose defects a test can choose.
+"""A minimal job queue on a Redis list, with a worker whose defects a test can choose.
 
-Run `python job_queue.py produce PORT`, or `python job_queue.py work PORT DONE_FILE BEHAVIOR`. After a lost connection,
-a `sound` worker resumes the job that it holds, a `stranding` one takes a job and never does it, and a `repeating` one
-does its previous job again.
+Run `python job_queue.py PORT DONE_FILE BEHAVIOR`. After a lost connection, a `sound` worker resumes the job that it
+holds, and a `stranding` one takes a job and never does it.
 """
 
 from __future__ import annotations
@@ -23,18 +22,6 @@ def connect(port: int) -> redis.Redis:
     return redis.Redis(port=port, host="127.0.0.1", retry=Retry(NoBackoff(), 0), decode_responses=True)
 
 
-def produce(client: redis.Redis) -> None:
-    """Submit a job for each line of standard input."""
-    for line in sys.stdin:
-        try:
-            client.rpush("waiting", line.strip())
-        except redis.RedisError as error:
-            sys.stdout.write(f"error {error}\n")
-        else:
-            sys.stdout.write("ok\n")
-        sys.stdout.flush()
-
-
 def work(client: redis.Redis, done_file: Path, behavior: str) -> None:
     """Do jobs until killed."""
     done: list[str] = []
@@ -53,9 +40,6 @@ def work(client: redis.Redis, done_file: Path, behavior: str) -> None:
             _wait_for_redis(client)
             if behavior == "stranding":
                 client.blmove("waiting", "stranded", 10)
-            elif behavior == "repeating":
-                with done_file.open("a") as file:
-                    file.write(f"{done[-1]}\n")
 
 
 def _wait_for_redis(client: redis.Redis) -> None:
@@ -69,8 +53,5 @@ def _wait_for_redis(client: redis.Redis) -> None:
 
 
 if __name__ == "__main__":
-    role, port, *arguments = sys.argv[1:]
-    if role == "produce":
-        produce(connect(int(port)))
-    else:
-        work(connect(int(port)), Path(arguments[0]), arguments[1])
+    port, done_path, worker_behavior = sys.argv[1:]
+    work(connect(int(port)), Path(done_path), worker_behavior)

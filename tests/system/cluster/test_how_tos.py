@@ -42,7 +42,7 @@ def terminal(tmp_path: Path) -> Iterator[UserTerminal]:
     user_terminal.close()
 
 
-def follow_page(terminal: UserTerminal, text: str) -> dict[str, str]:
+def follow_page(terminal: UserTerminal, text: str, run_exit_code: int = 0) -> dict[str, str]:
     """Save the experiments of a page, type its commands, and return each experiment's output by name."""
     for experiment in re.findall(r"^```yaml\n(.*?)^```", text, re.MULTILINE | re.DOTALL):
         name = yaml.safe_load(experiment)["metadata"]["name"]
@@ -53,7 +53,7 @@ def follow_page(terminal: UserTerminal, text: str) -> dict[str, str]:
         if line.startswith(LONG_RUNNING_COMMANDS):
             start_and_wait(terminal, line)
             continue
-        output = terminal.type(line, seconds=400)
+        output = terminal.type(line, seconds=400, code=run_exit_code if line.startswith("raftchaos run ") else 0)
         if started := re.match(r"raftchaos run (\S+)\.yaml", line):
             outputs[started[1]] = output
     return outputs
@@ -97,6 +97,21 @@ def test_a_service_that_keeps_working_without_redis(terminal: UserTerminal, tmp_
             service(terminal.ports["8080"], client.ask, fallback_status=200),
         ):
             assert "verdict passed" in follow_page(terminal, read_page("guides/redis"))["no-cache"]
+
+
+@pytest.mark.servers
+def test_an_audit_finds_the_orders_that_a_service_loses(terminal: UserTerminal, tmp_path: Path) -> None:
+    page = read_page("guides/lost-writes")
+    (terminal.folder / "examples").symlink_to(Path(__file__).parents[3] / "examples")
+    with redis(tmp_path) as port:
+        terminal.ports["6379"] = str(port)
+        output = follow_page(terminal, page, run_exit_code=1)["lost"]
+
+    def without_numbers(text: str) -> str:
+        return re.sub(r"[-+]?\d[\d.]*", "N", " ".join(text.split()))
+
+    assert "verdict failed" in output
+    assert without_numbers(fenced_block(page, "text")) in without_numbers(output), output
 
 
 @pytest.mark.servers

@@ -13,7 +13,7 @@ from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 SECRET = "s3cret"
 HEADERS = {"Authorization": f"Bearer {SECRET}"}
 URL = f"http://bob:{SECRET}@shop:80/cart?key={SECRET}"
-STORE = f"postgresql://bob:{SECRET}@db/shop"
+STORE = f"http://bob:{SECRET}@db/{{record}}"
 SPEC: dict[str, Any] = {
     "variables": {"token": SECRET},
     "steps": [

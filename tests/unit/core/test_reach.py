@@ -32,7 +32,7 @@ REQUEST_STARTS_MS = range(FIRST_REQUEST_MS, END_MS - 1000, 950)
 POLLS_MS = range(80_500, END_MS, 3000)
 PAGE = {"name": "page", "type": "http", "parameters": {"url": "http://127.0.0.1:8080/issues?token=secret"}}
 SELECTIVE_EFFECT = {"affected": 7, "statements": 7, "unmatched": 20}
-LEDGER = {"name": "orders", "url": "redis://127.0.0.1:6379/0", "requestsPerSecond": 1, "audit": {}}
+LEDGER = {"name": "orders", "url": "http://shop/{record}", "requestsPerSecond": 1, "audit": {"read": "http://shop/"}}
 
 
 class Experiment:

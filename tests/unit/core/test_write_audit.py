@@ -7,7 +7,7 @@ import random
 import pytest
 
 from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
-from raftchaos.core.evaluation.samples import AssertionSource, ProbeSample, TaskSample
+from raftchaos.core.evaluation.samples import AssertionSource, LoadSource, ProbeSample, TaskSample
 from raftchaos.core.stats.write_audit import WriteAuditFindings, WriteAuditStatus, WriteLog, WriteSummary
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.reasons.assertions import DefectiveWrites, WriteAuditGap, WritesVerified
@@ -19,6 +19,7 @@ from raftchaos.model.state.resolved import AssertionKind, ResolvedAssertion, Res
 from raftchaos.records.record import MAX_INT64
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration
 
+URL = "http://shop/{record}"
 INTACT = WriteAuditFindings(WriteSummary(), WriteSummary(), WriteSummary(), WriteSummary())
 LOST = WriteAuditFindings(WriteSummary(4, ((7, 9),), 2300, 3200), WriteSummary(), WriteSummary(), WriteSummary(1))
 
@@ -71,12 +72,14 @@ class AuditedTask:
     def __init__(self, ledger: WriteAuditSpec | None = None) -> None:
         self.driver = StateMachineDriver()
         self._reports = list[tuple[str, TaskSample]]()
-        parameters = LoadParameters(url="redis://cache", requests_per_second=10, audit=ledger or WriteAuditSpec())
+        parameters = LoadParameters(url=URL, requests_per_second=10, audit=ledger or WriteAuditSpec(read=URL))
         assertions = (ResolvedAssertion(AssertionKind.AUDIT, 0.0, "orders"),)
         self.driver.accept(
             "t", orchestration("parallel", load=(ResolvedLoad("orders", parameters),), assertions=assertions)
         )
         self._opened_at_ms: dict[str, int] = {}
+        baseline = TaskSample("t", LoadSource(0), ProbeSample(self.driver.now_ms, ((100, 0),)))
+        self.driver.services.on_samples(self.driver.now_ms, self.driver.state, "n1", [baseline])
 
     def report(
         self, node: str, findings: WriteAuditFindings | None = None, *, write_log: str = "", senders: int = 1
@@ -145,7 +148,7 @@ def test_counts_whose_sum_exceeds_64_bits_can_still_be_written_to_the_log() -> N
 
 @pytest.mark.parametrize(("findings", "allow"), [(INTACT, None), (LOST, ["lost"])])
 def test_intact_writes_and_allowed_defects_pass(findings: WriteAuditFindings, allow: list | None) -> None:
-    audit = AuditedTask(WriteAuditSpec(allow=allow))
+    audit = AuditedTask(WriteAuditSpec(read=URL, allow=allow))
     audit.report("n1")
     audit.recover()
     audit.report("n1", findings)

@@ -332,8 +332,8 @@ def test_the_submitting_user_needs_permission_for_everything_affected(server: Fa
 
 
 HTTP = {"url": "http://10.1.0.7:8080/orders"}
-STORE = "redis+sentinel://:password@10.2.0.9/main"
-OUTSIDE = "redis://192.0.2.1"
+STORE = "http://bob:password@10.2.0.9/main"
+OUTSIDE = "http://192.0.2.1"
 
 
 @pytest.mark.parametrize(
@@ -344,7 +344,11 @@ OUTSIDE = "redis://192.0.2.1"
         {"steady_state": (ResolvedProbe("service", "tcp", {"address": "10.2.0.9:6379"}, {}),)},
         {"steady_state": (ResolvedProbe("pods", "kubernetes", {"namespace": "bank"}, {}),)},
         {"steady_state": (ResolvedProbe("by", "http", {"url": "http://192.0.2.1/", "proxyUrl": HTTP["url"]}, {}),)},
-        {"load": (ResolvedLoad("l", LoadParameters(url=STORE, requests_per_second=1, audit=WriteAuditSpec())),)},
+        {
+            "load": (
+                ResolvedLoad("l", LoadParameters(url=STORE, requests_per_second=1, audit=WriteAuditSpec(read=OUTSIDE))),
+            )
+        },
         {
             "load": (
                 ResolvedLoad("l", LoadParameters(url=OUTSIDE, requests_per_second=1, audit=WriteAuditSpec(read=STORE))),
@@ -393,15 +397,6 @@ def test_a_probe_without_a_destination_needs_permission_for_the_node(server: Fak
             authorize_as_bob(name)
     for name in ("health", "traffic"):  # These probes read only what the peers have already observed.
         authorize_as_bob(name)
-
-
-def test_a_load_with_a_command_needs_permission_for_the_node_even_if_it_names_a_host(server: FakeApiServer) -> None:
-    parameters = LoadParameters(
-        command=["enqueue"], requests_per_second=1, audit=WriteAuditSpec(read="http://192.0.2.1/done")
-    )
-    experiment = orchestration(load=(ResolvedLoad("jobs", parameters),))
-    with pytest.raises(Refused, match="bob may not create ChaosOrchestrations in all namespaces"):
-        authorization.authorize_requests(Kubernetes(""), replace(experiment, impersonation=Impersonation("bob")))
 
 
 def test_a_name_that_does_not_resolve_yet_is_refused_for_a_user(server: FakeApiServer) -> None:

@@ -1,27 +1,30 @@
-"""Tests of what a node's job ledger concludes, with a producer command that does each job itself."""
+"""Tests of what a job ledger concludes, with a producer command that does each job itself."""
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import time
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 import pytest
-from msgspec import convert
 from msgspec.structs import replace
 
 from raftchaos.core.evaluation.job_ledger import evaluate_drain, evaluate_jobs
-from raftchaos.core.stats.job_ledger import JobFindings
-from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
+from raftchaos.core.stats.job_ledger import JobFindings, JobGroup, JobLedger, JobSummary
 from raftchaos.jobs import audit
+from raftchaos.jobs.commands import user_command
+from raftchaos.jobs.completions import FileReader
+from raftchaos.jobs.producer import CommandProducer
 from raftchaos.jobs.tracker import JobTracker
-from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.state.probe_failures import CompletionsTruncated, ProducerUnresponsive
-from raftchaos.probes.base import ProbePolicy
-from raftchaos.probes.privileged_ops import PrivilegedOperation
-from raftchaos.probes.write_audit.jobs import JobRecorder
+from raftchaos.model.reasons.assertions import DefectiveJobs, JobsCounted
+from raftchaos.model.state.probe_failures import (
+    CompletionsTruncated,
+    CompletionsUnreadable,
+    JobRefused,
+    ProducerExited,
+    ProducerUnresponsive,
+)
+from tests.support.waiting import until
 
 PRODUCER = """#!/bin/sh
 while read id; do
@@ -33,36 +36,20 @@ done
 """
 
 
-class Node:
-    """The ledger of one node, whose first job is done."""
+class Queue:
+    """A producer with its ledger and its audit."""
 
     def __init__(self, folder: Path) -> None:
-        (folder / "enqueue").write_text(PRODUCER)
-        (folder / "enqueue").chmod(0o755)
-        document = {"command": ["enqueue"], "requestsPerSecond": 1, "audit": {"read": {"file": "done"}}}
-        load = convert(document, LoadParameters)
-        self.operation = PrivilegedOperation(load, ProbePolicy(folder))
-        self.run_privileged = self.operation.run
-        self._assignment = WriteAuditRequest(load, 1, is_due=False, read_timeout_seconds=60, recovery_seconds=600)
-        self.recorder = JobRecorder(self._assignment, self, lambda: True)  # type: ignore[arg-type]
-
-    def begin_faults(self) -> None:
-        self.recorder.update(replace(self._assignment, have_faults_begun=True))
+        command = user_command(["sh", "-c", PRODUCER])._replace(options={"cwd": folder})
+        self.tracker = JobTracker(JobLedger("run"), CommandProducer(command), FileReader(folder / "done", "run"))
+        self.audit = audit.JobAudit(self.tracker, timeout_seconds=5, backlog=0, allows_duplicates=False)
+        self._faults_ended_at = 0.0
 
     def end_faults(self, seconds_ago: float = 0.0) -> None:
-        ended_ms = int(1000 * (time.time() - seconds_ago))
-        self.recorder.update(replace(self._assignment, have_faults_begun=True, is_due=True, faults_ended_ms=ended_ms))
-
-    async def wait_for(self, condition: Callable[[WriteAuditStatus], bool]) -> WriteAuditStatus:
-        async with asyncio.timeout(60):
-            while not condition(status := self.recorder.take_report()):  # noqa: ASYNC110 - Reports are polled.
-                await asyncio.sleep(0.02)
-        return status
+        self._faults_ended_at = self.tracker.now() - seconds_ago
 
     async def findings(self) -> JobFindings:
-        status = await self.wait_for(lambda status: status.is_final)
-        assert status.job_findings is not None
-        return status.job_findings
+        return await self.audit.verify(self._faults_ended_at, recovery_seconds=600, settle_seconds=0)
 
 
 @pytest.fixture
@@ -74,77 +61,109 @@ def skip_time(monkeypatch: pytest.MonkeyPatch) -> Callable[[float], None]:
 
 
 @pytest.fixture
-async def node(tmp_path: Path, skip_time: object, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Node]:
+async def queue(tmp_path: Path, skip_time: object, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Queue]:
     monkeypatch.setattr(audit, "_FURTHER_JOBS_SECONDS", 0.5)
-    node = Node(tmp_path)
-    task = asyncio.create_task(node.recorder.run())
-    try:
-        await node.recorder.write()
-        await node.wait_for(lambda status: status.failure is None)
-        node.begin_faults()
-        yield node
-    finally:
-        task.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await task
-        await node.operation.close()
+    queue = Queue(tmp_path)
+    async with queue.tracker:
+        await queue.tracker.submit()
+        await until(lambda: queue.audit.not_ready_reason() is None)
+        yield queue
 
 
-async def test_the_drain_time_includes_the_time_until_the_node_learns_that_the_faults_have_ended(
-    node: Node, tmp_path: Path, skip_time: Callable[[float], None]
+async def test_the_drain_time_counts_from_the_end_of_the_faults(
+    queue: Queue, tmp_path: Path, skip_time: Callable[[float], None]
 ) -> None:
     (tmp_path / "postpone").touch()
-    await node.recorder.write()
+    await queue.tracker.submit()
     (tmp_path / "postpone").unlink()
     skip_time(100)
     with (tmp_path / "done").open("a") as done:
         done.write((tmp_path / "waiting").read_text())
-    node.end_faults(seconds_ago=90)
-    await node.recorder.write()
+    queue.end_faults(seconds_ago=90)
+    await queue.tracker.submit()
 
-    assert evaluate_drain("mail", [await node.findings()], limit_seconds=80).passed is False
-
-
-async def test_a_clock_that_is_ahead_does_not_use_up_the_time_for_the_recovery(node: Node) -> None:
-    node.end_faults(seconds_ago=3600)
-    await node.recorder.write()
-
-    assert (await node.findings()).waited_seconds < 600
+    assert evaluate_drain("mail", await queue.findings(), limit_seconds=80).passed is False
 
 
 async def test_a_producer_that_hangs_after_one_job_does_not_pass(
-    node: Node, tmp_path: Path, skip_time: Callable[[float], None], monkeypatch: pytest.MonkeyPatch
+    queue: Queue, tmp_path: Path, skip_time: Callable[[float], None]
 ) -> None:
-    await node.recorder.write()
+    queue.end_faults()
+    await queue.tracker.submit()
     (tmp_path / "hang").touch()
-    node.end_faults(seconds_ago=3600)
-    monkeypatch.setattr(node.recorder, "_timeout_seconds", 0.1)  # The next job will never get a reply.
-    await node.recorder.write()
+    await queue.tracker.submit(0.1)  # This job will never get a reply.
     skip_time(10)
 
-    assert isinstance((await node.findings()).failure, ProducerUnresponsive)
+    assert isinstance((await queue.findings()).failure, ProducerUnresponsive)
 
 
 async def test_a_producer_that_accepts_one_job_and_then_refuses_does_not_pass(
-    node: Node, tmp_path: Path, skip_time: Callable[[float], None]
+    queue: Queue, tmp_path: Path, skip_time: Callable[[float], None]
 ) -> None:
-    node.end_faults()
-    await node.recorder.write()
+    queue.end_faults()
+    await queue.tracker.submit()
     (tmp_path / "refuse").touch()
-    await node.recorder.write()
+    await queue.tracker.submit()
     skip_time(601)
 
-    assert evaluate_jobs("mail", [await node.findings()], allows_duplicates=False).passed is False
+    assert evaluate_jobs("mail", await queue.findings(), allows_duplicates=False).passed is False
 
 
-async def test_a_file_that_is_trimmed_does_not_prove_that_a_job_was_repeated(node: Node, tmp_path: Path) -> None:
-    await node.recorder.write()
-    await node.wait_for(lambda status: status.backlog == 0)
+async def test_a_file_that_is_trimmed_does_not_prove_that_a_job_was_repeated(queue: Queue, tmp_path: Path) -> None:
+    await queue.tracker.submit()
+    await until(lambda: queue.tracker.ledger.backlog() == 0)
     _, *later_lines = (tmp_path / "done").read_text().splitlines(keepends=True)
     (tmp_path / "done").write_text("".join(later_lines))
-    node.end_faults()
-    await node.recorder.write()
-    findings = await node.findings()
+    queue.end_faults()
+    await queue.tracker.submit()
+    findings = await queue.findings()
 
     assert findings.failure == CompletionsTruncated()
-    assert evaluate_jobs("mail", [findings], allows_duplicates=False).passed is None
+    assert evaluate_jobs("mail", findings, allows_duplicates=False).passed is None
+
+
+# ---- Evaluation
+
+JOB_ID = "run-1-j"
+ALL_DONE = JobFindings(JobSummary(accepted=10, done=10), waited_seconds=9, drain_seconds=4)
+TWO_NOT_DONE = JobFindings(JobSummary(accepted=10, done=8, not_done=JobGroup(2, (JOB_ID,), 65, 59)), 60, None)
+ONE_DONE_TWICE = replace(ALL_DONE, summary=replace(ALL_DONE.summary, done_twice=JobGroup(1, (JOB_ID,), 9, 9)))
+
+
+@pytest.mark.parametrize(
+    ("findings", "code", "held"),
+    [
+        (ALL_DONE, "jobsCounted", True),
+        (TWO_NOT_DONE, "jobsCounted", False),
+        (ONE_DONE_TWICE, "jobsCounted", False),
+        (replace(ALL_DONE, lasting_refusal=JobRefused("error")), "jobsStillRefused", False),
+        (replace(ALL_DONE, failure=ProducerExited(1)), "jobsNotCounted", None),
+        (replace(TWO_NOT_DONE, failure=ProducerExited(1)), "jobsCounted", False),
+        (replace(TWO_NOT_DONE, failure=CompletionsTruncated()), "jobsNotCounted", None),
+        (replace(TWO_NOT_DONE, failure=CompletionsUnreadable("")), "jobsNotCounted", None),
+    ],
+)
+def test_a_pass_needs_all_evidence_and_a_failure_only_its_own(
+    findings: JobFindings, code: str, held: bool | None
+) -> None:
+    result = evaluate_jobs("mail", findings, allows_duplicates=False)
+
+    assert (result.reason.code, result.passed) == (code, held)
+
+
+def test_repeated_jobs_can_be_allowed() -> None:
+    assert evaluate_jobs("mail", ONE_DONE_TWICE, allows_duplicates=True).passed is True
+
+
+def test_the_times_of_jobs_count_from_the_end_of_the_faults() -> None:
+    reason = evaluate_jobs("mail", TWO_NOT_DONE, allows_duplicates=False).reason
+
+    assert isinstance(reason, JobsCounted)
+    assert reason.not_done == DefectiveJobs(2, JOB_ID, -5, 1)
+
+
+def test_the_backlog_must_drain_within_the_limit() -> None:
+    assert evaluate_drain("mail", ALL_DONE, 4).passed is True
+    assert evaluate_drain("mail", ALL_DONE, 3).passed is False
+    assert evaluate_drain("mail", TWO_NOT_DONE, 100).passed is False
+    assert evaluate_drain("mail", replace(ALL_DONE, failure=ProducerExited(1)), 4).passed is None

@@ -200,7 +200,6 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     (probe_failures.TooManyOpenRequests(1000), "not sent, because 1000 other requests are waiting for a response"),
     (probe_failures.StoreRequestFailed("WRONGPASS"), "WRONGPASS"),
     (probe_failures.StoreRequestFailed(""), "the store returned an error"),
-    (probe_failures.StoreTlsFailed(), "TLS failed (check caFile and verify): the store does not support TLS"),
     (probe_failures.SenderOverloaded(), "this machine was too busy to send the requests in time"),
     (probe_failures.SenderLoggingIn(), "the load was still logging in"),
     (probe_failures.SenderWithoutLease(), "this node has no lease (permission from the leader to continue)"),

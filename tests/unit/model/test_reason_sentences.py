@@ -280,7 +280,10 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         assertions.AuditStateLost("orders"),
         f"{UNVERIFIED_WRITES_TEXT}: a node that sent them was lost, along with its record of them",
     ),
-    (observations.JobsNotReady("mail"), "the jobs of 'mail' cannot be tested: none has been submitted yet"),
+    (
+        observations.LoadRemoved("mail"),
+        "the load 'mail' submits jobs or writes directly to a store, which is no longer supported",
+    ),
     (
         assertions.JobsCounted("mail", 40, 3, 6.0, 2.5, 0.3, 7.0),
         "all 40 accepted jobs of 'mail' were done once; the backlog was gone 2.5 s after the faults; the median delay "

@@ -9,7 +9,6 @@ import pytest
 from raftchaos.config import read_config
 from raftchaos.errors import InvalidDocument, RaftchaosError
 from raftchaos.model.loader import load_documents
-from raftchaos.model.spec.write_audit import StoreUrl, parse_store_url
 from raftchaos.network.address import is_host
 from raftchaos.scan.report.accepted import parse_accepted
 
@@ -44,16 +43,6 @@ def test_an_error_quotes_nothing_from_an_unrelated_file_of_settings(content: str
         with pytest.raises(RaftchaosError) as raised:
             read()
         assert "canary" not in f"{raised.value} {raised.value.details}"
-
-
-def test_a_store_url_is_decoded_once() -> None:
-    expected = StoreUrl("postgresql", "postgres", "db", 5, "a@b", "%00", "my shop", "sslmode=require")
-    assert parse_store_url("postgres://a%40b:%2500@db:5/my%20shop?sslmode=require") == expected
-
-
-@pytest.mark.parametrize("url", ["postgresql://a%00b@db/shop", "postgresql://db/a%00b", "redis://:a%0D%0Ab@db"])
-def test_a_store_url_with_a_control_character_is_invalid(url: str) -> None:
-    assert parse_store_url(url) is None
 
 
 def test_the_zone_of_an_address_is_only_a_name() -> None:

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import itertools
 import re
-import struct
 import tracemalloc
 from collections.abc import AsyncIterator, Callable
 from typing import Any
@@ -31,8 +30,8 @@ from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.ipc import LoadAssignment
 from raftchaos.probes.load_runner import LoadRunner
-from raftchaos.probes.write_audit import kafka, recorder
-from raftchaos.probes.write_audit.store import StoreResponseError
+from raftchaos.probes.write_audit import recorder
+from raftchaos.probes.write_audit.http import open_http_stores
 from tests.support.documents import resolve_experiment
 from tests.support.ledgers import anomaly_ranges, write_and_verify
 from tests.support.waiting import until
@@ -201,11 +200,8 @@ async def test_a_wrong_read_url_is_inconclusive(orders: Orders) -> None:
     [
         ("http://{}/", b"HTTP/1.1 200 OK\r\n\r\n", b"book-1-r" + b" " * 1000),
         ("http://{}/{{record}}", b"HTTP/1.1 200 OK\r\n\r\n", b"book-1-r" + b" " * 1000),
-        ("redis://{}", b"*10000\r\n", b"+" + b"1" * 4000 + b"\r\n"),
-        ("postgresql://{}/shop", b"R\1\0\0\0", bytes(1000)),
-        ("postgresql://{}/shop", b"R\0\0\0\x08\0\0\0\0Z\0\0\0\5I", b"D\0\0\x0f\xaa" + b"1" * 4006),
     ],
-    ids=["list", "record", "lines", "message", "rows"],
+    ids=["list", "record"],
 )
 async def test_a_store_cannot_fill_the_memory_that_all_loads_share(url: str, head: bytes, repeated: bytes) -> None:
     async def flood(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -218,74 +214,37 @@ async def test_a_store_cannot_fill_the_memory_that_all_loads_share(url: str, hea
 
     async with await asyncio.start_server(flood, "127.0.0.1", 0) as server:
         url = url.format("{}:{}".format(*server.sockets[0].getsockname()))
-        load = LoadParameters(url=url, requests_per_second=1, timeout_seconds=60, audit=WriteAuditSpec())
-        _, store = recorder._open_stores(load, "book", DirectAccess(ProbePolicy()), "", ResponseChecker())
+        load = LoadParameters(url=url, requests_per_second=1, timeout_seconds=60, audit=WriteAuditSpec(read=url))
+        _, store = open_http_stores(load, url, "book", DirectAccess(ProbePolicy()), "", write_checker=ResponseChecker())
         tracemalloc.start()
         try:
-            with contextlib.suppress(StoreResponseError):
-                assert await store.read(1) in ([1], [1, 1])
+            assert await store.read(1) in ([1], [1, 1])
             assert tracemalloc.get_traced_memory()[1] < 5 << 20
         finally:
             tracemalloc.stop()
             await store.close()
 
 
-@pytest.mark.parametrize(
-    ("url", "response"),
-    [("postgresql://{}/shop?sslmode=require", b"S"), ("rediss://{}", b""), ("redis://{}", b"-\r\n")],
-)
-async def test_an_error_without_a_message_does_not_confirm_a_write(url: str, response: bytes) -> None:
-    """asyncio's error has no message when a connection ends during a handshake, as at a proxy of a dead database."""
+async def test_an_error_without_a_message_does_not_confirm_a_write() -> None:
+    """asyncio's error has no message when a connection ends during a handshake, as at a proxy of a dead service."""
 
     async def respond_and_close(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError):
             await reader.read(4096)
-            writer.write(response)
             writer.write_eof()
             await reader.read()
 
     async with await asyncio.start_server(respond_and_close, "127.0.0.1", 0) as server:
-        url = url.format("{}:{}".format(*server.sockets[0].getsockname()))
-        load = LoadParameters(url=url, requests_per_second=1, verify=False, audit=WriteAuditSpec(settle_seconds=0))
+        url = "https://{}:{}/{{record}}".format(*server.sockets[0].getsockname())
+        load = LoadParameters(url=url, requests_per_second=1, verify=False, audit=WriteAuditSpec(read=url))
         audit_recorder = recorder.WriteAuditRecorder(
             WriteAuditRequest(load, 1, False, 20.0), DirectAccess(ProbePolicy()), lambda: True
         )
         _, failure = await audit_recorder.write()
+        await audit_recorder._write_store.close()
     report = audit_recorder.take_report()
     assert report is not None
     assert (bool(failure), report.confirmed, report.failure) == (True, 0, failure)
-
-
-async def test_a_broker_may_answer_with_a_whole_page_of_records() -> None:
-    """Kafka returns whole pages, whereas the brokers in the system tests return a few records at a time."""
-    numbers = list(range(1, 1201))
-    page = b"".join((number - 1).to_bytes(8) + kafka._encode_batch(b"book-%d" % number)[8:] for number in numbers)
-    topic = struct.pack(">ih1siih", 1, 1, b"t", 1, 0, 0)
-
-    handler_tasks: list[Any] = []
-
-    async def broker(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        handler_tasks.append(asyncio.current_task())
-        broker_metadata = struct.pack(">iiih9sih", 0, 1, 1, 9, b"127.0.0.1", writer.get_extra_info("sockname")[1], 0)
-        responses = {
-            3: broker_metadata + struct.pack(">hiihh1s?ihii", 0, 1, 1, 0, 1, b"t", False, 1, 0, 0, 1),
-            2: topic + bytes(16),
-            1: bytes(4) + topic + struct.pack(">qqii", len(numbers), 0, 0, len(page)) + page,
-        }
-        with contextlib.closing(writer), contextlib.suppress(asyncio.IncompleteReadError, OSError):
-            while request := await reader.readexactly(int.from_bytes(await reader.readexactly(4))):
-                writer.write((4 + len(responses[request[1]])).to_bytes(4) + request[4:8] + responses[request[1]])
-
-    async with await asyncio.start_server(broker, "127.0.0.1", 0) as server:
-        url = "kafka://{}:{}/t".format(*server.sockets[0].getsockname())
-        store = kafka.KafkaStore(
-            url, LoadParameters(url=url, requests_per_second=1), "book", DirectAccess(ProbePolicy())
-        )
-        try:
-            assert await store.read(len(numbers)) == numbers
-        finally:
-            await store.close()
-            await asyncio.wait_for(asyncio.gather(*handler_tasks), 30)
 
 
 async def test_an_audit_survives_a_pause_of_its_load(orders: Orders) -> None:
@@ -317,12 +276,10 @@ async def test_an_audit_survives_a_pause_of_its_load(orders: Orders) -> None:
 @pytest.mark.parametrize(
     ("load", "expected"),
     [
-        ('url: "redis://cache"', "`audit: {}` and no method, headers or body, because url names a data store"),
         ('url: "redis://cache/orders", audit: {}', "a URL, such as"),
         ('url: "http://shop/orders", audit: {read: "http://shop/orders"}', "{record} in url, headers or body"),
-        ('url: "http://shop/{record}", audit: {}', "audit.read: the URL"),
-        ('url: "redis://cache", audit: {read: "postgresql://db/shop"}', "audit.read with the same protocol as url"),
-        ('address: "cache:6379", audit: {}', "url together with audit"),
+        ('url: "http://shop/{record}", audit: {}', "URL from which the records are read back"),
+        ('address: "cache:6379", audit: {read: "http://shop/orders"}', "url together with audit"),
     ],
 )
 def test_an_invalid_audit_is_refused(load: str, expected: str) -> None:

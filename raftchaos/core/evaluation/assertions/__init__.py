@@ -4,5 +4,5 @@ An *assertion* is a claim about how the service behaves during the task. It has 
 which is a probe, a proxy or a load. An assertion without enough data remains undecided.
 
 `evaluator` hands each assertion to the module for its subject: `probes`, `anomalies`, or the parent package's
-`retry_analysis` (proxies), `write_audit` and `job_ledger` (loads). Each of those describes its samples.
+`retry_analysis` (proxies) and `write_audit` (loads). Each of those describes its samples.
 """

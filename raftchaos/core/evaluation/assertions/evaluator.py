@@ -6,11 +6,11 @@ from collections.abc import Collection, Mapping
 
 from raftchaos.core.evaluation.assertions.anomalies import AnomalyCounts
 from raftchaos.core.evaluation.assertions.probes import ProbeTransitions, evaluate_recovery, evaluate_success_rate
-from raftchaos.core.evaluation.job_ledger import JobLedgerEvaluator
 from raftchaos.core.evaluation.retry_analysis import AssertionFinding, FaultPeriod, RequestRateSeries
 from raftchaos.core.evaluation.samples import AssertionSource, ProbeSource, TaskSample
 from raftchaos.core.evaluation.slo import SloStatus
 from raftchaos.core.evaluation.write_audit import WriteAuditEvaluator
+from raftchaos.model.reasons.observations import LoadRemoved
 from raftchaos.model.state.evaluation import StoredAssertionResult, StoredProbeSummary
 from raftchaos.model.state.resolved import AssertionKind, ResolvedOrchestration
 
@@ -35,14 +35,11 @@ class AssertionEvaluator:
             for index, assertion in enumerate(self._assertions)
             if assertion.kind in (AssertionKind.MAX_RETRY_AMPLIFICATION, AssertionKind.MAX_BREAKER_TRIP_SECONDS)
         }
+        self._removed_loads = [load.name for load in orchestration.load if load.is_removed]
         self._write_audits = {
             index: WriteAuditEvaluator(orchestration, assertion.subject)
             for index, assertion in enumerate(self._assertions)
-            if assertion.kind is AssertionKind.AUDIT
-        }
-        job_loads = {load.name for load in orchestration.load if load.parameters.command is not None}
-        self._job_ledgers = {
-            audit.load: JobLedgerEvaluator(audit) for audit in self._write_audits.values() if audit.load in job_loads
+            if assertion.kind is AssertionKind.AUDIT and assertion.subject not in self._removed_loads
         }
         self._anomalies = AnomalyCounts()
         self._waiting_since_ms = 0  # When the task began to wait for enough baseline data.
@@ -67,8 +64,9 @@ class AssertionEvaluator:
         """Return whether each observed proxy and each write audit is ready for the first fault."""
         self._waiting_since_ms = self._waiting_since_ms or now_ms
         statuses = [rates.baseline_status(now_ms, self._waiting_since_ms) for rates in self._request_rates.values()]
+        statuses += [SloStatus(False, LoadRemoved(load), is_measurable=False) for load in self._removed_loads]
         for audit in self._write_audits.values():
-            reason, timed_out = (self._job_ledgers.get(audit.load) or audit).not_ready_reason(now_ms)
+            reason, timed_out = audit.not_ready_reason(now_ms)
             if reason:
                 statuses.append(SloStatus(False if timed_out else None, reason, is_measurable=False))
         return statuses
@@ -118,10 +116,8 @@ class AssertionEvaluator:
                     outcome = self._request_rates[index].evaluate_amplification(period, assertion.threshold)
                 case AssertionKind.MAX_BREAKER_TRIP_SECONDS:
                     outcome = self._request_rates[index].evaluate_breaker(period, assertion.threshold)
-                case AssertionKind.MAX_DRAIN_SECONDS:
-                    outcome = self._job_ledgers[assertion.subject].evaluate_drain(period.start_ms, assertion.threshold)
-                case AssertionKind.AUDIT if assertion.subject in self._job_ledgers:
-                    outcome = self._job_ledgers[assertion.subject].evaluate(period.start_ms)
+                case AssertionKind.AUDIT if assertion.subject in self._removed_loads:
+                    outcome = AssertionFinding(LoadRemoved(assertion.subject))
                 case AssertionKind.AUDIT:
                     outcome = AssertionFinding(*self._write_audits[index].evaluate(period.start_ms))
                 case AssertionKind.MAX_UNEXPECTED_ANOMALIES:
