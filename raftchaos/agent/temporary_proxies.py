@@ -58,10 +58,12 @@ class _TemporaryProxy:
     spec: ProxySpec
     sockets: Sequence[socket.socket]
     request: TemporaryProxyBody
-    """The request that the proxy serves, with its current owner and upstream."""
-    lease_end: float
-    trusted_certificates: str
+    """The request that the proxy serves, with its current upstream."""
+    trusted_certificates: str | None
     """The certificates (PEM) that the clients of an `https://` upstream must trust."""
+    owner: str | None = None
+    """The client that may renew the lease. It is None until the proxy has started, and once its removal has begun."""
+    lease_end: float = 0.0
 
     @property
     def addresses(self) -> list[str]:
@@ -75,7 +77,7 @@ class _TemporaryProxy:
             self.spec.upstream,
             None,
             AUTO_CERTIFICATE if self.trusted_certificates else "",
-            self.trusted_certificates,
+            self.trusted_certificates or "",
             is_temporary=True,
             listen_ipv6="".join(other_addresses),
         )
@@ -126,6 +128,7 @@ class TemporaryProxyManager:
                 proxy.spec = replace(proxy.spec, owner=request.owner)
                 await self._peer.control.add_proxy(proxy.spec, *proxy.sockets)
             proxy.request = request
+            proxy.owner = request.owner
             self.renew(request.owner)
             return proxy.to_record()
 
@@ -168,7 +171,7 @@ class TemporaryProxyManager:
             for name, proxy in list(self._proxies.items()):
                 if not self._is_orphan(proxy) or self._peer.in_use(PROXY_TARGET_PREFIX + name):
                     continue
-                proxy.request = replace(proxy.request, owner="")  # It is too late for a renewal.
+                proxy.owner = None  # It is too late for a renewal.
                 try:
                     await self._peer.control.remove_proxy(name)
                 except RaftchaosError as error:
@@ -184,14 +187,14 @@ class TemporaryProxyManager:
             _close(proxy.sockets)
 
     def _owned_by(self, owner: str) -> list[_TemporaryProxy]:
-        return [proxy for proxy in self._proxies.values() if proxy.request.owner == owner]
+        return [proxy for proxy in self._proxies.values() if proxy.owner == owner]
 
     def _is_orphan(self, proxy: _TemporaryProxy) -> bool:
         return proxy.lease_end <= self._clock.boot()
 
     def _require(self, owner: str, name: str) -> _TemporaryProxy:
         proxy = self._proxies.get(name)
-        if proxy is None or proxy.request.owner != owner:
+        if proxy is None or proxy.owner != owner:
             raise NotFound(f"{owner} has no temporary proxy {name[: limits.MAX_PROXY_NAME_LENGTH]}")
         return proxy
 
@@ -201,11 +204,13 @@ class TemporaryProxyManager:
         orphans = (
             proxy
             for proxy in self._proxies.values()
-            if proxy.request.owner and self._is_orphan(proxy) and replace(proxy.request, owner=request.owner) == request
+            if proxy.owner is not None
+            and self._is_orphan(proxy)
+            and replace(proxy.request, owner=request.owner) == request
         )
         return next(itertools.chain(own_proxies, orphans), None)
 
-    async def _specify(self, request: TemporaryProxyBody) -> tuple[ProxySpec, str]:
+    async def _specify(self, request: TemporaryProxyBody) -> tuple[ProxySpec, str | None]:
         """Check a request. Return its proxy with a provisional name and address, and the certificates to trust."""
         if socket_name := unix_socket_name(request.upstream):
             await asyncio.to_thread(self._check_unix_socket, socket_name)
@@ -217,7 +222,7 @@ class TemporaryProxyManager:
             forbidden_ports=tuple(self._peer.own_ports),
         )
         if socket_name:
-            return spec, ""
+            return spec, None
         host, port, is_https = parse_service(request.upstream)
         await self._check_port(host, port)
         if is_https:
@@ -230,8 +235,8 @@ class TemporaryProxyManager:
             file, _ = await asyncio.to_thread(
                 ensure_host_certificates, self._peer.certificates, _DATABASE_CERTIFICATE_HOST
             )
-            return replace(spec, certificate=str(file), key=str(file), tls="starttls"), ""
-        return spec, ""
+            return replace(spec, certificate=str(file), key=str(file), tls="starttls"), None
+        return spec, None
 
     async def _check_port(self, host: str, port: int) -> None:
         """Raise Refused if the peer or one of its proxies listens at this address."""
@@ -260,14 +265,16 @@ class TemporaryProxyManager:
         if Path(os.path.realpath(socket_name)).parent in own_directories:
             raise Refused(f"the socket {socket_name} belongs to the peer")
 
-    async def _start(self, request: TemporaryProxyBody, spec: ProxySpec, trusted_certificates: str) -> _TemporaryProxy:
+    async def _start(
+        self, request: TemporaryProxyBody, spec: ProxySpec, trusted_certificates: str | None
+    ) -> _TemporaryProxy:
         names = self._peer.all_names()
         if len(self._proxies) >= limits.MAX_TEMPORARY_PROXIES or len(names) >= limits.MAX_PROXIES:
             raise Refused(f"this node already has {len(names)} proxies, of which {len(self._proxies)} are temporary")
         sockets = [self._listen_privately()] if unix_socket_name(request.upstream) else _listen_on_loopback()
         spec = replace(spec, name=_unique_name(request.name, names), listen=_listen_address(sockets[0]))
         # The proxy starts as an orphan without an owner, so that it is cleaned up if the next step fails.
-        proxy = _TemporaryProxy(spec, sockets, replace(request, owner=""), 0.0, trusted_certificates)
+        proxy = _TemporaryProxy(spec, sockets, request, trusted_certificates)
         self._proxies[spec.name] = proxy
         await self._peer.control.add_proxy(spec, *sockets)
         self._peer.on_change()
@@ -309,12 +316,12 @@ def _close(sockets: Iterable[socket.socket]) -> None:
                 Path(sock.getsockname()).unlink(missing_ok=True)
 
 
-def _kind_of(upstream: str) -> str:
+def _kind_of(upstream: str) -> str | None:
     """Return a value that is equal for the upstreams that one proxy can serve."""
     if unix_socket_name(upstream):
         return UNIX_PREFIX
     host, _, is_https = parse_service(upstream)
-    return host if is_https else ""  # A certificate is valid for one host.
+    return host if is_https else None  # A certificate is valid for one host.
 
 
 def _unique_name(preferred_name: str, taken_names: Collection[str]) -> str:
