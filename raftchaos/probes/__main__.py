@@ -102,8 +102,7 @@ def _enter_sandbox(
     logs.set_up_child(process_name)
     problem_by_layer |= sandbox.seal()
     for layer, reason in problem_by_layer.items():
-        # The reason is empty for a sandbox layer that is active.
-        if reason:
+        if reason is not None:
             log.debug("a sandbox layer is unavailable (%s): %s", layer, reason)
     return main_socket, SandboxedAccess(Broker(unprivileged_channel), Broker(privileged_channel))
 

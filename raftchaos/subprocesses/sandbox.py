@@ -37,8 +37,8 @@ SANDBOX_UID: Final = 61_000
 No Linux distribution or container assigns this ID, so a firewall rule that matches it applies only to the sandbox.
 """
 
-Protections = dict[str, str]
-"""A mapping from the name of each protection to the reason why it is unavailable, or to "" if it is active."""
+Protections = dict[str, str | None]
+"""A mapping from the name of each protection to the reason why it is unavailable, or to None if it is active."""
 
 _MAX_MEMORY_BYTES: Final = 2 * 1024**3  # Ten load generators at their limit of open requests use about half.
 _REQUIRED_CAPABILITIES: Final = {"CAP_KILL": 5, "CAP_SETGID": 6, "CAP_SETUID": 7}
@@ -137,12 +137,11 @@ def detect_protections() -> Protections:
         except subprocess.TimeoutExpired:
             process.kill()
             raise
-    protections: Protections = json.loads(output)
-    return protections
+    return {name: reason or None for name, reason in json.loads(output).items()}
 
 
 def _apply_protections(steps: dict[str, Callable[[], None]]) -> Protections:
-    protections = dict.fromkeys(steps, "")
+    protections: Protections = dict.fromkeys(steps)
     for name, apply_protection in steps.items():
         try:
             apply_protection()
@@ -230,7 +229,7 @@ def _call_libc(name: str, *arguments: object) -> int:
 
 
 if __name__ == "__main__":
-    active_protections = drop_privileges()
-    sys.stdout.write(json.dumps(active_protections | seal()))
+    all_protections = drop_privileges() | seal()
+    sys.stdout.write(json.dumps({name: reason or "" for name, reason in all_protections.items()}))
     sys.stdout.flush()
     os._exit(0)
