@@ -40,9 +40,9 @@ _ROTATION_HINT: Final = "`raftchaos ca show` lists the nodes that are behind; st
 def create_token(transaction: Transaction, command: commands.CreateToken) -> CommandResult:
     """Register a new API token. `command.digest` is the token's hash, and `command.seconds` is its lifetime."""
     problem = _token_problem(command.id, command.digest, command.seconds)
-    if not problem and not is_name(command.name):
+    if problem is None and not is_name(command.name):
         problem = "invalid token name, expected a DNS label"
-    if not problem and command.role not in ASSIGNABLE_ROLES:
+    if problem is None and command.role not in ASSIGNABLE_ROLES:
         problem = f"unknown role {results.quoted(command.role)}, expected one of {', '.join(ASSIGNABLE_ROLES)}"
     if problem:
         return results.refuse(results.USAGE, problem)
@@ -313,8 +313,8 @@ def _evict_expired_tokens(tokens: dict[str, _Token], max_valid: int) -> None:
         del tokens[min(tokens, key=lambda key: (tokens[key].expires_ms, key))]
 
 
-def _token_problem(token_id: str, digest: bytes, seconds: float) -> str:
-    """Return why a new token is invalid, or an empty string. `seconds` is its lifetime."""
+def _token_problem(token_id: str, digest: bytes, seconds: float) -> str | None:
+    """Return why a new token is invalid, or None. `seconds` is its lifetime."""
     checks: list[tuple[Any, str]] = [
         (len(token_id) == _TOKEN_ID_LENGTH and _HEXADECIMAL.issuperset(token_id), "invalid token id"),
         (len(digest) == _DIGEST_BYTES, "invalid token hash or key, expected 32 bytes"),
@@ -323,7 +323,7 @@ def _token_problem(token_id: str, digest: bytes, seconds: float) -> str:
             f"the lifetime ({seconds:g} s) must be positive and at most {limits.MAX_TOKEN_LIFETIME:g} s",
         ),
     ]
-    return next((problem for passed, problem in checks if not passed), "")
+    return next((problem for passed, problem in checks if not passed), None)
 
 
 def _caller_name(transaction: Transaction) -> str:

@@ -50,7 +50,7 @@ def admit_node(transaction: Transaction, command: commands.AdmitNode) -> Command
     A peer must be admitted before it can vote. Its node has the status `FAILED` until the peer registers.
     """
     problem = _identity_problem(command)
-    if not problem and len(command.key) not in (0, _SHA256_HEX_LENGTH):
+    if problem is None and len(command.key) not in (0, _SHA256_HEX_LENGTH):
         problem = "invalid key hash"
     if problem:
         return results.refuse(results.USAGE, problem)
@@ -270,8 +270,8 @@ def _build_node(command: commands.RegisterNode, existing: Node | None) -> Node:
     )
 
 
-def _identity_problem(command: commands.AdmitNode | commands.RegisterNode) -> str:
-    """Return why the identity that a peer claims is invalid, or an empty string."""
+def _identity_problem(command: commands.AdmitNode | commands.RegisterNode) -> str | None:
+    """Return why the identity that a peer claims is invalid, or None."""
     checks: list[tuple[Any, str]] = [
         (is_name(command.name), "invalid node name, expected a DNS label"),
         (0 < len(command.directory) <= limits.MAX_NAME_LENGTH * 2, "invalid data directory id"),
@@ -280,11 +280,11 @@ def _identity_problem(command: commands.AdmitNode | commands.RegisterNode) -> st
             "the Raft or API address is too long",
         ),
     ]
-    return next((problem for passed, problem in checks if not passed), "")
+    return next((problem for passed, problem in checks if not passed), None)
 
 
-def _registration_problem(command: commands.RegisterNode) -> str:
-    """Return why a registration is invalid, or an empty string."""
+def _registration_problem(command: commands.RegisterNode) -> str | None:
+    """Return why a registration is invalid, or None."""
     checks: list[tuple[Any, str]] = [
         (command.incarnation > 0, "the incarnation must be at least 1"),
         (len(command.labels) <= limits.MAX_LABELS, f"the node has more than {limits.MAX_LABELS} labels"),
@@ -301,7 +301,7 @@ def _registration_problem(command: commands.RegisterNode) -> str:
         (all(is_name(name) for name in command.notifiers), "invalid notifier name"),
         (not command.environment or is_name(command.environment), "invalid environment name"),
     ]
-    return _identity_problem(command) or next((problem for passed, problem in checks if not passed), "")
+    return _identity_problem(command) or next((problem for passed, problem in checks if not passed), None)
 
 
 def _end_earlier_runs(transaction: Transaction, node: Node) -> None:

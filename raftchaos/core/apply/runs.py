@@ -246,8 +246,8 @@ def _check_node_capability(node: Node, task: Task, run: Run) -> CommandResult | 
     return next(iter(admission.check_environment({node.name: node}, (node.name,), task.orchestration)), None)
 
 
-def _planning_problem(progress: Progress, run: RunId, seconds: float) -> str:
-    """Return why a run cannot be planned now, or an empty string if it is the next attempt of its slot."""
+def _planning_problem(progress: Progress, run: RunId, seconds: float) -> str | None:
+    """Return why a run cannot be planned now, or None if it is the next attempt of its slot."""
     task = progress.task
     is_peer_to_peer = task.orchestration.mode is CoordinationMode.PEER_TO_PEER
     if run.task != task.id or not 1 <= run.iteration <= task.iterations or run.attempt < 1:
@@ -269,7 +269,7 @@ def _planning_problem(progress: Progress, run: RunId, seconds: float) -> str:
     if attempts and not attempts[-1].ended:
         return f"the previous attempt {attempts[-1].id} has not ended"
     expected, _ = progress.next_run(run.step, slot, run.node)
-    return "" if run == expected else f"the next attempt must have the number {expected.attempt}"
+    return None if run == expected else f"the next attempt must have the number {expected.attempt}"
 
 
 def _bounded_effects(transaction: Transaction, run: Run, command: commands.RunFinished) -> tuple[Effect, ...]:

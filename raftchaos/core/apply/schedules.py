@@ -94,7 +94,7 @@ def fire_schedule(transaction: Transaction, command: commands.FireSchedule) -> C
     unfinished_task_ids = [firing.task for firing in schedule.firings if _is_unfinished(transaction, firing)]
     skip_reason = command.reason or _skip_reason(transaction, schedule, unfinished_task_ids)
     if skip_reason or command.orchestration is None:
-        skipped = Firing(command.at_ms, reason=results.clip(skip_reason, limits.MAX_REASON_LENGTH))
+        skipped = Firing(command.at_ms, reason=results.clip(skip_reason or "", limits.MAX_REASON_LENGTH))
         return _record_firing(transaction, schedule, command, skipped)
     if unfinished_task_ids and schedule.policy is ConcurrencyPolicy.REPLACE:
         _cancel_replaced_tasks(transaction, unfinished_task_ids)
@@ -110,15 +110,15 @@ def _is_unfinished(transaction: Transaction, firing: Firing) -> bool:
     return firing.task in transaction.tasks  # A task leaves this table when it ends.
 
 
-def _skip_reason(transaction: Transaction, schedule: Schedule, unfinished_task_ids: Sequence[str]) -> str:
-    """Return why a due schedule may not start a task now, or an empty string."""
+def _skip_reason(transaction: Transaction, schedule: Schedule, unfinished_task_ids: Sequence[str]) -> str | None:
+    """Return why a due schedule may not start a task now, or None."""
     if owner_problem := _owner_problem(transaction, schedule):
         return owner_problem
     if freeze_refusal := admission.check_freezes(transaction.base, transaction.context.wall_ms):
         return str(freeze_refusal["error"])
     if unfinished_task_ids and schedule.policy is ConcurrencyPolicy.FORBID:
         return f"{unfinished_task_ids[0]} is unfinished"
-    return ""
+    return None
 
 
 def _cancel_replaced_tasks(transaction: Transaction, task_ids: Sequence[str]) -> None:
@@ -149,10 +149,10 @@ def _rescheduled(transaction: Transaction, schedule: Schedule, next_ms: int, own
     return replace(schedule, next_due_ms=next_ms, planned_ms=transaction.context.wall_ms)
 
 
-def _owner_problem(transaction: Transaction, schedule: Schedule) -> str:
-    """Return why the owner's token no longer allows the schedule to start tasks, or an empty string."""
+def _owner_problem(transaction: Transaction, schedule: Schedule) -> str | None:
+    """Return why the owner's token no longer allows the schedule to start tasks, or None."""
     if not schedule.saved_with_token or is_token_valid(transaction, schedule.token_id):
-        return ""
+        return None
     remedy = f"an operator can resume the schedule with `raftchaos schedule resume {schedule.name}`"
     return f"the token of {schedule.saved_by}, who saved the schedule, was revoked or has expired; {remedy}"
 

@@ -148,8 +148,8 @@ class SteadyStateEvaluator(Evaluator):
 
     def __init__(self) -> None:
         self._monitors: dict[str, TaskMonitor] = {}
-        self._clients = {"": ClientTraffic()}
-        """The traffic of each task's loads, keyed by task ID. The key "" holds the traffic through the proxies."""
+        self._clients: dict[str | None, ClientTraffic] = {None: ClientTraffic()}
+        """The traffic of each task's loads, keyed by task ID. The key None holds the traffic through the proxies."""
         self._probe_assignment = ProbeAssignmentCache()
         self._host_load = HostLoadHistory()
         self._first_update_ms = 0
@@ -163,7 +163,7 @@ class SteadyStateEvaluator(Evaluator):
             if (host_load := task_sample.sample.host_load) is not None:
                 self._host_load.add(node, task_sample.sample.at_ms, host_load)
             elif isinstance(task_sample.source, ClientTrafficSource) and (task is not None or not task_sample.task):
-                self._clients.setdefault(task_sample.task, ClientTraffic()).on_sample(node, task_sample.sample)
+                self._clients.setdefault(task_sample.task or None, ClientTraffic()).on_sample(node, task_sample.sample)
             elif task is not None and not _missed_baseline(task, task_sample):
                 monitor = self._monitor_for(task)
                 monitor.on_sample(now_ms, node, task_sample)
@@ -193,7 +193,7 @@ class SteadyStateEvaluator(Evaluator):
             monitor.parallel_windows = parallel_steps_windows(task, runs)
             monitor.update(now_ms, unevaluated_windows(Progress(task, runs)) if task.may_have_injected else [])
         self._clients = {
-            task_id: traffic for task_id, traffic in self._clients.items() if not task_id or task_id in state.tasks
+            task_id: traffic for task_id, traffic in self._clients.items() if task_id is None or task_id in state.tasks
         }
         self._host_load.retain_nodes(state.nodes)
         earliest_start_ms = min((task.started_ms or now_ms for task in state.tasks.values()), default=now_ms)
@@ -262,7 +262,8 @@ class SteadyStateEvaluator(Evaluator):
         if not window.intervals:
             run_reason = next((run.reason for run in window.runs if run.reason), "")
             return WindowOutcome(
-                Survival.UNCLEAR, StepNeverActive(task.orchestration.steps[window.step].name, run_reason)
+                Survival.UNCLEAR,
+                StepNeverActive(task.orchestration.steps[window.step_scope.step_index].name, run_reason),
             )
         reason = self._inconclusive_reason(task, window, evidence)
         if evidence.awaits_responses(task, is_inconclusive=reason is not None):
@@ -300,7 +301,9 @@ class SteadyStateEvaluator(Evaluator):
         confounder = confounder or self._find_independent_cause(task, observation.probe_names(), since_ms, until_ms)
         reason = Confounded(finding, confounder) if confounder else finding
         return evidence.outcome(
-            Survival.BROKE, reason, BreachLocation(fault_window.step, since_ms, since_ms - faults_started_ms)
+            Survival.BROKE,
+            reason,
+            BreachLocation(fault_window.step_scope.step_index, since_ms, since_ms - faults_started_ms),
         )
 
     def _inconclusive_reason(
@@ -343,7 +346,7 @@ class SteadyStateEvaluator(Evaluator):
         fault_period = FaultPeriod(intervals or ((faults_started_ms, faults_ended_ms),), granted_ms)
 
         if not task.recovering_since_ms:
-            traffic = self._clients.get(task.id, self._clients[""])
+            traffic = self._clients.get(task.id, self._clients[None])
             client_summary = summarize_clients(*traffic.counts_between(faults_started_ms, faults_ended_ms))
             confounder = (
                 self._find_confounder(task, runs, faults_started_ms, faults_ended_ms) if client_summary else None
@@ -539,7 +542,7 @@ class SteadyStateEvaluator(Evaluator):
         """Return whether the clients have reopened all their connections, or the wait has timed out."""
         faults_ended_ms = task.recovering_since_ms or self._now_ms
         has_timed_out = self._now_ms - faults_ended_ms >= MAX_RECONNECT_WAIT_SECONDS * 1000
-        return has_timed_out or self._clients[""].has_reconnected(task.started_ms, faults_ended_ms)
+        return has_timed_out or self._clients[None].has_reconnected(task.started_ms, faults_ended_ms)
 
     # ---- Helpers
 

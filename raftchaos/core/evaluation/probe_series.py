@@ -9,7 +9,7 @@ each fault window, and also for the *current health*, which covers the time sinc
 faults or recovery) began.
 
 Measurements are grouped by *vantage point*: the name of the node if several nodes run the probe independently, and
-otherwise an empty string.
+otherwise None.
 """
 
 from __future__ import annotations
@@ -79,7 +79,8 @@ _NO_REQUEST: Final = Measurement(0, 0, total=0)
 
 ObjectiveFactory = Callable[[], list[Objective]]
 """Creates the objectives of a probe for a new window."""
-_ObjectivesByWindow = dict[tuple[WindowKey, str], list[Objective]]
+_Vantage = str | None
+_ObjectivesByWindow = dict[tuple[WindowKey, _Vantage], list[Objective]]
 """The objectives of a probe for each combination of window and vantage point."""
 
 
@@ -90,11 +91,11 @@ class ProbeSeries(ABC):
         self.probe = probe
         self._new_objectives = new_objectives
         self._by_window: _ObjectivesByWindow = {}
-        self._health: dict[str, list[Objective]] = {}
-        self._baseline: dict[str, deque[tuple[Measurement, ...]]] = {}
+        self._health: dict[_Vantage, list[Objective]] = {}
+        self._baseline: dict[_Vantage, deque[tuple[Measurement, ...]]] = {}
         self._first_fault_ms = 0
         self._phase_start_ms = 0
-        self._recent: deque[tuple[str, tuple[Measurement, ...]]] = deque()
+        self._recent: deque[tuple[_Vantage, tuple[Measurement, ...]]] = deque()
         self.total = 0
         self.bad = 0
         self.not_run = 0
@@ -221,7 +222,7 @@ class ProbeSeries(ABC):
             (key, vantage): objectives for (key, vantage), objectives in self._by_window.items() if key in keys
         }
 
-    def _record(self, vantage: str, measurements: tuple[Measurement, ...], windows: Iterable[FaultWindow]) -> None:
+    def _record(self, vantage: _Vantage, measurements: tuple[Measurement, ...], windows: Iterable[FaultWindow]) -> None:
         """Record the measurements of one sample. There is one measurement for each objective."""
         begin_ms = measurements[0].begin_ms
         self._recent.append((vantage, measurements))
@@ -238,7 +239,11 @@ class ProbeSeries(ABC):
         return measurements[0].begin_ms
 
     def _assign_to_window(
-        self, by_window: _ObjectivesByWindow, window: FaultWindow, vantage: str, measurements: tuple[Measurement, ...]
+        self,
+        by_window: _ObjectivesByWindow,
+        window: FaultWindow,
+        vantage: _Vantage,
+        measurements: tuple[Measurement, ...],
     ) -> None:
         """Pass each measurement to the window's corresponding objective, if the measurement belongs to the window."""
         for index, measurement in enumerate(measurements):
@@ -259,19 +264,19 @@ class ProbeSeries(ABC):
                     self._get_or_create_objectives(by_window, window, vantage)[index].observe_partial(prorated)
 
     def _get_or_create_objectives(
-        self, by_window: _ObjectivesByWindow, window: FaultWindow, vantage: str
+        self, by_window: _ObjectivesByWindow, window: FaultWindow, vantage: _Vantage
     ) -> list[Objective]:
         key = (window.key, vantage)
         return by_window.get(key) or by_window.setdefault(key, self._objectives_with_baseline(vantage))
 
-    def _update_health(self, vantage: str, measurements: tuple[Measurement, ...]) -> None:
+    def _update_health(self, vantage: _Vantage, measurements: tuple[Measurement, ...]) -> None:
         if measurements[0].begin_ms >= self._phase_start_ms:
             if vantage not in self._health:
                 self._health[vantage] = self._objectives_with_baseline(vantage)
             for objective, measurement in zip(self._health[vantage], measurements, strict=True):
                 objective.observe(measurement)
 
-    def _objectives_with_baseline(self, vantage: str) -> list[Objective]:
+    def _objectives_with_baseline(self, vantage: _Vantage) -> list[Objective]:
         """Return new objectives, initialized with the baseline measurements if the first fault has begun."""
         objectives = self._new_objectives()
         if self._first_fault_ms < MAX_INT64:
@@ -287,7 +292,7 @@ class PolledSeries(ProbeSeries):
 
     def __init__(self, probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> None:
         super().__init__(probe, new_objectives)
-        self._buffered: list[tuple[str, Measurement, bool]] = []
+        self._buffered: list[tuple[_Vantage, Measurement, bool]] = []
         """The vantage point and measurement of each unprocessed check, and whether it is an extra check."""
         self._last_extra_check_ms = -_RATE_LIMIT_PERIOD_MS
         self._last_value_ms = 0
@@ -326,7 +331,7 @@ class PolledSeries(ProbeSeries):
         if total and (not bad or sample.duration_ms >= self._slow_response_ms):
             self.response_times.append((sample.at_ms, sample.duration_ms))
         failure = sample.failure if bad else None
-        vantage = "" if self.probe.source_nodes is SourcePolicy.ONE else node
+        vantage = None if self.probe.source_nodes is SourcePolicy.ONE else node
         measurement = Measurement(sample.at_ms, sample.at_ms + sample.duration_ms, total, bad, failure)
         self._buffered.append((vantage, measurement, sample.is_extra))
 
@@ -419,7 +424,7 @@ class TrafficSeries(ProbeSeries):
                     failures = Measurement(
                         until_ms, now_ms, abandoned, abandoned, failed=abandoned, carried_over=abandoned
                     )
-                    for objective in self._get_or_create_objectives(self._by_window, window, ""):
+                    for objective in self._get_or_create_objectives(self._by_window, window, None):
                         objective.observe_partial(failures)
 
     def unobservable_reason(self, now_ms: int, nodes: Sequence[str]) -> Observation | None:
@@ -466,7 +471,7 @@ class TrafficSeries(ProbeSeries):
         for window, ended_stragglers, max_bad in self._stragglers.observe(end_ms, sample, windows):
             failed = min(sample.failed, max_bad)
             for objective, (_, bad) in zip(
-                self._get_or_create_objectives(self._by_window, window, ""), sample.counts, strict=True
+                self._get_or_create_objectives(self._by_window, window, None), sample.counts, strict=True
             ):
                 objective.observe_partial(
                     Measurement(
@@ -511,7 +516,7 @@ class TrafficSeries(ProbeSeries):
                 outcomes = tuple(stalled_outcome if outcome.is_served else outcome for outcome in measurements)
             self._resolve_stalled_seconds(outcomes, windows)
             self._slowest_response_ms = max(self._slowest_response_ms, sample.duration_ms)
-        self._record("", measurements, windows)
+        self._record(None, measurements, windows)
 
     def _resolve_stalled_seconds(self, outcomes: tuple[Measurement, ...], windows: Sequence[FaultWindow]) -> None:
         """Record the stalled seconds as good or bad, now that it is known how their requests ended.
@@ -533,7 +538,7 @@ class TrafficSeries(ProbeSeries):
                 slowest_ms=first_outcome.slowest_ms,
                 is_pending=True,
             )
-            self._record("", tuple(good_second if outcome.is_served else bad_second for outcome in outcomes), windows)
+            self._record(None, tuple(good_second if outcome.is_served else bad_second for outcome in outcomes), windows)
 
 
 def _worst_of_each(samples: Iterable[tuple[Measurement, ...]]) -> Iterator[Measurement]:

@@ -179,7 +179,7 @@ class WindowEvidence:
         The objective comes with the evidence and, if a pulse view showed the breach, the kind of that view.
         """
         window = self._window
-        step = task.orchestration.steps[window.step]
+        step = task.orchestration.steps[window.step_scope.step_index]
         has_constant_faults = not (window.is_one_shot or window.pulse_views or step.affects_calls_unevenly)
         for objective in [*self._objectives, *self._views]:
             breach = objective.breach(self._now_ms, has_ended=window.has_ended)

@@ -12,6 +12,7 @@ end.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from enum import StrEnum, auto
 from typing import Final, NamedTuple
 
 from raftchaos.core.fsm import run_reasons
@@ -31,17 +32,32 @@ from raftchaos.model.state.statuses import CoordinationMode
 from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import MAX_INT64
 
-WindowKey = tuple[int, int, str, tuple[int, ...], int]
-"""Identifies a fault window by its iteration, step, node, pulse timing and `one_shot_start_ms`."""
-
 _REVERT_MARGIN_MS: Final = 250
 """The margin before the recorded end of a fault, within which the fault may already have been reverted."""
 _MIN_SEPARATE_PULSE_MS: Final = 2_000
 """The shortest pulse that gets its own interval. A shorter one might not contain a whole second of traffic."""
 
-# Windows that do not belong to a single step use these step indexes.
-_ALL_STEPS: Final = -1
-_PARALLEL_STEPS: Final = -2
+
+class StepScope(NamedTuple):
+    """The scope of a window that belongs to one step."""
+
+    iteration: int
+    step_index: int
+    node: str | None
+    """The name of the node, or None for all nodes."""
+
+
+class TaskScope(StrEnum):
+    """The scope of a window that does not belong to a single step."""
+
+    TIME_SPAN = auto()
+    """A span of time, regardless of the steps."""
+    ANY_STEP = auto()
+    """The time in which at least one step was active."""
+
+
+WindowKey = tuple[StepScope | TaskScope, tuple[int, ...], int]
+"""Identifies a fault window by its scope, pulse timing and `one_shot_start_ms`."""
 
 
 class FaultWindow(NamedTuple):
@@ -51,10 +67,7 @@ class FaultWindow(NamedTuple):
     its own window.
     """
 
-    iteration: int
-    step: int
-    node: str
-    """The name of the node, or an empty string for all nodes."""
+    scope: StepScope | TaskScope
     runs: tuple[Run, ...]
     has_ended: bool
     """Whether all runs have ended and no further run will follow."""
@@ -73,7 +86,13 @@ class FaultWindow(NamedTuple):
     def key(self) -> WindowKey:
         """The key that distinguishes this window from the others of its task."""
         pulse_timing = pulse_timing_ms(self.pulse) if self.pulse else ()
-        return self.iteration, self.step, self.node, pulse_timing, self.one_shot_start_ms
+        return self.scope, pulse_timing, self.one_shot_start_ms
+
+    @property
+    def step_scope(self) -> StepScope:
+        """The scope of a window that is known to belong to one step, like those of `unevaluated_windows`."""
+        assert isinstance(self.scope, StepScope)
+        return self.scope
 
     @property
     def end_ms(self) -> int:
@@ -138,7 +157,7 @@ class FaultWindow(NamedTuple):
 
 def window_since(first_ms: int, until_ms: int = MAX_INT64) -> FaultWindow:
     """Return a window that covers all the time from `first_ms` on, regardless of the steps."""
-    return FaultWindow(0, _ALL_STEPS, "", (), has_ended=False, is_one_shot=False, intervals=((first_ms, until_ms),))
+    return FaultWindow(TaskScope.TIME_SPAN, (), has_ended=False, is_one_shot=False, intervals=((first_ms, until_ms),))
 
 
 def window_since_one_shot(task: Task, runs: Sequence[Run]) -> FaultWindow:
@@ -168,7 +187,7 @@ def parallel_steps_windows(task: Task, runs: Iterable[Run]) -> list[FaultWindow]
     if not steps_overlap and (evaluates_steps or not counts_requests):
         return []
     intervals = merge_intervals((run.active_ms, run.ended_ms or MAX_INT64) for run in runs if run.active_ms)
-    return [FaultWindow(0, _PARALLEL_STEPS, "", (), has_ended=False, is_one_shot=False, intervals=intervals)]
+    return [FaultWindow(TaskScope.ANY_STEP, (), has_ended=False, is_one_shot=False, intervals=intervals)]
 
 
 def unevaluated_windows(progress: Progress) -> list[FaultWindow]:
@@ -178,17 +197,18 @@ def unevaluated_windows(progress: Progress) -> list[FaultWindow]:
     """
     task = progress.task
     is_sequential = task.orchestration.mode is CoordinationMode.SEQUENTIAL
-    runs_by_window: dict[tuple[int, int, str], list[Run]] = {}
+    runs_by_window: dict[StepScope, list[Run]] = {}
     for run in progress.runs:
         awaits_evaluation = run.survival is None
         if awaits_evaluation and run.reason != run_reasons.CONDITION_FALSE:
-            window_node = run.id.node if is_sequential else ""
-            runs_by_window.setdefault((run.id.iteration, run.id.step, window_node), []).append(run)
+            scope = StepScope(run.id.iteration, run.id.step, run.id.node if is_sequential else None)
+            runs_by_window.setdefault(scope, []).append(run)
     windows = []
-    for (iteration, index, node), runs in runs_by_window.items():
+    for scope, runs in runs_by_window.items():
+        iteration, index, node = scope
         step = task.orchestration.steps[index]
         iteration_progress = progress.for_iteration(iteration)
-        states = [iteration_progress.state(index, node)] if is_sequential else iteration_progress.states(index).values()
+        states = iteration_progress.states(index).values() if node is None else [iteration_progress.state(index, node)]
         is_one_shot = not step.runs_full_duration
         intervals = merge_intervals(
             (run.active_ms, _fault_end_ms(run, runs, is_one_shot)) for run in runs if run.active_ms
@@ -197,9 +217,7 @@ def unevaluated_windows(progress: Progress) -> list[FaultWindow]:
         has_ended = UNSETTLED_STATES.isdisjoint(states)
         windows.append(
             FaultWindow(
-                iteration,
-                index,
-                node,
+                scope,
                 tuple(runs),
                 has_ended,
                 is_one_shot,

@@ -248,7 +248,7 @@ def record_clients(
             via_proxy = _proxy_in_front(client, listen_addresses)
         elif selector := observed_selector(client):
             totals = _total_observed(samples[client.name], seconds.get(selector, ()), faults)
-            via_proxy = selector.proxy or ""
+            via_proxy = selector.proxy
         else:
             totals = _total_checks(samples[client.name], faults)
             via_proxy = _proxy_in_front(client, listen_addresses)
@@ -265,7 +265,7 @@ def record_clients(
             for period, total in totals.items()
             if total.requests or total.stalled_seconds
         )
-        recorded_clients.append(RecordedClient(periods, via_proxy if periods else ""))
+        recorded_clients.append(RecordedClient(periods, via_proxy if via_proxy and periods else ""))
     return tuple(recorded_clients)
 
 
@@ -311,18 +311,18 @@ def _total_observed(
     return totals
 
 
-def _proxy_in_front(sender: ResolvedProbe | ResolvedLoad, listen_addresses: Mapping[str, str]) -> str:
-    """Return the name of the proxy that listens at the URL of a probe or load, or an empty string."""
+def _proxy_in_front(sender: ResolvedProbe | ResolvedLoad, listen_addresses: Mapping[str, str]) -> str | None:
+    """Return the name of the proxy that listens at the URL of a probe or load, or None."""
     target = http_target(sender)
     if target is None:
-        return ""
+        return None
     host, port = target.host_and_port
     for proxy, address in listen_addresses.items():
         listen_host, listen_port = parse_address(address, any_port=True)
         listens_locally = is_loopback(listen_host) or is_wildcard(listen_host)
         if port == listen_port and (host == listen_host or (is_loopback(host) and listens_locally)):
             return proxy
-    return ""
+    return None
 
 
 def merge_clients(

@@ -51,8 +51,8 @@ class ReplicatedState:
         """The index of the newest command that belongs in the audit trail."""
         self.audit_sink: AuditSink | None = None
         """The receiver of audit records."""
-        self.incompatibility_reason = ""
-        """The reason why this peer cannot continue, or an empty string.
+        self.incompatibility_reason: str | None = None
+        """The reason why this peer cannot continue, or None.
 
         It is set when the log contains a command from a newer release. Skipping that command would make this peer's
         state diverge, so nothing more is applied, and the peer exits with this message.

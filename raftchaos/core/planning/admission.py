@@ -79,10 +79,10 @@ class Admission:
         return None if self.refusals else self.task
 
 
-def task_id_problem(task_id: str) -> str:
-    """Return why a task ID is invalid, or an empty string if it is valid."""
+def task_id_problem(task_id: str) -> str | None:
+    """Return why a task ID is invalid, or None if it is valid."""
     if len(task_id) <= limits.MAX_TASK_ID_LENGTH and _TASK_ID_PATTERN.fullmatch(task_id):
-        return ""
+        return None
     return (
         f"invalid task id {results.quoted(task_id)}: use at most {limits.MAX_TASK_ID_LENGTH} letters, digits, "
         "dots, underscores and hyphens, starting with a letter or digit"

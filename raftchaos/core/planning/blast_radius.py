@@ -78,8 +78,8 @@ class BlastRadius:
         pod_limits = [task.orchestration.limits.max_pods for task in running_tasks]
         self._strictest_pod_limit = min((limit for limit in pod_limits if limit is not None), default=None)
 
-    def wait_reason(self, task: Task, run: Run, node: str, targets: Sequence[str]) -> str:
-        """Return why a run has to wait before starting on this node, or an empty string if it can start now.
+    def wait_reason(self, task: Task, run: Run, node: str, targets: Sequence[str]) -> str | None:
+        """Return why a run has to wait before starting on this node, or None if it can start now.
 
         The rules are:
 
@@ -124,4 +124,4 @@ class BlastRadius:
             other_run.id.step == run.id.step and other_run.node == node and other_run.live for other_run in task_runs
         ):
             return f"{node} already has a run of this step"
-        return ""
+        return None

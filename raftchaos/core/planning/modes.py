@@ -112,8 +112,8 @@ def _rollout_may_advance(round_: PlanningRound, progress: Progress) -> bool:
     )
 
 
-def skip_reason(nodes: Mapping[str, Node], name: str) -> str:
-    """Return the reason to skip a run on this node, or an empty string if the run can still take place.
+def skip_reason(nodes: Mapping[str, Node], name: str) -> str | None:
+    """Return the reason to skip a run on this node, or None if the run can still take place.
 
     A run on a degraded node is not skipped, because the node may soon recover.
     """
@@ -123,7 +123,7 @@ def skip_reason(nodes: Mapping[str, Node], name: str) -> str:
     # Check this first: nodes are drained before being stopped, and may then appear as failed.
     if node.drained:
         return run_reasons.NODE_DRAINED
-    return run_reasons.NODE_FAILED if node.status is NodeStatus.FAILED else ""
+    return run_reasons.NODE_FAILED if node.status is NodeStatus.FAILED else None
 
 
 def _plan_parallel(round_: PlanningRound, progress: Progress) -> list[Command] | None:
@@ -160,7 +160,7 @@ def _plan_steps(
     node_for: Callable[[int, str], str],
     fatal_states: frozenset[SlotState],
     *,
-    only_node: str = "",
+    only_node: str | None = None,
 ) -> list[Command] | None:
     """Plan the steps of an iteration, or return None once all of them are over.
 
@@ -208,11 +208,11 @@ def _plan_steps(
     return commands if has_unsettled_steps else None
 
 
-def _step_slots(progress: Progress, step: int, only_node: str) -> list[str]:
-    return [slot for slot in slots(progress.task, step, progress.iteration) if only_node in ("", slot)]
+def _step_slots(progress: Progress, step: int, only_node: str | None) -> list[str]:
+    return [slot for slot in slots(progress.task, step, progress.iteration) if only_node in (None, slot)]
 
 
-def _delay_origin_ms(progress: Progress, step: int, only_node: str) -> int:
+def _delay_origin_ms(progress: Progress, step: int, only_node: str | None) -> int:
     """Return the *origin*, the time from which a step's delay is measured when steps run concurrently.
 
     Concurrent steps keep their relative timing even if one of them was held up. The origin is therefore derived from
@@ -369,7 +369,7 @@ def _plan_attempts(
         planned_runs.append((str(run_id), seconds))
         if node != ANY_NODE:
             round_.runs_per_node[node] = round_.runs_per_node.get(node, 0) + 1
-        reason = "" if is_leader_assigned or node == ANY_NODE else skip_reason(round_.state.nodes, node)
+        reason = None if is_leader_assigned or node == ANY_NODE else skip_reason(round_.state.nodes, node)
         if reason:
             skip_commands.append(SkipRun(term, str(run_id), reason))
     if not should_run:

@@ -109,10 +109,11 @@ def _plan_step_evaluations(round_: PlanningRound, progress: Progress) -> list[Co
         awaits_result = awaits_result or (outcome is None and window.has_ended)
         if outcome is None:
             continue
+        scope = window.step_scope
         survival = outcome.survival
         # A step with a `stage` is part of a search for what breaks the service. A breach in such a step is expected and
         # does not end the task.
-        ends_task = survival is Survival.BROKE and task.orchestration.steps[window.step].stage is None
+        ends_task = survival is Survival.BROKE and task.orchestration.steps[scope.step_index].stage is None
         # "Confounded" means that something other than the faults may have broken the service.
         if survival is Survival.BROKE and outcome.is_confounded:
             survival = Survival.UNCLEAR
@@ -123,10 +124,10 @@ def _plan_step_evaluations(round_: PlanningRound, progress: Progress) -> list[Co
             RecordStepEvaluation(
                 term,
                 task.id,
-                window.iteration,
-                window.step,
+                scope.iteration,
+                scope.step_index,
                 survival,
-                window.node,
+                scope.node or "",
                 inconclusive_reason,
                 outcome.probe_counts,
                 needs_recovery,
@@ -181,8 +182,8 @@ def _plan_skips(round_: PlanningRound, progress: Progress) -> list[Command]:
     for run in progress.runs:
         if run.status is not RunStatus.PLANNED:
             continue
-        reason = "" if is_leader_assigned or run.node == ANY_NODE else skip_reason(round_.state.nodes, run.node)
-        if not reason and modes.is_offer_expired(round_.state, round_.now_ms, run):
+        reason = None if is_leader_assigned or run.node == ANY_NODE else skip_reason(round_.state.nodes, run.node)
+        if reason is None and modes.is_offer_expired(round_.state, round_.now_ms, run):
             step = progress.task.orchestration.steps[run.id.step]
             may_retarget = step.retarget and step.pods and run.id.attempt <= limits.MAX_RETARGETS
             reason = run_reasons.TARGET_REPLACED if may_retarget else run_reasons.NOT_REQUESTED

@@ -105,11 +105,11 @@ def max_nodes(rule: SafetyLimits, active_nodes: int) -> int:
     return limit
 
 
-def unavailable_reason(node: Node) -> str:
-    """Return why a node accepts no new runs, or an empty string if it accepts them."""
+def unavailable_reason(node: Node) -> str | None:
+    """Return why a node accepts no new runs, or None if it accepts them."""
     if node.status is not NodeStatus.ACTIVE:
         return f"{node.status} ({node.reasons[0]})" if node.reasons else str(node.status)
-    return "drained" if node.drained else ""
+    return "drained" if node.drained else None
 
 
 def _select_by_name(nodes: Mapping[str, Node], names: tuple[str, ...]) -> NodeSelection:

@@ -242,7 +242,7 @@ def test_a_deeply_nested_command_is_refused_without_an_exception(depth: int) -> 
     fields += [msgpack.packb("t"), msgpack.packb("orchestration"), b"\x81\xa1a" * depth, b"\x80"]
     machine = ReplicatedState()
     result = machine.apply(CommittedEntry(1, 1, "n1:1:1", START_MS, b"\x94" + b"".join(fields) + b"\xc0"))
-    assert (result["code"], machine.applied_index, machine.incompatibility_reason) == ("usage", 1, "")
+    assert (result["code"], machine.applied_index, machine.incompatibility_reason) == ("usage", 1, None)
 
 
 def test_texts_of_the_state_do_not_depend_on_what_python_can_print() -> None:

@@ -10,7 +10,7 @@ import pytest
 from raftchaos.core.evaluation.sequential_test import ALPHA
 from raftchaos.core.evaluation.slo import Objective, objectives_for
 from raftchaos.core.evaluation.window_stats import Measurement
-from raftchaos.core.evaluation.windows import FaultWindow
+from raftchaos.core.evaluation.windows import FaultWindow, StepScope
 from raftchaos.model.reasons.observations import (
     ErrorCount,
     FailedChecks,
@@ -212,7 +212,7 @@ def test_a_hanging_check_is_a_breach_unless_others_could_have_passed(
     begin_ms: int, baseline_errors: int, has_good_check: bool, is_breach: bool
 ) -> None:
     interval = (10_000, 25_000)
-    window = FaultWindow(0, 0, "", (), has_ended=True, is_one_shot=False, intervals=(interval,))
+    window = FaultWindow(StepScope(0, 0, None), (), has_ended=True, is_one_shot=False, intervals=(interval,))
     objective = probe_objective("", timeout_seconds=10)
     baseline = [Measurement(1000, 1010, 1, baseline_errors), Measurement(2000, 2010)]
     hanging_check = Measurement(begin_ms, begin_ms + 10_000, 1, 1, ResponseTimeout(10))

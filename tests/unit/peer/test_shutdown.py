@@ -54,7 +54,7 @@ class FakeReplica(SimpleNamespace):
 
 def make_monitor(directory: DataDirectory, replica: Any, *nodes: Node) -> ShutdownMonitor:
     state = SimpleNamespace(nodes={node.name: node for node in nodes})
-    machine: Any = SimpleNamespace(incompatibility_reason="", state=state)
+    machine: Any = SimpleNamespace(incompatibility_reason=None, state=state)
     return ShutdownMonitor(directory, replica, machine)
 
 
