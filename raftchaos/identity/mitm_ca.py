@@ -21,7 +21,6 @@ from raftchaos.identity.private_files import check_private_directory, check_priv
 from raftchaos.identity.tls_termination import defective_certificate_path
 from raftchaos.system.files import write_atomically
 
-_NO_DEFECT: Final = ""
 _TRUSTED_DEFECTS: Final = ("expired", "wrongName")
 """The defects for which the client program must trust the certificate or its CA.
 
@@ -33,8 +32,8 @@ CERTIFICATE_DEFECTS: Final = (*_TRUSTED_DEFECTS, *_UNTRUSTED_DEFECTS)
 _PAST_TIMESTAMP: Final = 1.6e9  # September 2020
 
 
-def _create_pem(host: str, defect: str) -> bytes:
-    """Return a new key and a certificate with this defect, as PEM.
+def _create_pem(host: str, defect: str | None) -> bytes:
+    """Return a new key and a certificate with this defect, if any, as PEM.
 
     For the defect `expired`, the certificate of the issuing CA is appended.
     """
@@ -65,7 +64,7 @@ def ensure_host_certificates(folder: Path, host: str) -> tuple[Path, str]:
     try:
         folder.mkdir(mode=0o700, exist_ok=True)
         check_private_directory(folder)
-        for defect in (_NO_DEFECT, *CERTIFICATE_DEFECTS):
+        for defect in (None, *CERTIFICATE_DEFECTS):
             current_file = defective_certificate_path(host_file, defect) if defect else host_file
             if not current_file.exists():
                 write_atomically(current_file, _create_pem(host.lower(), defect))

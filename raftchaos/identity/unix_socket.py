@@ -128,7 +128,7 @@ def runtime_directory() -> Path:
 
     The directory does not survive a reboot. Raises HostEnvironmentError if no candidate is usable.
     """
-    last_problem = ""
+    last_problem: str | None = None
     for folder in _candidate_directories():
         if not folder.is_dir() and not os.access(folder.parent, os.W_OK | os.X_OK):
             continue

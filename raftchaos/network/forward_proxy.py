@@ -73,8 +73,8 @@ class ForwardProxy:
             )
 
 
-def forward_proxy_url(host: str, port: int) -> str:
-    """Return the URL that `HTTPS_PROXY` and `NO_PROXY` select for a server, or an empty string for a direct connection.
+def forward_proxy_url(host: str, port: int) -> str | None:
+    """Return the URL that `HTTPS_PROXY` and `NO_PROXY` select for a server, or None for a direct connection.
 
     A proxy of another kind, such as SOCKS, is ignored, and so is any proxy for a loopback address.
     """
@@ -82,9 +82,9 @@ def forward_proxy_url(host: str, port: int) -> str:
 
     url = getproxies().get("https", "")
     if not url or is_loopback(host) or proxy_bypass(format_address(host, port)):
-        return ""
+        return None
     try:
         ForwardProxy.parse(url)
     except UsageError:
-        return ""
+        return None
     return url

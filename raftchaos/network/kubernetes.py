@@ -113,10 +113,10 @@ def count_restarts(pod: Json) -> int:
     return sum(status["restartCount"] for status in statuses)
 
 
-def controller_of(metadata: Json) -> tuple[str, str]:
-    """Return the kind and name of the controller that owns and recreates a resource, or two empty strings."""
+def controller_of(metadata: Json) -> tuple[str, str] | None:
+    """Return the kind and name of the controller that owns and recreates a resource, or None."""
     owners = (owner for owner in metadata.get("ownerReferences", []) if owner.get("controller"))
-    return next(((owner["kind"], owner["name"]) for owner in owners), ("", ""))
+    return next(((owner["kind"], owner["name"]) for owner in owners), None)
 
 
 def build_access_review(impersonation: Impersonation, namespace: str) -> Json:

@@ -56,10 +56,10 @@ async def revert_for_lost_nodes(
             log.warning("cannot list the changes that lost nodes have left in Kubernetes: %s", error)
 
 
-def _revert(live_nodes: set[str]) -> dict[str, str]:
+def _revert(live_nodes: set[str]) -> dict[str, str | None]:
     """Revert the faults of all nodes except `live_nodes`.
 
     Returns:
-        An error message for each undo record, by the record's name. The message is empty if the revert succeeded.
+        An error message for each undo record, by the record's name. The message is None if the revert succeeded.
     """
     return remote_journal.revert_for_lost_nodes(Kubernetes(in_cluster_url()), lambda node: node not in live_nodes)

@@ -144,9 +144,9 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
         return unix_socket_name(self.upstream) if self.is_temporary else None
 
     @property
-    def group(self) -> str:
-        """The name by which a scan targets this proxy together with all others of its owner, or "" if it has none."""
-        return proxy_group(self.owner) if self.owner else ""
+    def group(self) -> str | None:
+        """The name by which a scan targets this proxy together with all others of its owner, or None if it has none."""
+        return proxy_group(self.owner) if self.owner else None
 
     @property
     def detects_pinning(self) -> bool:

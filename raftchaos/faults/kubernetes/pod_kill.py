@@ -153,11 +153,11 @@ def _is_candidate(pod: Json, metadata: Json, namespace_consent: str) -> bool:
 def _is_same_or_sibling(pod: Json, metadata: Json) -> bool:
     """Return whether `pod` is the pod that `metadata` describes, or one of its siblings."""
     pod_metadata = pod["metadata"]
-    kind, name = controller_of(metadata)
+    controller = controller_of(metadata)
     is_sibling = (
-        kind != ""
+        controller is not None
         and pod_metadata["namespace"] == metadata["namespace"]
-        and controller_of(pod_metadata) == (kind, name)
+        and controller_of(pod_metadata) == controller
     )
     return pod_metadata["uid"] == metadata["uid"] or is_sibling
 

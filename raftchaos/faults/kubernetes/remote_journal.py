@@ -138,19 +138,19 @@ def _resolve_pointer(value: Any, pointer: str) -> Any:
     return value
 
 
-def revert_for_lost_nodes(server: Kubernetes, is_lost: Callable[[str], bool]) -> dict[str, str]:
+def revert_for_lost_nodes(server: Kubernetes, is_lost: Callable[[str], bool]) -> dict[str, str | None]:
     """Revert the changes that the peers of lost nodes have made.
 
-    Returns a mapping from the name of each of their records to an error message, or to "" if the record was reverted.
+    Returns a mapping from the name of each of their records to an error message, or to None if the record was reverted.
     Raises `ApiServerFailed` if the records cannot be listed.
     """
-    error_by_record = {}
+    error_by_record: dict[str, str | None] = {}
     for config_map in server.get(f"{_config_maps_path()}?labelSelector={_NODE_LABEL}")["items"]:
         metadata = config_map["metadata"]
         if is_lost(metadata["labels"][_NODE_LABEL]):
             try:
                 revert({**parse_undo_step(config_map), "server": server.url, "note": metadata["name"]})
-                error_by_record[metadata["name"]] = ""
+                error_by_record[metadata["name"]] = None
             except (RevertFailed, ValueError) as error:  # The other records are still reverted.
                 error_by_record[metadata["name"]] = str(error)
     return error_by_record

@@ -25,15 +25,15 @@ class ScaleFault(PatchFault[ScaleParameters]):
     ) -> Iterator[tuple[str, ResourceChange]]:
         """For each pod, yield a change that sets the replica count of the pod's top-level controller."""
         for pod in node.pods:
-            kind, name = controller_of(fetch_pod(server, pod)["metadata"])
+            controller = controller_of(fetch_pod(server, pod)["metadata"])
+            if controller is None:
+                raise Refused(f"the pod {pod} has no controller that can be scaled (its controller: none)")
+            kind, name = controller
             if kind == "ReplicaSet":
                 replica_set = server.get(f"/apis/apps/v1/namespaces/{pod.namespace}/replicasets/{name}")["metadata"]
-                owner_kind, owner_name = controller_of(replica_set)
-                if owner_kind:
-                    kind = owner_kind
-                    name = owner_name
+                kind, name = controller_of(replica_set) or controller
             if kind not in _RESOURCE_BY_KIND:
-                raise Refused(f"the pod {pod} has no controller that can be scaled (its controller: {kind or 'none'})")
+                raise Refused(f"the pod {pod} has no controller that can be scaled (its controller: {kind})")
             path = f"/apis/apps/v1/namespaces/{pod.namespace}/{_RESOURCE_BY_KIND[kind]}/{name}/scale"
             scale = server.get(path)
             replicas = scale["spec"].get("replicas", 0)

@@ -76,8 +76,8 @@ class NetworkInjection:
     """Whether the rules are known to exist and their deletion has not begun."""
     expires_at: float = 0.0
     """The time at which the kernel will deactivate the rules, in seconds of CLOCK_BOOTTIME."""
-    lost_reason: str = ""
-    """The reason why the injection ended without being reverted, or an empty string."""
+    lost_reason: str | None = None
+    """The reason why the injection ended without being reverted, or None."""
     namespace_fd: int | None = None
     """An open file descriptor of a pod's network namespace.
 
@@ -215,7 +215,7 @@ class NftFault(CatalogFault[P], Generic[P]):
         )
         comment = ruleset.format_comment(key, self.type)
         injection.may_be_active = True
-        injection.lost_reason = ""
+        injection.lost_reason = None
         if injection.location.namespace.pod and injection.namespace_fd is None:
             await self._translate_errors(run_blocking(_pin_namespace, injection))
         await self.prepare(injection, parameters)
@@ -422,7 +422,7 @@ def build_packet_match(parameters: NetworkParameters, interface: str, direction:
     """Convert parameters into the conditions that select packets. The condition on remote hosts is left unset."""
     return PacketMatch(
         interface=interface,
-        protocol=parameters.protocol or "",
+        protocol=parameters.protocol,
         ports=tuple(port_range(port) for port in parameters.ports or ()),
         local_ports=tuple(port_range(port) for port in parameters.local_ports or ()),
         incoming=direction in ("both", "incoming"),

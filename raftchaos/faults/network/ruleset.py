@@ -73,8 +73,8 @@ class PacketMatch:
     """The conditions that select packets. A packet must meet all of them."""
 
     interface: str = ""
-    protocol: str = ""
-    """The protocol ("tcp", "udp" or "icmp"), or an empty string for any protocol."""
+    protocol: str | None = None
+    """The protocol ("tcp", "udp" or "icmp"), or None for any protocol."""
     ports: Ports = ()
     """The remote port ranges."""
     local_ports: Ports = ()

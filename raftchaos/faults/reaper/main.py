@@ -145,7 +145,7 @@ class Reaper:
         self._selector = selectors.DefaultSelector()
         self._control: ControlSocket | None = None
         self._socket_setup: Future[ControlSocket] | None = None
-        self._socket_error = ""
+        self._socket_error: str | None = None
         """The last error from creating the control socket. It is kept so that the same error is logged only once."""
         self._expiry_handled = False
         """Whether the reaper has acted on the expiry of the current lease."""

@@ -43,7 +43,7 @@ class TargetBlastRadius(NamedTuple):
     """The UIDs of the pods that are known to be affected."""
     addresses: tuple[Network, ...] = ()
     """The IP networks whose pods are also affected, because the node forwards the traffic of those pods."""
-    controller_path: str = ""
+    controller_path: str | None = None
     """The API path of a workload controller, such as a Deployment, whose pods are affected on all nodes."""
 
 

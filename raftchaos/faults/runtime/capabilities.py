@@ -36,7 +36,7 @@ class Requirement:
     """The action by which an administrator meets the requirement."""
     check: Callable[[], str | None]
     """Returns a description of what is missing, or None if this machine meets the requirement."""
-    also_needed_for: str = ""
+    also_needed_for: str | None = None
     """Optional features that also need this requirement, beyond the faults that always need it. Shown to users."""
 
 

@@ -75,7 +75,7 @@ class CertificateManager:
         self._peer = peer
         self._wake = asyncio.Event()
         self._awaiting_certificate = False
-        self._received_chain = ""
+        self._received_chain: str | None = None
         self._last_problem: str | None = None
         self._stale_keys_removed = False
         identity.contexts.is_revoked = lambda directory: directory in peer.state.access.revoked_directories
@@ -211,7 +211,7 @@ class CertificateManager:
             await asyncio.to_thread(self._identity.renew, authority)
         elif self._received_chain:
             chain = self._received_chain
-            self._received_chain = ""
+            self._received_chain = None
             await asyncio.to_thread(self._identity.install_certificate, chain)
             LOGGER.info("received a new certificate")
         else:

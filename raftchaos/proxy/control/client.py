@@ -158,7 +158,7 @@ class ProxyClient:
         self._path = path
         self._lock = asyncio.Lock()
         self._last_request_id = 0
-        self._role = ""
+        self._role: str | None = None
         self._needs_reconnect = False  # This is set when a call was cancelled midway.
 
     @classmethod

@@ -156,7 +156,7 @@ class MongoDbErrorToxic(MongoDbToxic):
         return CommandChange(partial(_refusal, error, _label(command)), _substitute(command))
 
     def _add_write_concern_error(
-        self, error: _ServerError, label: str, write_concern: Document, reply: Document, hello: Document
+        self, error: _ServerError, label: str | None, write_concern: Document, reply: Document, hello: Document
     ) -> Document:
         if self.is_reverted or not reply.get("ok") or "writeConcernError" in reply:
             return reply
@@ -176,7 +176,7 @@ class MongoDbErrorToxic(MongoDbToxic):
         if self._fault.state_began_at is None:
             return None
         if self._fault.error == "shutdown":
-            return _refusal(_QUIESCING, "", hello, hello)
+            return _refusal(_QUIESCING, None, hello, hello)
         # The legacy command isMaster has another name for the field.
         role_field = "ismaster" if "ismaster" in hello else "isWritablePrimary"
         if "setName" not in hello or not hello.get(role_field):
@@ -189,11 +189,11 @@ def _has_write_concern(kind: CallKind, *, in_transaction: bool) -> bool:
     return kind is CallKind.COMMIT or (kind is CallKind.WRITE and not in_transaction)
 
 
-def _label(command: MongoDbCommand) -> str:
-    """Return the label that tells a driver what it may repeat after a change of the server's state, or ""."""
+def _label(command: MongoDbCommand) -> str | None:
+    """Return the label that tells a driver what it may repeat after a change of the server's state, or None."""
     if command.in_transaction and command.kind not in (CallKind.COMMIT, CallKind.ROLLBACK):
         return "TransientTransactionError"
-    return "RetryableWriteError" if "txnNumber" in command.fields else ""
+    return "RetryableWriteError" if "txnNumber" in command.fields else None
 
 
 def _substitute(command: MongoDbCommand) -> Document:
@@ -204,7 +204,7 @@ def _substitute(command: MongoDbCommand) -> Document:
     return {"abortTransaction": 1, **transaction, "writeConcern": {"w": 1}, "$db": "admin"}
 
 
-def _state_fields(error: _ServerError, label: str, hello: Document) -> dict[str, Any]:
+def _state_fields(error: _ServerError, label: str | None, hello: Document) -> dict[str, Any]:
     fields: dict[str, Any] = {}
     if error.is_state_change and label:
         fields["errorLabels"] = [label]
@@ -213,6 +213,6 @@ def _state_fields(error: _ServerError, label: str, hello: Document) -> dict[str,
     return fields
 
 
-def _refusal(error: _ServerError, label: str, reply: Document, hello: Document) -> Document:
+def _refusal(error: _ServerError, label: str | None, reply: Document, hello: Document) -> Document:
     clocks = {key: reply[key] for key in _CLOCK_FIELDS if key in reply}
     return {**_state_fields(error, label, hello), "ok": 0.0, **error.fields(), **clocks}

@@ -117,11 +117,11 @@ class FaultTable:
 
     # ---- Queries
 
-    def entries_on(self, *targets: str) -> list[ActiveFault]:
-        """Return the faults on these proxies or groups of proxies, oldest first."""
+    def entries_on(self, *targets: str | None) -> list[ActiveFault]:
+        """Return the faults on these proxies or groups of proxies, oldest first. None matches no fault."""
         return [entry for entry in self._active.values() if entry.spec.proxy in targets]
 
-    def faults_on(self, proxy: str, now: float, group: str = "") -> list[TrafficFault]:
+    def faults_on(self, proxy: str, now: float, group: str | None = None) -> list[TrafficFault]:
         """Return the faults that are switched on at a proxy, with composite faults replaced by their active parts.
 
         The faults are sorted by their `order` attribute, and then by time of injection.

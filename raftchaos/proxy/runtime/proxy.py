@@ -130,7 +130,7 @@ class ProxyServer:
         self._connections: dict[ProxyConnection, bool] = {}
         self.long_lived_connections = 0
         """The number of connections that were open for the entire last second. Most belong to connection pools."""
-        self._last_connect_error = ""
+        self._last_connect_error: str | None = None
         self._is_port_closed = False  # While the port is closed, the kernel refuses all clients.
         self._previous_connection_total = 0
         self._refusal_estimator = RefusalEstimator()
@@ -151,7 +151,7 @@ class ProxyServer:
         self._service_port = port
         self.upstream = None if spec.is_transparent or spec.unix_upstream else (host, port)
         """The TCP address to connect to. A transparent proxy and a spare port without a server have none."""
-        forward_proxy = spec.forward_proxy
+        forward_proxy = spec.forward_proxy or None
         if (https or port == _HTTPS_PORT) and not (spec.is_temporary or spec.is_transparent or spec.cluster):
             forward_proxy = forward_proxy_url(host, port)
         self._forward_proxy = ForwardProxy.parse(forward_proxy) if forward_proxy else None

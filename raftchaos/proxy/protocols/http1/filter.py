@@ -420,7 +420,7 @@ class Http1Filter(Http1Tracker):
     ) -> None:
         """Forward data of another protocol. Its first `already_sent` bytes were relayed earlier and are only parsed."""
         if direction == UPSTREAM and self.unparsed_counter:
-            self._count_unparsed_requests(data)
+            self._count_unparsed_requests(self.unparsed_counter, data)
         whole_data = data
         if already_sent:
             self._observe_non_http(direction, data[:already_sent], now)
@@ -474,7 +474,7 @@ class Http1Filter(Http1Tracker):
         self._flush_partial(UPSTREAM, now, out)
         self._flush_partial(DOWNSTREAM, now, out)
         client_data = self._stop_parsing_http(direction, data)
-        if not self.unparsed_counter:
+        if self.non_http_counter and not self.unparsed_counter:
             for toxic in self._all_toxics:
                 toxic.on_unsupported_traffic(self.non_http_counter)
         self._pass_toxics_to_filter(now, out)
@@ -482,14 +482,14 @@ class Http1Filter(Http1Tracker):
             self._observe_non_http(UPSTREAM, client_data, now)
         self._on_non_http_data(direction, data, now, out, already_sent)
 
-    def _count_unparsed_requests(self, data: bytes) -> None:
+    def _count_unparsed_requests(self, counter: str, data: bytes) -> None:
         """Report to each toxic how many requests it misses in `data`, estimated by counting request lines."""
         if not self._all_toxics:
             return
         count = len(REQUEST_LINES.findall(data))
         if count:
             for toxic in self._all_toxics:
-                toxic.on_unsupported_traffic(self.unparsed_counter, count)
+                toxic.on_unsupported_traffic(counter, count)
 
     def record_delivered(self, now: float) -> None:
         """Record the exchanges whose responses have been completely sent to the client."""

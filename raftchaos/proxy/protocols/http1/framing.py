@@ -157,8 +157,8 @@ class RequestReader:
         """
         self.is_unparsable = False
         """Whether the stream has turned out not to be HTTP."""
-        self.unparsable_counter = ""
-        """The name of the counter for the requests that follow a parse failure, or "" if there is none."""
+        self.unparsable_counter: str | None = None
+        """The name of the counter for the requests that follow a parse failure, or None if there is none."""
 
     @property
     def awaits_upgrade(self) -> bool:
@@ -224,7 +224,7 @@ class RequestReader:
                 )
             except HttpParseError as error:
                 self.is_unparsable = True
-                self.unparsable_counter = error.counter or (UNPARSED_OTHER_COUNTER if self.request_count else "")
+                self.unparsable_counter = error.counter or (UNPARSED_OTHER_COUNTER if self.request_count else None)
                 continue
             if fragment is None:
                 self.buffer = data[position:]
@@ -333,8 +333,8 @@ class ResponseReader:
         """Whether the server has sent something that is not HTTP, or a response without a request."""
         self.has_switched_protocols = False
         """Whether the connection has switched to another protocol."""
-        self.unparsable_counter = ""
-        """The name of the counter for the requests that follow a parse failure, or "" if there is none."""
+        self.unparsable_counter: str | None = None
+        """The name of the counter for the requests that follow a parse failure, or None if there is none."""
 
     @property
     def is_idle(self) -> bool:

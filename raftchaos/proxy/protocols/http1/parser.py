@@ -88,7 +88,7 @@ HeaderFields = tuple[tuple[bytes, bytes], ...]
 class HttpParseError(ValueError):
     """The bytes cannot be parsed as HTTP/1.1."""
 
-    counter = ""
+    counter: str | None = None
     """The name of the counter in which faults report the requests that they miss after this error.
 
     The proxy stops parsing the connection after an error. The prefix "unfollowed" in the names means "not parsed".

@@ -99,12 +99,12 @@ class Http1Tracker:
         self._client_hello = b""  # The client's first bytes, buffered until `host` is known.
         self.host: str | None = None
         """The server name in the client's TLS handshake (SNI). It is empty if there is none, and None until known."""
-        self.non_http_counter = ""
+        self.non_http_counter: str | None = None
         """The name of the counter in which HTTP faults report this connection as skipped, such as `skipped_redis`.
 
-        It is empty while the connection uses HTTP/1.1, so it also serves as the flag for "not HTTP/1.1".
+        It is None while the connection uses HTTP/1.1, so it also serves as the flag for "not HTTP/1.1".
         """
-        self.unparsed_counter = ""
+        self.unparsed_counter: str | None = None
         """The name of the counter for requests that are not parsed because they follow an ambiguous message."""
         self.undelivered_exchanges: deque[Exchange] = deque()
         """The exchanges whose response has been read completely but may still be queued for the client."""

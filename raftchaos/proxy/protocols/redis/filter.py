@@ -138,7 +138,7 @@ class RedisFilter(RequestResponseFilter):
         self._asking_toxics: list[RedisToxic] = []  # The toxics that may still have queries.
         self._unanswered_queries = 0
         self._held_data = b""  # The client's bytes that wait for the answers to queries.
-        self._latest_client_subcommand = ""
+        self._latest_client_subcommand: str | None = None
         self._awaiting_calls = ReplyQueue()
         self._library_name = b""
         self._library_version = b""
