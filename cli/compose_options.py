@@ -43,7 +43,7 @@ def with_compose_options(command: F) -> F:
 
 
 def parse_compose_options(
-    service: str, arguments: str, docker_host: str, program: Sequence[str] = ()
+    service: str | None, arguments: str, docker_host: str, program: Sequence[str] = ()
 ) -> ComposeOptions | None:
     """Return the values of those parameters, or None if they name no service. Raises `UsageError`."""
     refuse_compose_up(program)

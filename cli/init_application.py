@@ -157,8 +157,8 @@ def draft_notes(draft: ApplicationDraft) -> list[str]:
     return notes
 
 
-def login_advice(draft: ApplicationDraft, options: ApplicationOptions) -> str:
-    """Return the options that would log in, if the application refused a request. Otherwise return an empty string."""
+def login_advice(draft: ApplicationDraft, options: ApplicationOptions) -> str | None:
+    """Return the options that would log in, if the application refused a request. Otherwise return None."""
     # Some applications show their login form in place of a page, with the status 200.
     refused_trials = (
         trial
@@ -167,7 +167,7 @@ def login_advice(draft: ApplicationDraft, options: ApplicationOptions) -> str:
     )
     trial = next(refused_trials, None)
     if trial is None or trial.visit is None or "login" in draft.document["spec"]:
-        return ""
+        return None
     page = trial.visit.destination
     # The command is not repeated if it may contain credentials.
     has_credentials = draft.secrets or options.curls

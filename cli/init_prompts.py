@@ -30,8 +30,8 @@ _SHELL_SYNTAX: Final = re.compile(r"^\w+=|[|&;<>()$`*?~]")
 """Matches a command that only a shell can run, such as `PORT=8000 npm start` or `cd shop && npm start`."""
 
 
-def prompt_compose_service(services: Sequence[str]) -> str:
-    """Prompt for a service of the Compose project. The result is empty if the user's service is none of them."""
+def prompt_compose_service(services: Sequence[str]) -> str | None:
+    """Prompt for a service of the Compose project. The result is None if the user's service is none of them."""
 
     def parse(name: str) -> str:
         if name and name not in services:
@@ -40,7 +40,7 @@ def prompt_compose_service(services: Sequence[str]) -> str:
 
     _echo_stderr(f"This Compose project has the services {', '.join(services)}. Which one should raftchaos scan?")
     _echo_stderr("Press Enter if your service runs outside of it.")
-    return _prompt("   service", parse, "")
+    return _prompt("   service", parse, "") or None
 
 
 def prompt_command() -> tuple[str, ...]:
@@ -77,9 +77,7 @@ def prompt_service() -> Service:
     while True:
         location = _prompt("   address", parse_service_location, previous_address)
         service, response = asyncio.run(observe_service(location))
-        description = (
-            f"it returned {response.status} in {response.milliseconds:.0f} ms" if response.status else response.problem
-        )
+        description = response.problem or f"it returned {response.status} in {response.milliseconds:.0f} ms"
         _echo_stderr(f"   now: {description}")
         address = format_address(location.host, location.port) if location.http_assumed else location.url
         if not response.problem or not service.url or address == previous_address:

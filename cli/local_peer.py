@@ -284,8 +284,8 @@ def _is_listening(listen: str) -> bool:
     return False
 
 
-def manual_start_reason(settings: PeerSettings, config_values: Mapping[str, Any]) -> str:
-    """Return the reason why a peer may only be started manually, or an empty string if there is none.
+def manual_start_reason(settings: PeerSettings, config_values: Mapping[str, Any]) -> str | None:
+    """Return the reason why a peer may only be started manually, or None if there is none.
 
     Args:
         settings: The peer's effective settings.
@@ -313,8 +313,8 @@ def manual_start_reason(settings: PeerSettings, config_values: Mapping[str, Any]
     # A locked data directory belongs to a running peer, and is not inspected.
     if (settings.data_dir / "raft").exists() and not is_locked(settings.data_dir / "lock"):
         other_members = inspect_directory(settings.data_dir).log_summary.members.keys() - {settings.name}
-        return f"belongs to a cluster with {', '.join(sorted(other_members))}" if other_members else ""
-    return ""
+        return f"belongs to a cluster with {', '.join(sorted(other_members))}" if other_members else None
+    return None
 
 
 @contextlib.contextmanager

@@ -165,7 +165,7 @@ def command(
     status: str | None,
     force: bool,
     program: tuple[str, ...],
-    compose: str,
+    compose: str | None,
     compose_options: str,
     docker_host: str,
     hosts: tuple[str, ...],
@@ -232,7 +232,7 @@ def command(
     return EXIT_CODES[report.verdict] if report and report.verdict is Verdict.INCONCLUSIVE else 0
 
 
-def _choose_compose_service() -> str:
+def _choose_compose_service() -> str | None:
     """Ask which service of this folder's Compose project to scan. Without a terminal, raise `UsageError`."""
     from raftchaos.cli.init_prompts import prompt_compose_service
     from raftchaos.compose.project import Project
@@ -241,7 +241,7 @@ def _choose_compose_service() -> str:
         services = list(asyncio.run(Project.load(ComposeOptions())).services)
     except (HostEnvironmentError, UsageError) as error:
         _print_notes([f"the Compose project in this folder cannot be scanned: {error.message}"])
-        return ""
+        return None
     if not _has_terminal():
         raise UsageError(
             f"found a Compose project with the services {', '.join(services)}, and no terminal to ask for yours",
@@ -278,9 +278,9 @@ def _save_settings(
 
     secret_dir = load_settings(config_file).secret_dir  # This also checks the written settings.
     notes = []
-    advice = ""
+    advice = None
     if subject.draft is not None:
-        advice = login_advice(subject.draft, options) if subject.criteria.status is None else ""
+        advice = login_advice(subject.draft, options) if subject.criteria.status is None else None
         print_trials(subject.draft)
         notes += [*draft_notes(subject.draft), *_store_secrets(subject.draft, subject.service, secret_dir)]
     if not scan_options.starts_service:
@@ -295,7 +295,7 @@ def _save_settings(
     return peer, list(texts)
 
 
-def _print_notes(notes: Iterable[str]) -> None:
+def _print_notes(notes: Iterable[str | None]) -> None:
     for note in filter(None, notes):
         print_note(sanitize(f"note: {note}"))
 

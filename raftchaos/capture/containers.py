@@ -31,7 +31,7 @@ def find_container_port(address: str) -> ContainerPort | None:
                 return _describe(container, container.published_ports[bound_host, port])
         for interface in container.interfaces:
             # If the engine is in a virtual machine, the same address may be that of a server behind a VPN.
-            source = source_host(host) if str(interface.ip) == host and not is_local else ""
+            source = source_host(host) if str(interface.ip) == host and not is_local else None
             if source and ipaddress.ip_address(source) in interface.network:
                 return _describe(container, port)
     return None

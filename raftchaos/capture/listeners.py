@@ -144,11 +144,11 @@ def is_local_host(host: str) -> bool:
     return host.startswith("127.") or host == "::1" or source_host(host) == host
 
 
-def source_host(host: str) -> str:
-    """Return the address from which this machine would reach an IP address, or an empty string if it cannot."""
+def source_host(host: str) -> str | None:
+    """Return the address from which this machine would reach an IP address, or None if it cannot."""
     try:
         with socket.socket(family_of(host), socket.SOCK_DGRAM) as probe:
             probe.connect((host, 1))
             return str(probe.getsockname()[0])
     except OSError:  # There is no route to it.
-        return ""
+        return None

@@ -87,8 +87,8 @@ class Program:
         return [name.lower() for name in (self.name, *file_names)]
 
     @property
-    def service(self) -> str:
-        """The well-known service that the program provides, or an empty string."""
+    def service(self) -> str | None:
+        """The well-known service that the program provides, or None."""
         return service_for_server(self.names, self.arguments)
 
     @property
@@ -131,7 +131,7 @@ class Destination:
     port: int = 0
     path: str = ""
     is_local: bool = True
-    named_as: str = ""
+    named_as: str | None = None
     """The name by which the user has allowed faults for this destination, if the user has."""
     is_named_exactly: bool = False
     """Whether the user has named this very port or socket, rather than a whole host."""
@@ -154,8 +154,8 @@ class ProxyDecision:
     """The decision that a destination gets a proxy."""
 
     name: str
-    service: str = ""
-    """The well-known service, such as "PostgreSQL", or an empty string."""
+    service: str | None = None
+    """The well-known service, such as "PostgreSQL", or None."""
     may_move: bool = False
     """Whether the server is probably started anew for each run of the command, at another address."""
 
@@ -167,7 +167,7 @@ def decide(destination: Destination) -> ProxyDecision | UntouchedReason:
         return reason
     service = _identify_service(destination)
     is_started_anew = destination.is_descendant or is_container(destination)
-    may_move = destination.container is not None or (bool(service) and is_started_anew)
+    may_move = destination.container is not None or (service is not None and is_started_anew)
     return ProxyDecision(_choose_name(destination, service), service, may_move)
 
 
@@ -234,7 +234,7 @@ def _is_evidently_a_server(destination: Destination) -> bool:
         return any(not program.matches(_SYSTEM_PROGRAMS) for program in programs)
     if any(tunnel.mentions(destination.port) for tunnel in tunnels):
         return False
-    return bool(_hidden_service(destination))
+    return _hidden_service(destination) is not None
 
 
 def _container_port(destination: Destination) -> int | None:
@@ -252,24 +252,26 @@ def _container_port(destination: Destination) -> int | None:
     return None
 
 
-def _hidden_service(destination: Destination) -> str:
-    """Return the service of a possible owner that matches the destination's address, or an empty string."""
+def _hidden_service(destination: Destination) -> str | None:
+    """Return the service of a possible owner that matches the destination's address, or None."""
     usual_service = _usual_service(destination)
     for program in destination.possible_owners:
         if program.service and (program.service == usual_service or program.mentions(destination.port)):
             return program.service
-    return ""
+    return None
 
 
-def _usual_service(destination: Destination) -> str:
-    """Return the service that usually has this port or socket name, or an empty string."""
+def _usual_service(destination: Destination) -> str | None:
+    """Return the service that usually has this port or socket name, or None."""
     if destination.path:
         file_name = PurePosixPath(destination.path).name.lower()
-        return next((service for start, service in _SERVICES_BY_SOCKET_NAME.items() if file_name.startswith(start)), "")
-    return SERVICES_BY_PORT.get(_container_port(destination) or destination.port, "")
+        return next(
+            (service for start, service in _SERVICES_BY_SOCKET_NAME.items() if file_name.startswith(start)), None
+        )
+    return SERVICES_BY_PORT.get(_container_port(destination) or destination.port)
 
 
-def _identify_service(destination: Destination) -> str:
+def _identify_service(destination: Destination) -> str | None:
     if destination.container is not None and destination.container.program.service:
         return destination.container.program.service
     if destination.owner is not None and destination.owner.service:
@@ -281,10 +283,10 @@ def _identify_service(destination: Destination) -> str:
     if len(possible_services) == 1 and (service := possible_services.pop()):
         return service
     service = _usual_service(destination)
-    return "" if service == _AMBIGUOUS_SERVICE else service
+    return None if service == _AMBIGUOUS_SERVICE else service
 
 
-def _choose_name(destination: Destination, service: str) -> str:
+def _choose_name(destination: Destination, service: str | None) -> str:
     if destination.named_as and not destination.path and not (destination.is_local and service):
         if destination.port in _WEB_PORTS:
             return destination.named_as

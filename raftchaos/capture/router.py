@@ -127,7 +127,7 @@ class Router:
         self._verifies_database_tls = False
         self._creation_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         """A lock for each preferred name, because only destinations with the same name can share a proxy."""
-        self._peer_address = ""
+        self._peer_address: str | None = None
         self._peer_retry_at = -math.inf
 
     async def prepare(self, command: Sequence[str], options: ProcessOptions) -> str:
@@ -139,13 +139,15 @@ class Router:
         """
         proxies = await self._client.proxies()
         self._peer_address = _connectable_address(self._client.peers[0].rpartition("/")[2])
-        if not self._peer_address or self._listeners.find(self._peer_address) is None:
+        if self._peer_address is None or self._listeners.find(self._peer_address) is None:
             raise CaptureUnavailable(UnavailableReason.PEER_ELSEWHERE)
         # Any local user can create a proxy through the toxiproxy API, and must not get this program's connections.
         configured = [
             proxy for proxy in proxies if proxy.upstream and not (proxy.temporary or proxy.managed_by_toxiproxy)
         ]
-        self._proxies_by_address = {_connectable_address(proxy.listen): proxy for proxy in configured}
+        self._proxies_by_address = {
+            address: proxy for proxy in configured if (address := _connectable_address(proxy.listen))
+        }
         self._configured_proxies = {}
         for proxy in configured:
             host, port, is_https = parse_service(proxy.upstream)
@@ -303,8 +305,8 @@ class Router:
             is_command=any(process.pid in ownership.lineage[:1] for process in running),
         )
 
-    def _named_as(self, address: str) -> str:
-        return next((pattern.host for pattern in self._hosts if self._resolver.matches(pattern, address)), "")
+    def _named_as(self, address: str) -> str | None:
+        return next((pattern.host for pattern in self._hosts if self._resolver.matches(pattern, address)), None)
 
     def _find_configured_proxy(self, address: str) -> ProxyView | None:
         for upstream, proxy in self._configured_proxies.items():
@@ -326,7 +328,11 @@ class Router:
     ) -> ProxyView:
         """Return the temporary proxy for a dependency, and create it if necessary."""
         is_here = destination.is_local or destination.container is not None
-        upstream = address if is_here else format_address(destination.named_as, destination.port)
+        upstream = (
+            address
+            if is_here or destination.named_as is None
+            else format_address(destination.named_as, destination.port)
+        )
         if (proxy := self._proxies.get(upstream)) is not None:
             return proxy
         async with self._waiting_for_peer(), self._creation_locks.setdefault(decision.name, asyncio.Lock()):
@@ -336,7 +342,11 @@ class Router:
             if (name := await self._find_vacant_proxy(destination, decision)) is not None:
                 proxy = await self._proxies.redirect(name, upstream)
             else:
-                database = "" if self._verifies_database_tls else DATABASE_PROTOCOLS.get(decision.service, "")
+                database = (
+                    ""
+                    if self._verifies_database_tls or decision.service is None
+                    else DATABASE_PROTOCOLS.get(decision.service, "")
+                )
                 proxy = await self._proxies.open(decision.name, upstream, database=database)
             self._decisions[proxy.name] = decision
             self._record_dependency(proxy)
@@ -390,6 +400,8 @@ class Router:
 
     async def _route_through(self, proxy: ProxyView, *, is_reusable: bool) -> Route:
         listen = proxy.listen if proxy.temporary else _connectable_address(proxy.listen)
+        if listen is None:
+            return _NO_PROXY
         if self._listeners.find(listen) is None:
             # Either the proxy is gone, or a fault has closed its port and the caller is meant to notice that.
             async with self._waiting_for_peer():
@@ -405,6 +417,7 @@ class Router:
     @contextlib.asynccontextmanager
     async def _waiting_for_peer(self) -> AsyncIterator[None]:
         """Limit the time that the block takes. Raise Unreachable at once if the peer is known to be down."""
+        assert self._peer_address is not None  # `prepare` has set it.
         if self._listeners.find(self._peer_address) is None or time.monotonic() < self._peer_retry_at:
             raise Unreachable("the peer is down")
         try:
@@ -424,8 +437,8 @@ class Router:
             self._on_event(self.dependencies[proxy.name])
 
 
-def _connectable_address(listen: str) -> str:
-    """Return the `IP:PORT` at which a client reaches a local server, or an empty string if the server is elsewhere."""
+def _connectable_address(listen: str) -> str | None:
+    """Return the `IP:PORT` at which a client reaches a local server, or None if the server is elsewhere."""
     host, port = parse_address(listen)
     host = "127.0.0.1" if host in ("localhost", "::") else canonical_host(host)
-    return format_address(host, port) if is_ip_address(host) and is_local_host(host) else ""
+    return format_address(host, port) if is_ip_address(host) and is_local_host(host) else None

@@ -224,7 +224,7 @@ class Router:
             return self._name_relay.listen_for(format_address(host, port), is_forward_proxy=False)[0]
         if container is None:
             if allowed_name:
-                return await self._route_to_dependency(allowed_name, destination, "")
+                return await self._route_to_dependency(allowed_name, destination, None)
             return await self._route_untouched(destination, host, UntouchedReason.OUTSIDE_PROJECT)
         program = policy.Program(container.path, (container.path, *container.args))
         if program.is_tunnel and not allowed_name:
@@ -246,7 +246,7 @@ class Router:
         self.untouched.record(format_address(name, destination[1]), reason)
         return await self._return_port(format_address(*destination), destination)
 
-    async def _route_to_dependency(self, name: str, destination: Address, known_service: str) -> str:
+    async def _route_to_dependency(self, name: str, destination: Address, known_service: str | None) -> str:
         _, port = destination
         address = format_address(name, port)
         return_port = await self._return_port(address, destination)
@@ -267,28 +267,28 @@ class Router:
             self._upstreams[destination] = upstream
         return proxy.listen
 
-    async def _direct_upstream(self, destination: Address) -> str:
-        """Return the address at which a proxy can reach a container without the tunnel, or an empty string."""
+    async def _direct_upstream(self, destination: Address) -> str | None:
+        """Return the address at which a proxy can reach a container without the tunnel, or None."""
         host, port = destination
         container = self._containers.get(host)
         networks = self._project.definition["networks"].values()
         # The dependency would see the gateway as its client. A fixed address suggests that it admits only that one.
         has_fixed_address = any("ipv4_address" in (settings or ()) for settings in networks)
         if container is None or has_fixed_address or not self._sidecar.has_shortcut:
-            return ""
+            return None
         has_several_addresses = any(
             other.service == container.service and address != host and self._is_nearby(address)
             for address, other in self._containers.items()
         )
         if has_several_addresses or source_host(host) not in self._gateways:
-            return ""
+            return None
         try:
             (await connect(destination, SHORTCUT_SECONDS)).close()
         except OSError:
-            return ""
+            return None
         return format_address(host, port)
 
-    async def _point_proxy_at(self, upstream: str, name: str, port: int, known_service: str) -> ProxyView:
+    async def _point_proxy_at(self, upstream: str, name: str, port: int, known_service: str | None) -> ProxyView:
         """Give a dependency's proxy an upstream, and create it if necessary. Raises `RaftchaosError`."""
         address = format_address(name, port)
         if address in self.dependencies:

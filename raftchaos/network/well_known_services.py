@@ -67,8 +67,8 @@ _SERVICES_BY_ENTRY_POINT: Final = {
 _VIRTUAL_MACHINES: Final = frozenset({"java", "beam.smp"})
 
 
-def service_for_server(names: Iterable[str], arguments: Iterable[str] = ()) -> str:
-    """Return the service that a server program provides, or an empty string if the program is not known to be one.
+def service_for_server(names: Iterable[str], arguments: Iterable[str] = ()) -> str | None:
+    """Return the service that a server program provides, or None if the program is not known to be one.
 
     Args:
         names: The names by which the program is known, in lower case.
@@ -78,5 +78,5 @@ def service_for_server(names: Iterable[str], arguments: Iterable[str] = ()) -> s
         if name in _SERVICES_BY_PROGRAM:
             return _SERVICES_BY_PROGRAM[name]
         if name in _VIRTUAL_MACHINES:
-            return next(filter(None, map(_SERVICES_BY_ENTRY_POINT.get, arguments)), "")
-    return ""
+            return next(filter(None, map(_SERVICES_BY_ENTRY_POINT.get, arguments)), None)
+    return None

@@ -36,24 +36,24 @@ async def detect_clusters(addresses: Iterable[str]) -> dict[str, str]:
     return {address: kind for address, kind in zip(addresses, kinds, strict=True) if kind}
 
 
-async def _detect_cluster_kind(address: str) -> str:
-    """Return the kind of cluster at `address`, or an empty string if there is none.
+async def _detect_cluster_kind(address: str) -> str | None:
+    """Return the kind of cluster at `address`, or None if there is none.
 
     The Redis command `INFO` is sent only to servers that appear to be Redis, because other servers would log an error.
     """
     host, port, is_https = parse_service(address)
     if is_https or port in _CLUSTER_KINDS_BY_PORT:
-        return _CLUSTER_KINDS_BY_PORT.get(port, "")
+        return _CLUSTER_KINDS_BY_PORT.get(port)
     server_kind = await asyncio.to_thread(service_at, host, port)
     if server_kind == "Kafka" or "kafka" in host or (not server_kind and port in _EXTRA_KAFKA_PORTS):
         return "Kafka"
     if server_kind == "MongoDB":
         is_replica_set = b"\x02setName\0" in await _ask(host, port, _MONGODB_HELLO)
-        return "MongoDB replica set" if is_replica_set else ""
+        return "MongoDB replica set" if is_replica_set else None
     if server_kind == "Redis" or (not server_kind and port in _COMMON_REDIS_PORTS):
         mode_match = re.search(rb"_mode:(\w+)", await _ask(host, port, _REDIS_INFO_COMMAND))
-        return _REDIS_CLUSTER_MODES.get(mode_match[1], "") if mode_match else ""
-    return ""
+        return _REDIS_CLUSTER_MODES.get(mode_match[1]) if mode_match else None
+    return None
 
 
 async def _ask(host: str, port: int, request: bytes) -> bytes:

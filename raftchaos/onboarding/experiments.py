@@ -111,8 +111,8 @@ def _default_name(host: str, port: int) -> str:
     """
     name = service_at(host, port)
     is_ip_or_localhost = re.fullmatch(r"[0-9.]+|.*:.*|localhost", host)
-    if not name and not is_ip_or_localhost:
-        name = host.partition(".")[0]
+    if name is None:
+        name = f"port-{port}" if is_ip_or_localhost else host.partition(".")[0]
     sanitized_name = re.sub(r"[^a-z0-9]+", "-", name.lower()).strip("-")[:_MAX_DEPENDENCY_NAME_LENGTH].strip("-")
     return sanitized_name or f"port-{port}"
 

@@ -64,7 +64,7 @@ def plan_peer(
         PlannedProxy(proxy["name"], proxy["listen"], proxy["upstream"], proxy.get("cluster", ""))
         for proxy in existing_proxy_configs
     ]
-    container_host = container_address(service.port, process_command_lines()) if service.is_local else ""
+    container_host = container_address(service.port, process_command_lines()) if service.is_local else None
     busy_ports = set(listening_programs())
     dependency_proxies = plan_proxies(
         dependencies,

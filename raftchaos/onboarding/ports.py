@@ -18,9 +18,9 @@ A shorter name could match by chance.
 """
 
 
-def listening_programs() -> dict[int, str]:
-    """Return the name of the program at each listening port. It is empty if this user may not see it."""
-    programs: dict[int, str] = {}
+def listening_programs() -> dict[int, str | None]:
+    """Return the name of the program at each listening port. It is None if this user may not see it."""
+    programs: dict[int, str | None] = {}
     with contextlib.suppress(OSError, psutil.Error):
         for connection in portability.tcp_connections():
             if connection.local and connection.status == psutil.CONN_LISTEN:
@@ -29,14 +29,14 @@ def listening_programs() -> dict[int, str]:
     return programs
 
 
-def _program_name(pid: int | None) -> str:
+def _program_name(pid: int | None) -> str | None:
     with contextlib.suppress(psutil.Error):
-        return "" if pid is None else psutil.Process(pid).name()
-    return ""
+        return None if pid is None else psutil.Process(pid).name()
+    return None
 
 
-def service_for_program(program: str) -> str:
-    """Return the well-known service that a program provides, such as "Redis" for redis-server, or "" if unknown."""
+def service_for_program(program: str) -> str | None:
+    """Return the well-known service that a program provides, such as "Redis" for redis-server, or None if unknown."""
     program_name = program.lower()
     if service := service_for_server([program_name]):
         return service
@@ -45,14 +45,15 @@ def service_for_program(program: str) -> str:
         for service in SERVICES_BY_PORT.values()
         if program_name.startswith(service.lower()) or service.lower().startswith(program_name)
     )
-    return next(matches, "") if len(program_name) >= _MIN_PROGRAM_NAME_LENGTH else ""
+    return next(matches, None) if len(program_name) >= _MIN_PROGRAM_NAME_LENGTH else None
 
 
-def service_at(host: str, port: int) -> str:
+def service_at(host: str, port: int) -> str | None:
     """Guess the well-known service at an address from its port, or else from the local program that listens there.
 
-    The result is empty if neither is recognized.
+    The result is None if neither is recognized.
     """
     if port in SERVICES_BY_PORT or not (is_loopback(host) or is_wildcard(host)):
-        return SERVICES_BY_PORT.get(port, "")
-    return service_for_program(listening_programs().get(port, ""))
+        return SERVICES_BY_PORT.get(port)
+    program = listening_programs().get(port)
+    return None if program is None else service_for_program(program)

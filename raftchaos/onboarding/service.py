@@ -55,7 +55,7 @@ class ServiceObservation(NamedTuple):
     """The HTTP status, or 0 if there was no HTTP response."""
     milliseconds: float = 0
     """The response time."""
-    problem: str = ""
+    problem: str | None = None
     """The reason why there was no HTTP response."""
 
 
@@ -131,8 +131,8 @@ async def check_readiness(probes: Iterable[ResolvedProbe], dependencies: Iterabl
     return [problem for problem in problems if problem]
 
 
-async def _check_probe(probe: ResolvedProbe, secret_dir: Path) -> str:
-    """Run a probe as a peer would, including its login. Return why it failed, or "" if it passed."""
+async def _check_probe(probe: ResolvedProbe, secret_dir: Path) -> str | None:
+    """Run a probe as a peer would, including its login. Return why it failed, or None if it passed."""
     from raftchaos.probes.base import ProbePolicy
     from raftchaos.probes.runner import create_prober, run_probe_once
 
@@ -142,14 +142,14 @@ async def _check_probe(probe: ResolvedProbe, secret_dir: Path) -> str:
     finally:
         await prober.close()
     if failure is None:
-        return ""
+        return None
     return (
         f"the service is not healthy, and no experiment begins until it is: {probe.name}: {describe_failure(failure)}"
     )
 
 
-async def _check_reachable(address: str) -> str:
-    """Return why this machine cannot connect to `address`, or "" if it can."""
+async def _check_reachable(address: str) -> str | None:
+    """Return why this machine cannot connect to `address`, or None if it can."""
     from raftchaos.probes.access import DirectAccess
     from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
     from raftchaos.probes.service_client import ServiceClient, ServiceUnreachableError
@@ -163,7 +163,7 @@ async def _check_reachable(address: str) -> str:
         return f"a proxy cannot relay to {address} from here: {describe_failure(error.failure)}"
     except TimeoutError:
         return f"a proxy cannot relay to {address} from here: no answer"
-    return ""
+    return None
 
 
 def local_address_for(host: str, port: int) -> str:
@@ -180,16 +180,16 @@ def local_address_for(host: str, port: int) -> str:
     return _LOOPBACK
 
 
-def container_address(port: int, command_lines: Iterable[Sequence[str]]) -> str:
-    """Return the IP address of the Docker container whose port is published as `port`, or "" if there is none.
+def container_address(port: int, command_lines: Iterable[Sequence[str]]) -> str | None:
+    """Return the IP address of the Docker container whose port is published as `port`, or None if there is none.
 
     The address is taken from the command line of the matching docker-proxy process.
     """
     for arguments in command_lines:
         options = dict(itertools.pairwise(arguments))
         if arguments and arguments[0].endswith("docker-proxy") and options.get("-host-port") == str(port):
-            return options.get("-container-ip", "")
-    return ""
+            return options.get("-container-ip")
+    return None
 
 
 def process_command_lines() -> list[list[str]]:

@@ -95,7 +95,7 @@ def test_every_reason_has_a_description() -> None:
 @pytest.mark.parametrize(
     ("image", "program", "decision"),
     [
-        ("payments", "node", ProxyDecision("payments:8080", "", may_move=True)),
+        ("payments", "node", ProxyDecision("payments:8080", None, may_move=True)),
         ("cache", "redis-server", ProxyDecision("redis", "Redis", may_move=True)),
         ("gateway", "cloud-sql-proxy", UntouchedReason.TUNNEL),
         ("ryuk", "ryuk", UntouchedReason.SYSTEM_SOCKET),

@@ -14,15 +14,15 @@ from raftchaos.subprocesses.local_peer import peer_startup_error
 @pytest.mark.parametrize(
     ("proxy_fields", "reason"),
     [
-        ({}, ""),
-        ({"cluster": "127.0.0.1:7001-7006"}, ""),
+        ({}, None),
+        ({"cluster": "127.0.0.1:7001-7006"}, None),
         ({"cluster": "0.0.0.0:7001-7006"}, "listens at 0.0.0.0:7001-7006, which other machines may reach"),
         ({"clientCertificate": "/my.pem"}, "lets others on this machine use `clientCertificate` of its proxy db"),
         ({"ofTomorrow": "yes"}, "lets others on this machine use `ofTomorrow` of its proxy db"),
     ],
 )
 def test_a_proxy_that_grants_others_access_needs_a_manual_start(
-    tmp_path: Path, proxy_fields: dict[str, str], reason: str
+    tmp_path: Path, proxy_fields: dict[str, str], reason: str | None
 ) -> None:
     config = {"proxies": [{"name": "db", "listen": "127.0.0.1:7000", "upstream": "https://db.test", **proxy_fields}]}
     assert manual_start_reason(peer_settings({"data-dir": str(tmp_path)}, config), config) == reason

@@ -136,7 +136,7 @@ def test_a_container_is_found_by_the_proxy_of_docker() -> None:
         [""],
     ]
     assert container_address(8080, commands) == "172.18.0.4"
-    assert container_address(80, commands) == ""
+    assert container_address(80, commands) is None
 
 
 def test_a_service_on_this_machine_reaches_proxies_on_loopback() -> None:
