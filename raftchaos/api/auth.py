@@ -267,11 +267,11 @@ def _skips_fair_queue(request: web.Request, caller: Caller) -> bool:
 _is_address = lru_cache(_HOST_CACHE_SIZE)(is_ip_address)
 
 
-def _netloc_of(url: str) -> str:
+def _netloc_of(url: str) -> str | None:
     try:
         return urlsplit(url).netloc.lower()
     except ValueError:
-        return ""
+        return None
 
 
 @lru_cache(_HOST_CACHE_SIZE)

@@ -78,7 +78,7 @@ async def read_state(context: Context, request: web.Request) -> StateRead:
     services = context.services
     if wants_linearizable_read(request):
         await services.read_barrier()
-        return StateRead(services.state, envelope(services.applied_index, ""))
+        return StateRead(services.state, envelope(services.applied_index, None))
     min_index = int_parameter(request, "atLeast", 0, minimum=0, maximum=MAX_RAFT_INDEX)
     loop = asyncio.get_running_loop()
     deadline = loop.time() + CATCH_UP_TIMEOUT_SECONDS

@@ -31,14 +31,14 @@ from raftchaos.model.schema.json_schema import schema_of
 from raftchaos.model.state.nodes import Node, NodeStatus
 
 
-def staleness_reason(status: ReplicaStatus) -> str:
-    """Return the reason why this peer's state may be out of date, or "" if there is no sign of that."""
+def staleness_reason(status: ReplicaStatus) -> str | None:
+    """Return the reason why this peer's state may be out of date, or None if there is no sign of that."""
     if not status.quorum.has_quorum or status.leader is None:
         message = no_quorum_message(status)
         return f"{message}; {no_quorum_hint(status)}" if status.quorum.recovering else message
     if not status.ready:
         return "this peer has not caught up with the cluster yet"
-    return ""
+    return None
 
 
 class EnvelopeFields(TypedDict, total=False):
@@ -49,9 +49,9 @@ class EnvelopeFields(TypedDict, total=False):
     stale_reason: str
 
 
-def envelope(index: int, stale_reason: str) -> EnvelopeFields:
+def envelope(index: int, stale_reason: str | None) -> EnvelopeFields:
     """Return the metadata of a response to a read: its Raft index and whether it may be stale."""
-    return {"index": index, "stale": bool(stale_reason), "stale_reason": stale_reason}
+    return {"index": index, "stale": stale_reason is not None, "stale_reason": stale_reason or ""}
 
 
 def status_view(services: PeerServices, survey: Survey, envelope_fields: EnvelopeFields) -> ClusterStatus:

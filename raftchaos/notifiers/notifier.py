@@ -102,10 +102,10 @@ class Notifier:
             raise DeliveryError(describe_failure(failure))
 
 
-def _proxy_for(url: str) -> str:
-    """Return the proxy for a URL according to variables such as HTTPS_PROXY and NO_PROXY, or an empty string."""
+def _proxy_for(url: str) -> str | None:
+    """Return the proxy for a URL according to variables such as HTTPS_PROXY and NO_PROXY, or None."""
     parts = urlsplit(url)
-    return "" if proxy_bypass(parts.hostname or "") else getproxies().get(parts.scheme, "")
+    return None if proxy_bypass(parts.hostname or "") else getproxies().get(parts.scheme)
 
 
 def _read_secret(settings: NotifierSettings) -> bytes:

@@ -40,7 +40,7 @@ class LeaderElection:
         self._identity = identity
         self._error_log = error_log
         self._leads_until = 0.0
-        self._observed_version = ""
+        self._observed_version: str | None = None
         self._observed_at = 0.0
         """The time at which this replica first saw `_observed_version`, the Lease's latest resource version.
 

@@ -24,6 +24,9 @@ from raftchaos.report import tables
 from raftchaos.report import text as report_text
 
 _INVALID_XML_CHARACTERS: Final = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
+CaseOutcome = tuple[str | None, str]
+"""The name of a test case's result element, or None if it passed, and the message."""
+
 ELEMENT_BY_VERDICT: Final = {Verdict.FAILED: "failure", Verdict.INCONCLUSIVE: "error"}
 _COUNTED_ELEMENTS: Final = {"tests": None, "failures": "failure", "errors": "error", "skipped": "skipped"}
 """Maps each count attribute of a suite to the child element that a case must have to be counted (None: all cases)."""
@@ -69,7 +72,7 @@ def _report_suite(report: TaskReport) -> XML.Element:
                 "assertions",
                 0.0,
                 (
-                    ELEMENT_BY_VERDICT.get(report_text.VERDICT_BY_ASSERTION_RESULT[assertion.passed], ""),
+                    ELEMENT_BY_VERDICT.get(report_text.VERDICT_BY_ASSERTION_RESULT[assertion.passed]),
                     assertion.message,
                 ),
             )
@@ -116,30 +119,30 @@ def build_suite(experiment: str, cases: Sequence[XML.Element], output_lines: Seq
     return suite
 
 
-def build_case(name: str, group: str, seconds: float, outcome: tuple[str, str]) -> XML.Element:
-    """Return a test case. `outcome` is the name of the result element (empty for a pass) and its message."""
+def build_case(name: str, group: str, seconds: float, outcome: CaseOutcome) -> XML.Element:
+    """Return a test case."""
     case = XML.Element("testcase", {"name": name, "classname": group, "time": f"{seconds:.3f}"})
     element, message = outcome
-    if element:
+    if element is not None:
         XML.SubElement(case, element, {"message": message}).text = message
     return case
 
 
-def _verdict_outcome(report: TaskReport) -> tuple[str, str]:
+def _verdict_outcome(report: TaskReport) -> CaseOutcome:
     lines = [report_text.headline(report), *(f"{diagnosis.text} {diagnosis.advice}" for diagnosis in report.diagnoses)]
-    return ELEMENT_BY_VERDICT.get(report.task.verdict or Verdict.INCONCLUSIVE, ""), "\n".join(lines)
+    return ELEMENT_BY_VERDICT.get(report.task.verdict or Verdict.INCONCLUSIVE), "\n".join(lines)
 
 
-def _probe_outcome(report: TaskReport, probe: ReportedProbe) -> tuple[str, str]:
+def _probe_outcome(report: TaskReport, probe: ReportedProbe) -> CaseOutcome:
     if report_text.caused_verdict(report, probe):
         return _verdict_outcome(report)
     has_run = probe.total or probe.not_run
-    return ("", "") if has_run else ("skipped", "the probe did not run")
+    return (None, "") if has_run else ("skipped", "the probe did not run")
 
 
-def _step_outcome(step: StepView) -> tuple[str, str]:
+def _step_outcome(step: StepView) -> CaseOutcome:
     if step.status in _SUCCESS_STATUSES:
-        return "", ""
+        return None, ""
     reason = next((explain_run_reason(run.reason) for run in step.runs if run.status == step.status and run.reason), "")
     element = "failure" if step.status in _FAILED_STATUSES else "skipped"
     message = f"{step.status}: {reason}" if reason else step.status

@@ -160,7 +160,7 @@ def _one_use_of(calls: DependencyCalls) -> str:
     return f"{'request' if calls.is_load else 'check'} of {calls.source!r}"
 
 
-def _describe_usage(calls: DependencyCalls, unit: CallUnit) -> str:
+def _describe_usage(calls: DependencyCalls, unit: CallUnit) -> str | None:
     if calls.use is DependencyUse.UNUSED:
         return f"no {unit}"
     is_uncounted_use = calls.use is DependencyUse.USED and calls.calls_per_request is None
@@ -168,7 +168,7 @@ def _describe_usage(calls: DependencyCalls, unit: CallUnit) -> str:
         # Otherwise the sentence would name only the background, as if the request made no calls.
         return f"an unknown number of {unit}"
     if not calls.calls_per_request:
-        return ""
+        return None
     order = " in sequence" if calls.is_sequential else ""
     return f"{_quantity(calls.calls_per_request, unit)}{order}"
 

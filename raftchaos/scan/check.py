@@ -71,7 +71,7 @@ class BaseCheck:
     """Whether the check also judges trials whose faults missed their call, and damage that is noticed later."""
     judges_verification: bool = False
     """Whether the check judges the result of the user's own verification, which follows every kind of trial."""
-    required_option: str = ""
+    required_option: str | None = None
     """The option of the scan without which the check applies to nothing, so that a replay would always pass."""
     explains: tuple[str, ...] = ()
     """The checks whose findings are only symptoms of this one's, if all of their trials show this one too."""

@@ -105,7 +105,7 @@ class ScanPlan:
         """Whether the plan has any source of HTTP requests."""
         return bool(self.requests or self.application or self.openapi)
 
-    def lacks_option(self, option: str) -> bool:
+    def lacks_option(self, option: str | None) -> bool:
         """Return whether the user has left out an option that turns a check on."""
         if option == "--exactly-once":
             return self.worker is None or not self.worker.settings.forbids_duplicates

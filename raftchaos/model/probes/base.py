@@ -267,8 +267,8 @@ class ProbeType(NamedTuple):
     summary: str
     example: Mapping[str, Any]
     """The `parameters` and `expect` of a valid probe."""
-    found_description: str = ""
-    """A description of the numeric result that the probe exposes, or "" if it exposes none.
+    found_description: str | None = None
+    """A description of the numeric result that the probe exposes, or None if it exposes none.
 
     The condition of an experiment's step can read that result as `probes.NAME.lastValue`.
     """

@@ -43,14 +43,14 @@ class CookieStore:
         values = (value for cookie, value in self._values.items() if cookie.name == name)
         return next(map(decode_cookie_value, values), None)
 
-    def header_for(self, url: str) -> str:
-        """Return the value of the Cookie header for a request, which is empty if no cookie applies."""
+    def header_for(self, url: str) -> str | None:
+        """Return the value of the Cookie header for a request, which is None if no cookie applies."""
         if not self._values:
-            return ""
+            return None
         path = urlsplit(url).path or "/"
         cookies = [cookie for cookie in self._values if _path_matches(path, cookie.path)]
         cookies.sort(key=lambda cookie: -len(cookie.path))
-        return "; ".join(f"{cookie.name}={self._values[cookie]}" for cookie in cookies)
+        return "; ".join(f"{cookie.name}={self._values[cookie]}" for cookie in cookies) or None
 
     def receive(self, url: str, set_cookie_headers: Iterable[str]) -> None:
         """Store or delete cookies as the Set-Cookie headers of the response from `url` demand."""

@@ -313,10 +313,10 @@ def _event_markers(events: list[str]) -> list[str]:
     return [marker for marker in explicit_ends + names if marker]
 
 
-def _explicit_end(data: str) -> str:
-    """Return the part of an event's data that announces the end of the stream, or an empty string."""
+def _explicit_end(data: str) -> str | None:
+    """Return the part of an event's data that announces the end of the stream, or None."""
     marker = _END_SENTINEL.fullmatch(data) or _END_FIELD.search(data)
-    return "" if marker is None or not marker[0].isascii() else "".join(marker[0].split())
+    return None if marker is None or not marker[0].isascii() else "".join(marker[0].split())
 
 
 def _events(response: HttpResponse) -> list[str]:
@@ -330,10 +330,10 @@ def _events(response: HttpResponse) -> list[str]:
     return [block for block in blocks if "data:" in block or "event:" in block]
 
 
-def _event_name(event: str) -> str:
-    """Return the line that names a server-sent event, or an empty string."""
+def _event_name(event: str) -> str | None:
+    """Return the line that names a server-sent event, or None."""
     name = _EVENT_NAME.search(event)
-    return f"event: {name[1]}" if name else ""
+    return f"event: {name[1]}" if name else None
 
 
 def _event_data(event: str) -> str:

@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from raftchaos.model.api.finding_details import details_of
 from raftchaos.model.api.scan_report import CaseStatus, CheckOutcome, Criticality, ReportedFinding, ScanReport
-from raftchaos.report.junit import ELEMENT_BY_VERDICT, build_case, build_suite, render_suites
+from raftchaos.report.junit import ELEMENT_BY_VERDICT, CaseOutcome, build_case, build_suite, render_suites
 from raftchaos.report.scan.details import detail_lines, fix_code_lines
 from raftchaos.report.scan.findings import check_label, replay_advice
 
 
 def render(report: ScanReport) -> str:
     """Return an XML document with one test suite."""
-    verdict_outcome = (ELEMENT_BY_VERDICT.get(report.verdict, ""), report.summary)
+    verdict_outcome = (ELEMENT_BY_VERDICT.get(report.verdict), report.summary)
     cases = [build_case("verdict", "summary", report.duration_seconds, verdict_outcome)]
     for entry in report.checks:
         outcome = _outcome(entry, report)
@@ -35,17 +35,17 @@ def render(report: ScanReport) -> str:
     return render_suites([build_suite("scan", cases, [report.summary, *matrix_lines, *matrix.notes, *untouched_lines])])
 
 
-def _outcome(entry: CheckOutcome, report: ScanReport) -> tuple[str, str]:
+def _outcome(entry: CheckOutcome, report: ScanReport) -> CaseOutcome:
     """Return the result element and the message of a test case."""
     for finding in report.findings:
         if finding.fingerprint == entry.fingerprint:
             return _finding_outcome(finding, report)
     if entry.status is CaseStatus.PASSED:
-        return "", ""
+        return None, ""
     return "skipped", f"Not tested: {entry.explanation}."
 
 
-def _finding_outcome(finding: ReportedFinding, report: ScanReport) -> tuple[str, str]:
+def _finding_outcome(finding: ReportedFinding, report: ScanReport) -> CaseOutcome:
     if finding.accepted is not None:
         return "skipped", f"Accepted: {finding.text} {finding.accepted.reason}".strip()
     fix = "\n".join([finding.fix, *fix_code_lines(details_of(finding))])

@@ -52,7 +52,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         yield Gap.NOT_CONCURRENT
     elif call.occurrence is Occurrence.AFTER_START:
         yield from faults.lasting_failures(profile, call)
-    elif call.occurrence is not Occurrence.AS_FALLBACK or not lookups:
+    elif call.occurrence is not Occurrence.AS_FALLBACK or call.fallback_for is None or not lookups:
         yield Gap.COLD_CALL
     else:
         miss = TrialFault("redis_error", call.fallback_for, "redis_error", {"error": "miss"})

@@ -103,7 +103,7 @@ class DistinctCall:
     stable_digests: frozenset[str] = frozenset()
     """The digests of the contents that every send has."""
     occurrence: Occurrence = Occurrence.ALWAYS
-    fallback_for: str = ""
+    fallback_for: str | None = None
     """The dependency during whose outage the request makes the call."""
 
     @property

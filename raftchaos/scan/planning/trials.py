@@ -82,7 +82,7 @@ class Trial:
     preparation: Preparation = Preparation.NONE
     context: tuple[TrialFault, ...] = ()
     """Faults that only make the request reach the call, such as an outage of a cache. The control has them too."""
-    only_for: str = ""
+    only_for: str | None = None
     """The only check that judges the trial, because others would misread it. An exit or late damage still counts."""
 
     @cached_property

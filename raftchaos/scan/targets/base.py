@@ -52,8 +52,8 @@ class ServiceTarget(Target, Lifecycle, Protocol):
     def prepare_signal(self) -> None:
         """Find the processes that get a signal. That takes too long to be done while a call is held."""
 
-    async def development_server(self) -> str:
-        """Return the name of the running server if it is known not to be meant for production, or an empty string."""
+    async def development_server(self) -> str | None:
+        """Return the name of the running server if it is known not to be meant for production, or None."""
 
     def expire_sessions(self) -> None:
         """Make the requests log in again when they are next prepared, as they do after each start."""

@@ -13,14 +13,13 @@ _COMMANDS: Final = (
 )
 
 
-def find_development_server(server_header: str, command_lines: Iterable[Sequence[str]]) -> str:
-    """Return the name of the server that an HTTP header `Server` or a process reveals, or an empty string."""
-    product = server_header.partition("/")[0]
-    if product in _PRODUCTS:
+def find_development_server(server_header: str | None, command_lines: Iterable[Sequence[str]]) -> str | None:
+    """Return the name of the server that an HTTP header `Server` or a process reveals, or None."""
+    if server_header is not None and (product := server_header.partition("/")[0]) in _PRODUCTS:
         return product
     for arguments in command_lines:
         words = {PurePath(argument).stem for argument in arguments}
         for command in _COMMANDS:
             if words.issuperset(command.split()):
                 return command
-    return ""
+    return None

@@ -58,7 +58,7 @@ class RestartableService:
     async def is_listening(self) -> bool:
         return await self._command.is_listening(self._origins)
 
-    async def development_server(self) -> str:
+    async def development_server(self) -> str | None:
         header = await readiness.server_header(self._origins[0])
         return find_development_server(header, await self._command.command_lines())
 

@@ -49,7 +49,8 @@ class JvmStacks:
         stacks = []
         for process in processes:
             try:
-                stacks += self.parse(await _thread_dump(process))
+                if (dump := await _thread_dump(process)) is not None:
+                    stacks += self.parse(dump)
             except (psutil.Error, OSError) as error:
                 log.debug("Process %d gave no thread dump: %r", process.pid, error)
         return stacks
@@ -77,10 +78,10 @@ class JvmStacks:
         return sources
 
 
-async def _thread_dump(process: psutil.Process) -> str:
+async def _thread_dump(process: psutil.Process) -> str | None:
     program = Path(process.exe())
     if program.name != "java" or any(option in _NO_ATTACH_OPTIONS for option in process.cmdline()):
-        return ""
+        return None
     async with asyncio.timeout(_TIMEOUT_SECONDS):
         try:
             reader, writer = await asyncio.open_unix_connection(_ATTACH_SOCKET.format(process.pid))

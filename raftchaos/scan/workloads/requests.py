@@ -335,7 +335,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def judge(self, check: Check, history: History) -> Judgment:
         has_other_damage = history.recovery.exit_code is not None or bool(history.recovery.damaged_request)
         has_other_damage |= check.judges_verification
-        if history.trial.only_for not in ("", check.name) and not (check.judges_aftermath and has_other_damage):
+        if history.trial.only_for not in (None, check.name) and not (check.judges_aftermath and has_other_damage):
             return None
         return check.judge(history, self._knowledge.profiles[history.trial.request], self._knowledge)
 

@@ -60,10 +60,10 @@ def test_liveness_is_not_taken_for_readiness(paths: list[str], endpoints: list[s
     ("header", "command", "name"),
     [
         ("Werkzeug/3.1.3 Python/3.11.2", "python app.py", "Werkzeug"),
-        ("", "node /app/node_modules/.bin/next dev", "next dev"),
-        ("", "node /app/node_modules/.bin/next start", ""),
-        ("gunicorn", "gunicorn shop:app", ""),
+        (None, "node /app/node_modules/.bin/next dev", "next dev"),
+        (None, "node /app/node_modules/.bin/next start", None),
+        ("gunicorn", "gunicorn shop:app", None),
     ],
 )
-def test_development_servers_are_recognized(header: str, command: str, name: str) -> None:
+def test_development_servers_are_recognized(header: str | None, command: str, name: str | None) -> None:
     assert find_development_server(header, [command.split()]) == name

@@ -93,7 +93,7 @@ class StopProcedure:
             outcome=response.outcome,
             has_ended=has_ended,
             grace_seconds=grace_seconds,
-            development_server=development_server,
+            development_server=development_server or "",
         )
 
     async def survives_held_call(self, trial: DeploymentTrial) -> bool:
@@ -187,7 +187,7 @@ class StopProcedure:
             was_written=was_written(),
             was_looked_up=bool(written_destinations() or resources.intersection(map(resource_of, later_calls))),
             waited_seconds=now() - restarted_at,
-            development_server=development_server,
+            development_server=development_server or "",
         )
 
     async def finishes_work(self, history: RestartHistory) -> bool:

@@ -87,17 +87,17 @@ async def is_listening(origins: Iterable[str]) -> bool:
         return False
 
 
-async def server_header(origin: str) -> str:
-    """Return the header `Server` of a service, or an empty string if it sends none or does not respond."""
+async def server_header(origin: str) -> str | None:
+    """Return the header `Server` of a service, or None if it sends none or does not respond."""
     try:
         async with (
             asyncio.timeout(_RUNNING_CHECK_SECONDS),
             http_session() as session,
             session.options(origin, allow_redirects=False) as response,
         ):
-            return response.headers.get("Server", "")
+            return response.headers.get("Server")
     except (aiohttp.ClientError, TimeoutError):
-        return ""
+        return None
 
 
 async def _accepts_connection(origin: URL) -> bool:

@@ -49,7 +49,7 @@ class DeclaredRequest(NamedTuple):
     steps: tuple[SequenceRequest, ...]
     expect: HttpExpected | None = None
     """What the user expects of the last response. Other aspects are compared with the baseline."""
-    path_template: str = ""
+    path_template: str | None = None
     """The path in the OpenAPI document, if the request comes from one."""
 
     @property
@@ -199,10 +199,10 @@ def _public_query(step: SequenceRequest) -> list[str]:
     return [f"{name}={value}" if name in _SELECTOR_FIELDS else name for name, value in fields if value != "="]
 
 
-def _graphql_operation(step: SequenceRequest) -> str:
+def _graphql_operation(step: SequenceRequest) -> str | None:
     body = parse_json_body(step.body)
     fields = body if isinstance(body, dict) else dict(parse_qsl(step.path.partition("?")[2]))
     if isinstance(name := fields.get("operationName"), str) and name:
         return name
     match = _GRAPHQL_OPERATION.match(str(fields.get("query")))
-    return (match[1] or match[2]) if match else ""
+    return (match[1] or match[2]) if match else None
