@@ -35,10 +35,10 @@ class RunningContainer:
     """Its TCP ports, by the address and the port of the host that lead to them."""
 
     @property
-    def service(self) -> str:
-        """The name of its Compose service. It is empty without one, and for a container of `docker compose run`."""
+    def service(self) -> str | None:
+        """The name of its Compose service. It is None without one, and for a container of `docker compose run`."""
         is_one_off = self.labels.get("com.docker.compose.oneoff") == "True"
-        return "" if is_one_off else self.labels.get(COMPOSE_SERVICE_LABEL, "")
+        return None if is_one_off else self.labels.get(COMPOSE_SERVICE_LABEL)
 
 
 def list_engine_containers(socket_path: str, timeout: float = _ENGINE_TIMEOUT_SECONDS) -> list[RunningContainer]:
