@@ -23,7 +23,7 @@ from benchmarks.report import machine, show, table
 from raftchaos.core.evaluation.sequential_test import ALPHA, DEFAULT_MAX_OUTAGE_SECONDS
 from raftchaos.core.evaluation.slo import objectives_for
 from raftchaos.core.evaluation.window_stats import Measurement
-from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedProbe
 
 Array = NDArray[np.float64]
 ALLOWED_ERROR_SHARE = 0.01

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 from raftchaos.cli.views.output import print_note, sanitize
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.faults.proxy import PROXY_FAULTS
-from raftchaos.model.state.runs import AFFECTED_COUNTER
+from raftchaos.model.state.effects import AFFECTED_COUNTER
 from raftchaos.model.state.statuses import ReasonCategory, Verdict
 from raftchaos.network.address import describe_address_change
 

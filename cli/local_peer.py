@@ -41,7 +41,6 @@ from raftchaos.identity.unix_socket import (
     find_socket,
     listener_pid,
     local_peers,
-    runtime_directory,
     server_socket_path,
     usage_lock_path,
     was_killed,
@@ -49,6 +48,7 @@ from raftchaos.identity.unix_socket import (
 from raftchaos.identity.usage_lock import UsageLock
 from raftchaos.network.address import DEFAULT_API, is_loopback, parse_address, parse_port_range
 from raftchaos.subprocesses import spawn
+from raftchaos.system.runtime_directory import runtime_directory
 
 if TYPE_CHECKING:
     from raftchaos.config import PeerSettings

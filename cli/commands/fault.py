@@ -22,8 +22,8 @@ from raftchaos.cli.views.output import escape, show, table, to_builtins
 from raftchaos.cli.views.task import task_exit_code, task_parts
 from raftchaos.errors import InvalidDocument, NotFound, RaftchaosError, Refused, RevertFailed, UsageError
 from raftchaos.hints import InspectWith
-from raftchaos.model.api.faults import ObservedFault
-from raftchaos.model.state.runs import AFFECTED_COUNTER
+from raftchaos.model.api.observed_faults import ObservedFault
+from raftchaos.model.state.effects import AFFECTED_COUNTER
 from raftchaos.system.files import absolute_path
 
 if TYPE_CHECKING:

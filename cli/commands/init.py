@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from raftchaos.cli.init_application import ApplicationOptions
     from raftchaos.cli.init_scan import ScanOptions
     from raftchaos.model.spec.application import ApplicationSpec
-    from raftchaos.model.state.resolved import ResolvedProbe
+    from raftchaos.model.state.resolved_probes import ResolvedProbe
     from raftchaos.onboarding.application import ApplicationDraft, ApplicationInput
     from raftchaos.onboarding.experiments import HealthCriteria
     from raftchaos.onboarding.peer import PlannedPeer

@@ -140,7 +140,7 @@ def command(config: Path | None, for_run: bool, temporary: bool, scratch: str | 
 
         from raftchaos.identity.unix_socket import server_socket_path, usage_lock_path
         from raftchaos.identity.usage_lock import UsageLock
-        from raftchaos.peer import run_peer
+        from raftchaos.peer.start import run_peer
 
         usage_lock = None
         if temporary:

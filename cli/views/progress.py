@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Protocol
 from raftchaos.cli.views.output import can_redraw, colorize, escape, raw_stream
 from raftchaos.cli.views.task import current_activity, runs_of
 from raftchaos.model.explanations import explain_run_reason, status_label
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.run_ids import RunStatus
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 
 if TYPE_CHECKING:

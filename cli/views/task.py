@@ -15,7 +15,7 @@ from raftchaos.cli.views.output import colorize, escape, format_age, table
 from raftchaos.model.explanations import explain_run_reason, explain_task, explain_verdict, format_names, status_label
 from raftchaos.model.revert_text import describe_lost_nodes
 from raftchaos.model.state.coverage import Coverage
-from raftchaos.model.state.runs import AFFECTED_COUNTER
+from raftchaos.model.state.effects import AFFECTED_COUNTER
 from raftchaos.model.state.statuses import (
     FINAL_TASK_STATUSES,
     InterruptReason,

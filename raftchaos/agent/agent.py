@@ -23,15 +23,17 @@ from raftchaos.agent.halts import LocalHalts
 from raftchaos.agent.run_status import LocalRun, LocalRunPhase, RunReporter
 from raftchaos.agent.start_throttle import StartThrottle
 from raftchaos.agent.wakeups import wait_for_event
-from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm import early_end_reasons
 from raftchaos.core.fsm.commands import RunActive, RunFinished, StartRun
 from raftchaos.core.planning.blast_radius import fault_keys
-from raftchaos.core.ports.components import Lease, RevertResult, RunExecutor
+from raftchaos.core.ports.lease import Lease
+from raftchaos.core.ports.run_executor import RevertResult, RunExecutor
 from raftchaos.errors import ApiServerFailed, NotFound, RaftchaosError, Refused
 from raftchaos.model.api.faults import ActiveFault
 from raftchaos.model.api.reverts import UnrevertedFault
-from raftchaos.model.state.resolved import ResolvedStep
-from raftchaos.model.state.runs import AFFECTED_COUNTER, RunId, RunStatus
+from raftchaos.model.state.effects import AFFECTED_COUNTER
+from raftchaos.model.state.resolved_steps import ResolvedStep
+from raftchaos.model.state.run_ids import RunId, RunStatus
 from raftchaos.model.state.statuses import InterruptReason
 from raftchaos.system import logs
 from raftchaos.system.clock import Backoff
@@ -451,7 +453,7 @@ class Agent:
         """
         runs = self._peer.state.runs_of(run.task)
         target_was_replaced = any(
-            other.id.step == run.step and other.reason == run_reasons.TARGET_REPLACED for other in runs
+            other.id.step == run.step and other.reason == early_end_reasons.TARGET_REPLACED for other in runs
         )
         return step.retarget and (target_was_replaced or bool(step.pods))
 

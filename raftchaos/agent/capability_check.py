@@ -20,11 +20,12 @@ from typing import Final, NamedTuple
 from raftchaos import limits
 from raftchaos.agent.context import PeerContext
 from raftchaos.core.fsm.progress import ASSIGNED_MODES
-from raftchaos.core.fsm.results import clip, join_names
-from raftchaos.core.ports.components import DryRunDetails, RunExecutor
+from raftchaos.core.ports.run_executor import DryRunDetails, RunExecutor
 from raftchaos.errors import RaftchaosError, Refused
 from raftchaos.model.state.nodes import NodeStatus
-from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedStep
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved_steps import ResolvedStep
+from raftchaos.model.text import clip, join_names
 from raftchaos.records.record import PeerMessage, Text, pack, unpack
 
 _MAX_PENDING_REQUESTS: Final = 64  # The maximum number of incoming requests that can be queued.

@@ -21,7 +21,7 @@ from raftchaos.core.fsm.commands import HookCalled
 from raftchaos.core.planning.probe_assignment import assigned_nodes
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.state.probe_failures import ProbeFailure
-from raftchaos.model.state.resolved import ResolvedProbe, SourcePolicy
+from raftchaos.model.state.resolved_probes import ResolvedProbe, SourcePolicy
 from raftchaos.model.state.tasks import Task
 
 ID_HEADER: Final = "Raftchaos-Id"

@@ -25,8 +25,8 @@ from raftchaos import limits
 from raftchaos.agent.context import PeerContext
 from raftchaos.core.fsm.callers import CALLER, parse_forwarded_caller
 from raftchaos.core.fsm.commands import AdmitNode, RemoveNode
-from raftchaos.core.ports.api_backend import no_quorum_hint, no_quorum_message
 from raftchaos.core.ports.components import ReplicaStatus
+from raftchaos.core.ports.no_quorum import no_quorum_hint, no_quorum_message
 from raftchaos.errors import (
     NoQuorum,
     NotFound,

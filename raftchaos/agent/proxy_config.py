@@ -16,7 +16,7 @@ from typing import Any, Final, TypeVar
 
 from raftchaos import limits
 from raftchaos.core.ports.api_backend import ProxyRecord
-from raftchaos.core.ports.components import HasFileno
+from raftchaos.core.ports.proxy_control import HasFileno
 from raftchaos.core.ports.proxy_spec import AUTO_CERTIFICATE, INNER_TLS_MODES, TlsFiles
 from raftchaos.errors import HostEnvironmentError, UsageError
 from raftchaos.identity.tls_termination import check_certificate

@@ -41,7 +41,7 @@ from raftchaos.agent.proxy_config import (
 )
 from raftchaos.agent.temporary_proxies import PeerResources, TemporaryProxyManager
 from raftchaos.core.ports.api_backend import ProxyRecord
-from raftchaos.core.ports.components import HasFileno, ProxyControl
+from raftchaos.core.ports.proxy_control import HasFileno, ProxyControl
 from raftchaos.core.ports.proxy_spec import AUTO_CERTIFICATE, AnnouncedServers, ClusterSpec, ProxySpec, TlsFiles
 from raftchaos.core.stats.traffic_bucket import BucketArrivals
 from raftchaos.errors import Conflict, HostEnvironmentError, NotFound, RaftchaosError, Refused, UsageError

@@ -22,11 +22,12 @@ from dataclasses import dataclass, field
 
 from raftchaos import limits
 from raftchaos.agent.run_status import EXPIRED_EPOCH, LocalRun, LocalRunPhase
-from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm import early_end_reasons, run_reasons
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.planning.blast_radius import fault_keys, faults_conflict
 from raftchaos.model.state.nodes import Node
-from raftchaos.model.state.runs import ANY_NODE, Effect, Run, RunId, RunStatus
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import ANY_NODE, Effect, Run
 from raftchaos.model.state.statuses import InterruptReason, TaskStatus
 
 Effects = tuple[Effect, ...]
@@ -208,7 +209,7 @@ def _reconcile_active(view: View, local: LocalRun, desired: Run | None) -> Itera
     elif str(local.id) in view.early_end_reasons:
         cause = view.early_end_reasons[str(local.id)]
         yield Revert(
-            local.id, RunStatus.INTERRUPTED if cause == run_reasons.TARGET_REPLACED else RunStatus.FAILED, cause
+            local.id, RunStatus.INTERRUPTED if cause == early_end_reasons.TARGET_REPLACED else RunStatus.FAILED, cause
         )
     elif view.now - local.started_at >= local.duration_seconds:
         yield Revert(local.id, RunStatus.SUCCEEDED)

@@ -21,7 +21,8 @@ from raftchaos import limits
 from raftchaos.agent.context import PeerContext
 from raftchaos.core.fsm.commands import Command, encode
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown
-from raftchaos.model.state.runs import Effect, RunId, RunStatus
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import Effect
 
 log = logging.getLogger(__name__)
 

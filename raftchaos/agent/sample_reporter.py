@@ -54,7 +54,8 @@ from raftchaos.model.state.probe_failures import (
     ProbeFailure,
     UnexplainedAnomaly,
 )
-from raftchaos.model.state.resolved import AssertionKind, ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.resolved import AssertionKind
+from raftchaos.model.state.resolved_probes import ResolvedLoad, ResolvedProbe
 from raftchaos.model.state.response_shapes import ResponseBaseline, TaskBaselines
 from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.model.state.tasks import Task

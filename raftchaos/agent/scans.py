@@ -24,19 +24,20 @@ from raftchaos.agent.wakeups import wait_for_event, watch_state
 from raftchaos.core.fsm.callers import CALLER
 from raftchaos.core.fsm.commands import AbandonScan, CancelTask, FinishScan
 from raftchaos.core.fsm.task_summary import decode_summary
-from raftchaos.core.ports.components import ProxyControl
+from raftchaos.core.ports.proxy_control import ProxyControl
 from raftchaos.core.ports.proxy_spec import encode_for_proxy
-from raftchaos.core.ports.scan import ScanCommand, ScanReply
+from raftchaos.core.ports.scan_messages import ScanCommand, ScanReply
 from raftchaos.errors import Forbidden, NotFound, RaftchaosError, Refused, ScanEndCause, ScanEnded, UsageError
 from raftchaos.hints import InspectWith
 from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.model.api.scans import ExchangeResponse
 from raftchaos.model.reasons.execution import DeadlinePassed
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.reasons.scan import ScanClientLost, ScanDisturbed, ScanObstacle, ScanTraceLost
+from raftchaos.model.reasons.scan_obstacles import ScanClientLost, ScanDisturbed, ScanObstacle, ScanTraceLost
 from raftchaos.model.reasons.sentences import describe_explanation
 from raftchaos.model.scan.trials import TrialFault
-from raftchaos.model.state.runs import Run, RunStatus
+from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.model.state.runs import Run
 from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.model.state.tasks import Task
 from raftchaos.model.validation.trial_faults import parse_trial_fault

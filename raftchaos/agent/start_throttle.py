@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from raftchaos import limits
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.planning.blast_radius import BlastRadius
-from raftchaos.model.state.runs import RunId
+from raftchaos.model.state.run_ids import RunId
 from raftchaos.system.clock import Clock
 
 

@@ -29,19 +29,19 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.agent.proxy_config import bound_address, listen_on
 from raftchaos.core.ports.api_backend import ProxyRecord
-from raftchaos.core.ports.components import ProxyControl
+from raftchaos.core.ports.proxy_control import ProxyControl
 from raftchaos.core.ports.proxy_spec import AUTO_CERTIFICATE, ProxySpec
 from raftchaos.errors import HostEnvironmentError, NotFound, RaftchaosError, Refused, UsageError
 from raftchaos.identity.database_tls import can_terminate_tls
 from raftchaos.identity.mitm_ca import ensure_host_certificates
-from raftchaos.identity.unix_socket import runtime_directory
 from raftchaos.model.api.temporary_proxies import TemporaryProxyBody
-from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
+from raftchaos.model.state.effects import PROXY_TARGET_PREFIX
 from raftchaos.network.address import UNIX_PREFIX, parse_address, parse_service, unix_socket_name
 from raftchaos.network.forward_proxy import ForwardProxy
 from raftchaos.network.own_addresses import on_all_addresses, reaches_listener
 from raftchaos.system import portability
 from raftchaos.system.clock import Clock
+from raftchaos.system.runtime_directory import runtime_directory
 
 _EXPIRY_CHECK_SECONDS: Final = 1.0
 _MAX_NAME_STEM_LENGTH: Final = limits.MAX_PROXY_NAME_LENGTH - len(f"-{limits.MAX_PROXIES}")

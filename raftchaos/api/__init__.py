@@ -18,8 +18,3 @@ the types of views are defined in `raftchaos.model.api`.
 - `forward` passes a request to another peer.
 - `toxiproxy` serves a toxiproxy-compatible API on a separate port.
 """
-
-from raftchaos.api.events import EventFeed
-from raftchaos.api.server import ApiServer
-
-__all__ = ["ApiServer", "EventFeed"]

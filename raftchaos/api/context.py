@@ -17,7 +17,8 @@ from aiohttp import web
 from raftchaos.api.requests import int_parameter, wants_linearizable_read
 from raftchaos.api.views import EnvelopeFields, envelope, staleness_reason
 from raftchaos.core.fsm.state import ClusterState
-from raftchaos.core.ports.api_backend import PeerServices, no_quorum_hint, no_quorum_message
+from raftchaos.core.ports.api_backend import PeerServices
+from raftchaos.core.ports.no_quorum import no_quorum_hint, no_quorum_message
 from raftchaos.errors import NoQuorum
 from raftchaos.http_server.fair_queue import SlotPool
 from raftchaos.http_server.validator_pool import ValidatorPool

@@ -44,7 +44,8 @@ from raftchaos.model.request_names import first_url
 from raftchaos.model.schema.errors import closest_match
 from raftchaos.model.state.coverage import Coverage
 from raftchaos.model.state.evaluation import Evaluation, ResponseTimePercentiles, StoredProbeSummary
-from raftchaos.model.state.runs import Run, RunStatus
+from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.model.state.runs import Run
 from raftchaos.model.state.tasks import Task
 
 PENDING = "pending"

@@ -13,8 +13,9 @@ from raftchaos._version import VERSION
 from raftchaos.api.survey import Survey
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.planning.blast_radius import nodes_of, runs_in_blast_radius
-from raftchaos.core.ports.api_backend import PeerServices, ProxyRecord, no_quorum_hint, no_quorum_message
+from raftchaos.core.ports.api_backend import PeerServices, ProxyRecord
 from raftchaos.core.ports.components import ReplicaStatus
+from raftchaos.core.ports.no_quorum import no_quorum_hint, no_quorum_message
 from raftchaos.core.stats.health import MIN_HEALTHY_SCORE
 from raftchaos.model.api.analytics import UncheckedCause
 from raftchaos.model.api.cluster import (

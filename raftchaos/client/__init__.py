@@ -55,15 +55,8 @@ from raftchaos.model.api.cluster import (
     ResumeBody,
     ResumeResponse,
 )
-from raftchaos.model.api.faults import (
-    FaultTypes,
-    FaultTypeView,
-    ObservedFault,
-    ObservedFaults,
-    Proxies,
-    ProxyBody,
-    ProxyView,
-)
+from raftchaos.model.api.faults import FaultTypes, FaultTypeView, ObservedFaults, Proxies, ProxyBody, ProxyView
+from raftchaos.model.api.observed_faults import ObservedFault
 from raftchaos.model.api.reverts import RevertConfirmation
 from raftchaos.model.api.scans import ScanBody
 from raftchaos.model.revert_confirmation import merge

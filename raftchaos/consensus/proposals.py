@@ -17,8 +17,8 @@ from typing import Any, Final
 
 from raftchaos import limits
 from raftchaos.consensus.raft.node import RaftNode
-from raftchaos.core.ports.api_backend import no_quorum_hint, no_quorum_message
 from raftchaos.core.ports.components import ProposalResult, ReplicaStatus
+from raftchaos.core.ports.no_quorum import no_quorum_hint, no_quorum_message
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown, RaftchaosError, Refused
 
 RETRY_DELAY: Final = 0.02

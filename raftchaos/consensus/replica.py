@@ -28,8 +28,8 @@ from raftchaos.consensus.read_api import Reads
 from raftchaos.consensus.storage import bootstrap
 from raftchaos.consensus.storage.wal import DurableJournal
 from raftchaos.consensus.transport.tcp import TcpNetwork
-from raftchaos.core.ports.api_backend import no_quorum_hint, no_quorum_message
 from raftchaos.core.ports.components import CommittedEntry, ProposalResult, ReplicaMetrics, ReplicaStatus, StateMachine
+from raftchaos.core.ports.no_quorum import no_quorum_hint, no_quorum_message
 from raftchaos.core.stats.counters import Meter
 from raftchaos.errors import HostEnvironmentError, NoQuorum
 from raftchaos.system.clock import Clock, SystemClock

@@ -23,7 +23,7 @@ from raftchaos.model.api.base import ApiObject
 from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.model.api.tasks import TaskView
 from raftchaos.model.explanations import explain_verdict
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.run_ids import RunStatus
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, Verdict
 from raftchaos.subprocesses import local_peer
 

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Generic, Protocol, TypeVar
 
-from raftchaos.core.ports.components import ProxyControl
+from raftchaos.core.ports.proxy_control import ProxyControl
 from raftchaos.core.stats.counters import Meter
 from raftchaos.errors import InvalidDocument, UsageError
 from raftchaos.faults.journal.records import UndoStep
@@ -27,7 +27,7 @@ from raftchaos.faults.kubernetes.port_state import PodPort
 from raftchaos.faults.runtime import capabilities
 from raftchaos.model.faults.base import FaultType, Parameters
 from raftchaos.model.schema.validator import parse_model_or_raise
-from raftchaos.model.state.resolved import Pod
+from raftchaos.model.state.resolved_steps import Pod
 from raftchaos.system.files import directory_id
 
 P = TypeVar("P", bound=Parameters)

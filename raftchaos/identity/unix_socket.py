@@ -19,7 +19,6 @@ import glob
 import os
 import re
 import socket
-import stat
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -29,15 +28,16 @@ from raftchaos.identity.usage_lock import UsageLock
 from raftchaos.network.address import DEFAULT_API, format_address, is_loopback, parse_address
 from raftchaos.records.record import Record, pack, unpack
 from raftchaos.system.portability import IS_LINUX, private_socket_credentials, short_socket_path
-
-RUNTIME_DIR_VARIABLE: Final = "RAFTCHAOS_RUNTIME_DIR"
-"""The environment variable that replaces the usual socket directories. Peers and clients need the same value."""
+from raftchaos.system.runtime_directory import (
+    candidate_directories,
+    is_trusted_directory,
+    runtime_directory,
+)
 
 _LOOPBACK_ALIASES: Final = {"localhost": "127.0.0.1", "0.0.0.0": "127.0.0.1", "": "127.0.0.1", "::": "::1"}
 _MAX_STEM_LENGTH: Final = 45  # The kernel limits the whole path of a socket to 107 bytes.
 _DESCRIPTION_SUFFIX: Final = ".peer"
 _USAGE_LOCK_SUFFIX: Final = ".users"
-_SERVICE_DIRECTORY: Final = Path("/run/raftchaos")
 _NETWORK_NAMESPACE: Final = Path("/proc/self/ns/net" if IS_LINUX else "/")
 """A file that identifies the network namespace. Other systems have only one network, so any fixed file will do."""
 
@@ -56,18 +56,6 @@ class LocalPeer(NamedTuple):
     address: str
     is_temporary: bool
     belongs_to_project: bool
-
-
-def _candidate_directories() -> list[Path]:
-    if chosen_directory := os.environ.get(RUNTIME_DIR_VARIABLE):
-        if not os.path.isabs(chosen_directory):  # A peer, its helpers and its clients differ in working directory.
-            raise HostEnvironmentError(
-                f"found {chosen_directory!r} in {RUNTIME_DIR_VARIABLE}, expected an absolute path",
-                hint="correct the variable, or unset it",
-            )
-        return [Path(chosen_directory)]
-    user = os.geteuid()
-    return [_SERVICE_DIRECTORY, Path(f"/run/user/{user}/raftchaos"), Path(f"/tmp/raftchaos-{user}")]
 
 
 def _socket_file_name(address: str) -> str:
@@ -99,17 +87,6 @@ def _address_stem(address: str) -> str:
     return hashlib.sha256(name.encode()).hexdigest()[:32]
 
 
-def _is_trusted_directory(folder: Path, *, is_for_server: bool = False) -> bool:
-    try:
-        status = folder.lstat()
-    except OSError:
-        return False
-    is_own_directory = status.st_uid == os.geteuid()
-    is_root_client_of_service = os.geteuid() == 0 and folder == _SERVICE_DIRECTORY and not is_for_server
-    has_trusted_owner = is_own_directory or is_root_client_of_service
-    return stat.S_ISDIR(status.st_mode) and has_trusted_owner and not status.st_mode & 0o077
-
-
 def server_socket_path(address: str) -> Path:
     """Return the socket path for a peer with this API address, and create its directory.
 
@@ -121,34 +98,6 @@ def server_socket_path(address: str) -> Path:
     except OSError as error:
         raise HostEnvironmentError(f"cannot determine the network namespace: {error}", hint="mount /proc") from None
     return runtime_directory() / name
-
-
-def runtime_directory() -> Path:
-    """Return the private runtime directory of this user's peers, and create it if necessary.
-
-    The directory does not survive a reboot. Raises HostEnvironmentError if no candidate is usable.
-    """
-    last_problem: str | None = None
-    for folder in _candidate_directories():
-        if not folder.is_dir() and not os.access(folder.parent, os.W_OK | os.X_OK):
-            continue
-        try:
-            folder.mkdir(mode=0o700, exist_ok=True)
-            status = folder.lstat()
-            if stat.S_ISDIR(status.st_mode) and status.st_uid == os.geteuid() and not status.st_mode & 0o022:
-                # An administrator or systemd may have created the directory with a more permissive mode. Other users
-                # had no write access, so it is safe to tighten the mode and use the directory.
-                folder.chmod(0o700)
-        except OSError as error:
-            last_problem = f"{folder}: {error.strerror}"
-            continue
-        if _is_trusted_directory(folder, is_for_server=True):
-            return folder
-        last_problem = f"{folder} belongs to another user, or other users can access it"
-    raise HostEnvironmentError(
-        f"there is no usable folder for the local user's socket ({last_problem or 'none is writable'})",
-        hint=f"create {_candidate_directories()[-1]} with mode 700",
-    )
 
 
 def is_listening(socket_path: Path) -> bool:
@@ -314,7 +263,7 @@ def listener_pid(socket_path: Path) -> int:
 
 def _descriptions() -> Iterator[tuple[Path, _Description]]:
     """Yield the socket and the description of each of this user's peers, running or killed, in any namespace."""
-    for folder in filter(_is_trusted_directory, _candidate_directories()):
+    for folder in filter(is_trusted_directory, candidate_directories()):
         for file in folder.glob(f"*{_DESCRIPTION_SUFFIX}"):
             try:
                 description = unpack(file.read_bytes(), _Description)
@@ -340,7 +289,7 @@ def described_data_dirs() -> list[Path]:
 def is_own_socket(address: str, socket_path: Path) -> bool:
     """Return whether this process would look for the peer with this API address at this path."""
     try:
-        return socket_path.parent in _candidate_directories() and socket_path.name == _socket_file_name(address)
+        return socket_path.parent in candidate_directories() and socket_path.name == _socket_file_name(address)
     except OSError:
         return False
 
@@ -396,6 +345,6 @@ def _socket_files(address: str) -> Iterator[Path]:
         name = _socket_file_name(address)
         yield from (
             folder / name
-            for folder in _candidate_directories()
-            if _is_trusted_directory(folder) and (folder / name).is_socket()
+            for folder in candidate_directories()
+            if is_trusted_directory(folder) and (folder / name).is_socket()
         )

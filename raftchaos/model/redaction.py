@@ -16,7 +16,9 @@ from raftchaos.model.faults.proxy import SCAN
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.probes import probe_type
 from raftchaos.model.schema.secrets import HIDDEN, redact_secrets
-from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedProbe, ResolvedStep
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved_probes import ResolvedProbe
+from raftchaos.model.state.resolved_steps import ResolvedStep
 from raftchaos.records.record import from_plain, to_plain
 
 

@@ -9,7 +9,8 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
-from raftchaos.model.state.resolved import ResolvedLoad, ResolvedOrchestration, ResolvedProbe
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved_probes import ResolvedLoad, ResolvedProbe
 from raftchaos.records.record import to_plain
 
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}

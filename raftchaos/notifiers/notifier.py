@@ -22,7 +22,7 @@ from raftchaos.identity.private_files import check_private_file
 from raftchaos.model.notifiers import SLACK, URL_RULE, NotifierSettings, is_secure_url
 from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.state.probe_failures import ProbeFailure, UnexpectedStatus
-from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedProbe
 from raftchaos.model.state.statuses import Verdict
 from raftchaos.notifiers.payloads import (
     ID_HEADER,

@@ -22,7 +22,7 @@ from raftchaos.model.state.probe_failures import ResponseTimeout
 from raftchaos.network.address import format_address, is_loopback, parse_address, parse_service
 
 if TYPE_CHECKING:
-    from raftchaos.model.state.resolved import ResolvedProbe
+    from raftchaos.model.state.resolved_probes import ResolvedProbe
 
 _LOOPBACK: Final = "127.0.0.1"
 _TIMEOUT_SECONDS: Final = 5.0

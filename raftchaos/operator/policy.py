@@ -11,9 +11,11 @@ from raftchaos.model.http_requests import PLACEHOLDER, parse_json_body
 from raftchaos.model.schema.errors import Origin, Path, Problems
 from raftchaos.model.schema.names import SYSTEM_NAMESPACES
 from raftchaos.model.schema.violations import ForbiddenByPolicy
-from raftchaos.model.spec.safety import SELF_HARM, Safety
+from raftchaos.model.spec.safeguards import SELF_HARM
+from raftchaos.model.spec.safety import Safety
 from raftchaos.model.spec.variables import render_document
-from raftchaos.model.state.resolved import ResolvedOrchestration, SafetyLimits, TargetRule
+from raftchaos.model.state.node_selection import TargetRule
+from raftchaos.model.state.resolved import ResolvedOrchestration, SafetyLimits
 from raftchaos.model.state.statuses import CoordinationMode
 
 _SAFETY_DEFAULTS: Final = Safety().to_document()

@@ -27,7 +27,3 @@ The logic that acts on the replicated state is in `raftchaos.agent`. This packag
   peers, and `validator_process` parses untrusted documents in a sandbox.
 - `security` manages certificates and tokens.
 """
-
-from raftchaos.peer.start import run_peer
-
-__all__ = ["run_peer"]

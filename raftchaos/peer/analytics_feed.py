@@ -15,11 +15,12 @@ from raftchaos import limits
 from raftchaos.analytics.analyst.protocol import ClusterEvent, FaultUpdate, TrafficUpdate
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.analytics.recording.faults import KnownFault
-from raftchaos.core.ports.components import ProxyControl
+from raftchaos.core.ports.proxy_control import ProxyControl
 from raftchaos.core.stats.traffic_bucket import decode_totals
 from raftchaos.errors import UsageError
 from raftchaos.model.state.events import Event, EventType
-from raftchaos.model.state.runs import ENDED_RUN_STATUSES, RunStatus
+from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.model.state.runs import ENDED_RUN_STATUSES
 from raftchaos.peer.health import NodeHealth
 
 LOGGER = logging.getLogger(__name__)

@@ -33,8 +33,11 @@ from raftchaos.core.fsm.dedup import submission_request_id
 from raftchaos.core.fsm.state import ClusterState, HaltRecord
 from raftchaos.core.planning.admission import admit
 from raftchaos.core.ports.analyst_report import AnalystReport
-from raftchaos.core.ports.api_backend import DriftReport, ProxyRecord, raise_for_result
-from raftchaos.core.ports.components import DryRunDetails, Lease, ProposalResult
+from raftchaos.core.ports.api_backend import ProxyRecord, raise_for_result
+from raftchaos.core.ports.components import ProposalResult
+from raftchaos.core.ports.lease import Lease
+from raftchaos.core.ports.peer_health import DriftReport
+from raftchaos.core.ports.run_executor import DryRunDetails
 from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.runtime.executor import FaultExecutor

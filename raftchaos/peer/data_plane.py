@@ -19,7 +19,7 @@ from raftchaos.agent.data_directory import StoredIdentity
 from raftchaos.agent.proxy_manager import ProxyManager
 from raftchaos.api.toxiproxy.server import ToxiproxyServer
 from raftchaos.config import PeerSettings
-from raftchaos.core.ports.components import ProxyControl
+from raftchaos.core.ports.proxy_control import ProxyControl
 from raftchaos.core.stats.counters import Meter
 from raftchaos.faults.base import Host
 from raftchaos.faults.proxy.unmanaged import UnmanagedFaults

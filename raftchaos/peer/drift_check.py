@@ -15,9 +15,9 @@ from collections.abc import Callable
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.core.ports.api_backend import DriftReport
+from raftchaos.core.ports.peer_health import DriftReport
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.model.api.faults import ObservedFault
+from raftchaos.model.api.observed_faults import ObservedFault
 
 _FULL_SCAN_INTERVAL_SECONDS: Final = 60.0
 

@@ -19,7 +19,8 @@ from raftchaos.core.stats.health import HealthReading, HealthTracker
 from raftchaos.core.stats.traffic_bucket import decode_totals
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.state.events import Event, EventType
-from raftchaos.model.state.runs import ENDED_RUN_STATUSES, RunStatus
+from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.model.state.runs import ENDED_RUN_STATUSES
 from raftchaos.system.clock import Clock
 
 _REVERT_HISTORY_SECONDS: Final = 3600.0  # Older reverts do not affect the score.

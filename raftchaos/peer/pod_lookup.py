@@ -22,13 +22,13 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.core.planning.targeting import max_nodes, schedulable_nodes, selection_size, sort_by_hash
 from raftchaos.errors import ApiServerFailed, Refused, UsageError
-from raftchaos.faults.kubernetes.authorization import authorize_requests
 from raftchaos.hints import InspectWith
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.faults.proxy import PROXY_FAULTS
 from raftchaos.model.kubelet_probes import GRPC_HEALTH_PATH, KUBELET_USER_AGENT, KubeletProbe
 from raftchaos.model.state.nodes import Node
-from raftchaos.model.state.resolved import Pod, PodRule, ResolvedOrchestration, ResolvedStep
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved_steps import Pod, PodRule, ResolvedStep
 from raftchaos.network.kubernetes import (
     CONSENT_ANNOTATION,
     HTTP_NOT_FOUND,
@@ -44,6 +44,7 @@ from raftchaos.network.kubernetes import (
     list_pods,
     long_running_containers,
 )
+from raftchaos.peer.request_authorization import authorize_requests
 from raftchaos.records.record import pack
 
 _LOOKUP_TIMEOUT_SECONDS: Final = 10.0

@@ -28,8 +28,8 @@ from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.config import PeerSettings
 from raftchaos.model.state.events import Event
 from raftchaos.model.state.probe_failures import ProbeFailure, ProbeProcessUnresponsive
-from raftchaos.model.state.resolved import ResolvedProbe
-from raftchaos.model.state.runs import RunId
+from raftchaos.model.state.resolved_probes import ResolvedProbe
+from raftchaos.model.state.run_ids import RunId
 from raftchaos.peer.analytics_feed import AnalyticsFeed
 from raftchaos.peer.health import NodeHealth
 from raftchaos.peer.host_load import HostLoadMonitor

@@ -23,7 +23,7 @@ from raftchaos.agent.data_directory import disk_space_problems
 from raftchaos.agent.proxy_manager import ProxyManager
 from raftchaos.agent.registration import Registration
 from raftchaos.consensus.replica import Replica
-from raftchaos.core.ports.api_backend import PeerHealth
+from raftchaos.core.ports.peer_health import PeerHealth
 from raftchaos.faults.reaper.supervisor import ReaperSupervisor
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.system import portability

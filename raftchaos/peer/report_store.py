@@ -49,7 +49,7 @@ from raftchaos.errors import RaftchaosError
 from raftchaos.http_server.fair_queue import WORKER_THREAD_BUDGET
 from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.model.state.events import Event, EventType
-from raftchaos.model.state.runs import RunId, RunStatus
+from raftchaos.model.state.run_ids import RunId, RunStatus
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.model.state.tasks import Task
 from raftchaos.records import formats

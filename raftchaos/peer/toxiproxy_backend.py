@@ -11,7 +11,7 @@ from raftchaos.agent.proxy_manager import ProxyManager
 from raftchaos.core.ports.api_backend import ProxyRecord
 from raftchaos.errors import Refused
 from raftchaos.faults.proxy.unmanaged import UnmanagedFaults
-from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
+from raftchaos.model.state.effects import PROXY_TARGET_PREFIX
 
 
 class PeerToxiproxyBackend:

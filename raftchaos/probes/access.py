@@ -14,7 +14,7 @@ from typing import Any
 
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.state.probe_failures import HelperFailed
-from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedProbe
 from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.broker import Broker, BrokeredWorker
 from raftchaos.probes.ipc import AnyAssignment, ProbeAssignment

@@ -20,7 +20,7 @@ from raftchaos import limits
 from raftchaos.core.stats.call_log import RequestPeriod
 from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.model.state.probe_failures import MeasurementFailure, ProbeFailure
-from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedLoad, ResolvedProbe
 from raftchaos.model.state.response_shapes import ResponseBaseline
 from raftchaos.records.frames import encode_frame, frame_receiver
 from raftchaos.records.record import Finite, Record

@@ -21,7 +21,7 @@ from raftchaos.core.stats.traffic_bucket import LOAD, PendingRequests, TrafficBu
 from raftchaos.core.stats.write_audit import WriteAuditRequest
 from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.state.probe_failures import ProbeFailure
-from raftchaos.model.state.resolved import ResolvedLoad
+from raftchaos.model.state.resolved_probes import ResolvedLoad
 from raftchaos.probes.base import ProbeAccess
 from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.ipc import LoadAssignment, LoadReport, LoadResult, MainProcessChannel

@@ -29,7 +29,7 @@ from raftchaos.model.probes.process import ProcessParameters
 from raftchaos.model.safe_regex import matches_shell_pattern
 from raftchaos.model.schema.base import SpecModel
 from raftchaos.model.state.probe_failures import HelperFailed
-from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedProbe
 from raftchaos.network.kubernetes import Json, Kubernetes, in_cluster_url, list_pods
 from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.secret_files import read_secrets

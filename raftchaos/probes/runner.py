@@ -27,7 +27,7 @@ from raftchaos.model.state.probe_failures import (
     ResponseTimeout,
     UnsupportedProbe,
 )
-from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedProbe
 from raftchaos.model.state.response_shapes import ResponseBaseline
 from raftchaos.probes.access import DirectAccess
 from raftchaos.probes.base import ProbeAccess, ProbePolicy, Prober, ProbeUnavailableError

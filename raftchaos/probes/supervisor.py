@@ -15,7 +15,7 @@ from typing import Final
 
 from raftchaos import limits
 from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
-from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedLoad, ResolvedProbe
 from raftchaos.model.state.response_shapes import ResponseBaseline
 from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.ipc import LoadAssignment, LoadReport, LoadResult, ProbeAssignment, ProbeReport, ProbeResult

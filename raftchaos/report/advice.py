@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.model.api.report import TaskReport
 from raftchaos.model.state.resolved import AssertionKind
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.run_ids import RunStatus
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus, Verdict
 from raftchaos.report import fixes
 from raftchaos.report import text as report_text

@@ -26,8 +26,8 @@ from raftchaos.model.api.report import (
 from raftchaos.model.api.tasks import DependencyCalls
 from raftchaos.model.state import probe_failures as failures
 from raftchaos.model.state.call_units import CallUnit
+from raftchaos.model.state.effects import PROXY_TARGET_PREFIX
 from raftchaos.model.state.probe_failures import ProbeFailure
-from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
 from raftchaos.model.state.statuses import TaskStatus, Verdict
 
 _MAX_DIAGNOSES: Final = 4

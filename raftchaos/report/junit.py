@@ -18,7 +18,7 @@ from raftchaos.errors import RaftchaosError
 from raftchaos.model.api.report import ReportedProbe, TaskReport
 from raftchaos.model.api.tasks import StepView
 from raftchaos.model.explanations import explain_run_reason
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.run_ids import RunStatus
 from raftchaos.model.state.statuses import Verdict
 from raftchaos.report import tables
 from raftchaos.report import text as report_text

@@ -9,13 +9,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from raftchaos.model.api.faults import OperationView
+from raftchaos.model.api.operation_view import OperationView
 from raftchaos.model.api.report import ReportedProbe, TaskPeriod, TaskReport
 from raftchaos.model.api.tasks import AssertionOutcome, FaultView, RunView, StepView
 from raftchaos.model.explanations import format_names
 from raftchaos.model.recorded_metrics import metric_label
 from raftchaos.model.schema.base import document_fields
-from raftchaos.model.state.runs import AFFECTED_COUNTER, AWAY_MS_COUNTER, PROXY_TARGET_PREFIX, RunStatus
+from raftchaos.model.state.effects import AFFECTED_COUNTER, AWAY_MS_COUNTER, PROXY_TARGET_PREFIX
+from raftchaos.model.state.run_ids import RunStatus
 from raftchaos.model.state.statuses import InterruptReason, ReasonCategory, Verdict
 
 VERDICT_SYMBOLS: Final = {

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 from yarl import URL
 
-from raftchaos.core.ports.scan import ScanSession
+from raftchaos.core.ports.scan_session import ScanSession
 from raftchaos.errors import NotFound, UsageError
 from raftchaos.model.api.faults import ProxyView
 from raftchaos.model.probes.base import is_loopback_host

@@ -10,7 +10,7 @@ from urllib.parse import parse_qsl
 
 from msgspec.structs import replace
 
-from raftchaos.core.ports.scan import ScanSession
+from raftchaos.core.ports.scan_session import ScanSession
 from raftchaos.model.http_requests import parse_json_body
 from raftchaos.model.scan.trials import Trace, TrialFault
 from raftchaos.scan.env_files import secrets_in_env_files

@@ -9,7 +9,7 @@ from typing import Final, Protocol, runtime_checkable
 
 from msgspec.structs import replace
 
-from raftchaos.core.ports.scan import ScanSession
+from raftchaos.core.ports.scan_session import ScanSession
 from raftchaos.model.api.finding_details import TimelineEvent
 from raftchaos.model.calls import Call, CallProtocol, ProxyClient
 from raftchaos.model.scan.trials import TrialFault

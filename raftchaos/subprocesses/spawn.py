@@ -297,12 +297,12 @@ def trusted_directories(path: str) -> tuple[str, ...]:
     trusted = [
         directory
         for directory in path.split(os.pathsep)
-        if directory in _SYSTEM_DIRECTORIES or _is_trusted_directory(directory)
+        if directory in _SYSTEM_DIRECTORIES or is_trusted_directory(directory)
     ]
     return tuple(dict.fromkeys([*trusted, *_SBIN_DIRECTORIES]))
 
 
-def _is_trusted_directory(directory: str) -> bool:
+def is_trusted_directory(directory: str) -> bool:
     """Return whether only root and the current user can add a program to this directory.
 
     A directory that others can write to is not trusted even if it has the sticky bit, as /tmp does.

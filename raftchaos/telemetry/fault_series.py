@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.operations import OTHER_OPERATIONS, Operation
 from raftchaos.core.stats.traffic_totals import PROTOCOLS, TrafficTotals
-from raftchaos.model.api.faults import ObservedFault
+from raftchaos.model.api.observed_faults import ObservedFault
 from raftchaos.telemetry.catalog.faults import FAULT_VALUES, MISMATCH_KINDS
 from raftchaos.telemetry.catalog.metric import OTHER
 from raftchaos.telemetry.counts import PeerCounters, increment

@@ -18,7 +18,8 @@ from raftchaos.core.fsm.task_summary import decode_summary
 from raftchaos.core.planning.estimate import StepStatus, step_status
 from raftchaos.core.stats.counters import Meter
 from raftchaos.model.state.events import Event, EventType
-from raftchaos.model.state.runs import ENDED_RUN_STATUSES, Run, RunId, RunStatus
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import ENDED_RUN_STATUSES, Run
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.system.logs import log_context
 

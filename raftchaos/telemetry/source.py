@@ -8,8 +8,9 @@ from typing import Protocol
 
 from raftchaos.core.fsm.state import ClusterState, HaltRecord
 from raftchaos.core.ports.analyst_report import AnalystReport
-from raftchaos.core.ports.api_backend import DriftReport, PeerHealth
-from raftchaos.core.ports.components import Lease, ReplicaMetrics, ReplicaStatus
+from raftchaos.core.ports.components import ReplicaMetrics, ReplicaStatus
+from raftchaos.core.ports.lease import Lease
+from raftchaos.core.ports.peer_health import DriftReport, PeerHealth
 from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.faults import ActiveFault

@@ -28,7 +28,7 @@ from raftchaos.model.reasons.coverage_text import describe_misses
 from raftchaos.model.revert_text import unconfirmed_error
 from raftchaos.model.schema.errors import closest_match
 from raftchaos.model.state.coverage import Coverage
-from raftchaos.model.state.runs import AFFECTED_COUNTER
+from raftchaos.model.state.effects import AFFECTED_COUNTER
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.network.address import UNIX_PREFIX, parse_address
 from raftchaos.testing.shared_peer import NODE_NAME, Member

@@ -15,11 +15,12 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from raftchaos.identity.temporary_peer import startup_lock, use_temporary_peer
-from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE, remove_stale_socket
+from raftchaos.identity.unix_socket import remove_stale_socket
 from raftchaos.identity.usage_lock import TaskOwners, UsageLock
 from raftchaos.subprocesses import local_peer, spawn
 from raftchaos.subprocesses.ports import free_ports
 from raftchaos.system.files import is_locked
+from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE
 
 NODE_NAME: Final = "tests"
 """The name of the shared peer, which experiments use to target it."""

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import psutil
 
-from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
+from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE
 
 Command = Sequence[str | Path]
 

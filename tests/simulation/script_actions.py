@@ -8,14 +8,9 @@ from typing import Any, cast
 
 from raftchaos.core.fsm.commands import CancelTask, DrainNode, PauseTask, ResumeTask
 from raftchaos.errors import RaftchaosError
-from raftchaos.model.state.resolved import (
-    ResolvedFault,
-    ResolvedOrchestration,
-    ResolvedRollout,
-    ResolvedStep,
-    SafetyLimits,
-    TargetRule,
-)
+from raftchaos.model.state.node_selection import TargetRule
+from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedRollout, SafetyLimits
+from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
 from raftchaos.model.state.statuses import CoordinationMode
 from tests.simulation.cluster import Cluster
 from tests.simulation.effects import BURN, STRIKE

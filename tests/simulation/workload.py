@@ -12,15 +12,9 @@ from msgspec.structs import replace
 
 from raftchaos.core.fsm.commands import CancelTask, DrainNode, PauseTask, ResumeTask, SaveSchedule, SubmitTask, encode
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown, RaftchaosError, Refused
-from raftchaos.model.state.resolved import (
-    Condition,
-    ResolvedFault,
-    ResolvedOrchestration,
-    ResolvedRollout,
-    ResolvedStep,
-    SafetyLimits,
-    TargetRule,
-)
+from raftchaos.model.state.node_selection import TargetRule
+from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedRollout, SafetyLimits
+from raftchaos.model.state.resolved_steps import Condition, ResolvedFault, ResolvedStep
 from raftchaos.model.state.schedules import Schedule, ScheduleTiming
 from raftchaos.model.state.statuses import ConcurrencyPolicy, CoordinationMode, TaskStatus
 from tests.simulation.checks.history_check import Session

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from raftchaos.api import ApiServer
 from raftchaos.api.auth import ListenerPolicy
+from raftchaos.api.server import ApiServer
 from raftchaos.system.clock import SystemClock
 from tests.support.api.plain_http import insecure_client
 from tests.support.fakes.fake_peer import FakePeer, ServedPeers, SharedLog

@@ -17,7 +17,8 @@ import aiohttp
 from msgspec.structs import replace
 
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec, encode_for_proxy
-from raftchaos.core.ports.scan import ScanCommand, ScanSession
+from raftchaos.core.ports.scan_messages import ScanCommand
+from raftchaos.core.ports.scan_session import ScanSession
 from raftchaos.model.scan.trials import Trace, TrialFault
 from raftchaos.model.validation.trial_faults import parse_trial_fault
 from raftchaos.proxy.runtime.data_plane import DataPlane

@@ -21,7 +21,7 @@ from raftchaos.core.stats.traffic_bucket import LOAD as OF_LOAD
 from raftchaos.core.stats.traffic_bucket import PendingRequests, RequestTotals, TrafficBucket, endpoint_of_load
 from raftchaos.core.stats.write_audit import WriteAuditFindings, WriteAuditRequest, WriteAuditStatus, WriteSummary
 from raftchaos.model.state.probe_failures import ProbeFailure, ResponseTimeout, SlowResponse
-from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedLoad, ResolvedProbe
 from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
 from tests.verdicts.services import HEALTHY, Caller, RequestStream, Response, Service, ServiceState
 from tests.verdicts.situations import LOAD, WRITES

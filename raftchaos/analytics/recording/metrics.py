@@ -31,7 +31,7 @@ from raftchaos.analytics.series import Floats
 from raftchaos.core.stats.traffic_bucket import ALL_ENDPOINTS, DIMENSIONS, REQUEST
 from raftchaos.errors import NotFound
 from raftchaos.model.state.events import EventType
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.run_ids import RunStatus
 
 # An event type or a label value may contain any character.
 _METRIC_PATTERN = re.compile(r'(events\..+|[a-z0-9_]+)(?:\{(\w+)="(.*)"\})?', re.ASCII | re.DOTALL)

@@ -34,7 +34,8 @@ from raftchaos.model.api.base import EmptyBody
 from raftchaos.model.api.cluster import HaltBody, JoinBody, JoiningRelease, RemovalResponse, ResumeBody, ResumeResponse
 from raftchaos.model.api.faults import ProxyBody
 from raftchaos.model.api.tasks import CancelBody, PreviewBody, PreviewResponse, RefusalView, RerunBody, TaskBody
-from raftchaos.model.state.resolved import MAX_SEED, ResolvedOrchestration
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved_steps import MAX_SEED
 from raftchaos.model.state.roles import Role
 from raftchaos.model.state.schedules import Schedule
 from raftchaos.records.formats import PEER_PROTOCOL

@@ -28,7 +28,7 @@ from raftchaos.api.views import (
     status_view,
 )
 from raftchaos.core.fsm.callers import CALLER
-from raftchaos.core.ports.api_backend import PeerHealth
+from raftchaos.core.ports.peer_health import PeerHealth
 from raftchaos.core.stats.operations import sort_by_requests
 from raftchaos.errors import NotFound
 from raftchaos.hints import InspectWith

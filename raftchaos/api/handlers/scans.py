@@ -21,14 +21,9 @@ from raftchaos.model.api.base import EmptyBody
 from raftchaos.model.api.scans import ExchangeBody, FinishScanBody, RenewalResponse, ScanBody
 from raftchaos.model.faults.proxy import SCAN
 from raftchaos.model.schema.names import NAME_RULE, is_name
-from raftchaos.model.state.resolved import (
-    ResolvedFault,
-    ResolvedOrchestration,
-    ResolvedStep,
-    SafetyLimits,
-    TargetRule,
-    seed_of_name,
-)
+from raftchaos.model.state.node_selection import TargetRule
+from raftchaos.model.state.resolved import ResolvedOrchestration, SafetyLimits, seed_of_name
+from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
 from raftchaos.model.state.statuses import CoordinationMode
 
 

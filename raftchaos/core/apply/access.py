@@ -27,6 +27,7 @@ from raftchaos.model.schema.names import is_name
 from raftchaos.model.state.events import EventType
 from raftchaos.model.state.roles import ASSIGNABLE_ROLES
 from raftchaos.model.state.statuses import TaskStatus
+from raftchaos.model.text import clip, join_names
 
 _TOKEN_ID_LENGTH: Final = 16
 _DIGEST_BYTES: Final = 32  # A SHA-256 hash and an Ed25519 public key have this size.
@@ -206,7 +207,7 @@ def sign_with(transaction: Transaction, command: commands.SignWith) -> CommandRe
     ]
     if lagging_nodes:
         return results.refuse(
-            results.REFUSED, f"this CA is not trusted by {results.join_names(lagging_nodes)} yet", hint=_ROTATION_HINT
+            results.REFUSED, f"this CA is not trusted by {join_names(lagging_nodes)} yet", hint=_ROTATION_HINT
         )
     # Each join token contains the fingerprint of the old signer, so all of them become invalid.
     transaction.access = replace(access, signer=command.fingerprint, join_tokens={})
@@ -232,7 +233,7 @@ def drop_authority(transaction: Transaction, command: commands.DropAuthority) ->
     if lagging_nodes:
         return results.refuse(
             results.REFUSED,
-            f"these nodes have no new certificate yet: {results.join_names(lagging_nodes)}",
+            f"these nodes have no new certificate yet: {join_names(lagging_nodes)}",
             hint=_ROTATION_HINT,
         )
     remaining = {key: authority for key, authority in access.authorities.items() if key != command.fingerprint}
@@ -328,7 +329,7 @@ def _token_problem(token_id: str, digest: bytes, seconds: float) -> str | None:
 
 def _caller_name(transaction: Transaction) -> str:
     caller = transaction.context.caller
-    return results.clip(caller.name, limits.MAX_NAME_LENGTH) if caller is not None else ""
+    return clip(caller.name, limits.MAX_NAME_LENGTH) if caller is not None else ""
 
 
 def is_token_valid(transaction: Transaction, token_id: str) -> bool:

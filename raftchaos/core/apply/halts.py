@@ -15,6 +15,7 @@ from raftchaos.model.reasons.execution import HaltRequested
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.state.events import EventType
 from raftchaos.model.state.statuses import TaskStatus
+from raftchaos.model.text import clip
 
 _MAX_LISTED_HALTS = 20  # Command results are cached in the replicated state, so they must stay small.
 
@@ -34,8 +35,8 @@ def halt(transaction: Transaction, command: commands.Halt) -> CommandResult:
         return results.refuse(
             results.REFUSED, f"{len(transaction.halts)} halts are already in effect, which is the maximum"
         )
-    reason = results.clip(command.reason, limits.MAX_REASON_LENGTH)
-    origin = results.clip(command.origin, limits.MAX_NAME_LENGTH)
+    reason = clip(command.reason, limits.MAX_REASON_LENGTH)
+    origin = clip(command.origin, limits.MAX_NAME_LENGTH)
     transaction.halts.put(command.id, HaltRecord(command.id, reason, origin, transaction.context.wall_ms))
     transaction.emit(EventType.HALTED, {"id": command.id, "reason": reason}, node=origin)
     explanation = Explanation.of(None, HaltRequested(reason))

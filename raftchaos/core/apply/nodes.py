@@ -27,7 +27,8 @@ from raftchaos.hints import InspectWith
 from raftchaos.model.schema.names import is_label, is_name, is_proxy_name
 from raftchaos.model.state.events import EventType
 from raftchaos.model.state.nodes import Node, NodeIncident, NodeStatus
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.model.text import clip
 
 _MAX_ADDRESS_LENGTH = 300
 _MAX_VERSION_LENGTH = 64
@@ -201,8 +202,7 @@ def node_degraded(transaction: Transaction, command: commands.NodeDegraded) -> C
     if node.status is NodeStatus.FAILED:
         return results.refuse(results.REFUSED, f"{node.name} is marked as failed")
     status_reasons = tuple(
-        results.clip(reason, limits.MAX_DEGRADED_REASON_BYTES)
-        for reason in command.reasons[: limits.MAX_DEGRADED_REASONS]
+        clip(reason, limits.MAX_DEGRADED_REASON_BYTES) for reason in command.reasons[: limits.MAX_DEGRADED_REASONS]
     )
     status = NodeStatus.DEGRADED if status_reasons else NodeStatus.ACTIVE
     if (status, status_reasons) != (node.status, node.reasons):

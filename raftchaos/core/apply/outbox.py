@@ -20,11 +20,12 @@ from raftchaos.core.apply.transaction import Transaction
 from raftchaos.core.fsm import task_summary
 from raftchaos.core.fsm.commands import NoticesDelivered
 from raftchaos.core.fsm.notices import Notice, NoticeKind
-from raftchaos.core.fsm.results import CommandResult, clip, ok
+from raftchaos.core.fsm.results import CommandResult, ok
 from raftchaos.core.fsm.truncation import abridge_explanation
 from raftchaos.model.state.events import Event, EventType
 from raftchaos.model.state.nodes import Node
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.model.text import clip
 
 
 def receiver_names(nodes: Iterable[Node]) -> tuple[str, ...]:

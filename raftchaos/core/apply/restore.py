@@ -13,7 +13,7 @@ from raftchaos.core.fsm.access import Access
 from raftchaos.core.fsm.dedup import ResultCache
 from raftchaos.model.reasons.execution import RestoredFromBackup
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.run_ids import RunStatus
 from raftchaos.model.state.statuses import TaskStatus
 
 _RESTORED_EXPLANATION: Final = Explanation.of(None, RestoredFromBackup())

@@ -27,11 +27,14 @@ from raftchaos.core.fsm.results import CommandResult
 from raftchaos.core.planning import admission, blast_radius, capability
 from raftchaos.errors import UsageError
 from raftchaos.model.state.coverage import MissCause, miss_cause
+from raftchaos.model.state.effects import AFFECTED_COUNTER, PROXY_TARGET_PREFIX
 from raftchaos.model.state.events import EventType
 from raftchaos.model.state.nodes import Node, NodeStatus
-from raftchaos.model.state.runs import AFFECTED_COUNTER, ANY_NODE, PROXY_TARGET_PREFIX, Effect, Run, RunId, RunStatus
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import ANY_NODE, Effect, Run
 from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.state.tasks import Task
+from raftchaos.model.text import clip, join_names
 
 _MAX_TARGET_LENGTH: Final = 256  # A target can be a path, a network or a command.
 # Error messages truncate the IDs and names that they quote from a command.
@@ -62,12 +65,12 @@ def plan_runs(transaction: Transaction, command: commands.PlanRuns | commands.Om
         )
         if run_id is None or problem:
             return results.refuse(
-                results.REFUSED, f"{results.clip(run_text, _MAX_QUOTED_ID_BYTES)} cannot be planned: {problem}"
+                results.REFUSED, f"{clip(run_text, _MAX_QUOTED_ID_BYTES)} cannot be planned: {problem}"
             )
         slot = (run_id.iteration, run_id.step, slot_of(task, run_id))
         if slot in filled_slots:
             return results.refuse(
-                results.REFUSED, f"{results.clip(run_text, _MAX_QUOTED_ID_BYTES)} cannot be planned: it is listed twice"
+                results.REFUSED, f"{clip(run_text, _MAX_QUOTED_ID_BYTES)} cannot be planned: it is listed twice"
             )
         filled_slots.add(slot)
         seconds_by_run[run_id] = float(seconds)
@@ -116,7 +119,7 @@ def start_run(transaction: Transaction, command: commands.StartRun) -> CommandRe
     if wait_reason:
         # Record the time of the request, so that the planner does not skip a run that a node is waiting for.
         waiting_run = replace(
-            run, deferred_ms=transaction.context.wall_ms, reason=results.clip(wait_reason, limits.MAX_RUN_REASON_BYTES)
+            run, deferred_ms=transaction.context.wall_ms, reason=clip(wait_reason, limits.MAX_RUN_REASON_BYTES)
         )
         transaction.runs.put(run.id, waiting_run)
         return results.refuse(results.REFUSED, wait_reason, retryable=True)
@@ -145,7 +148,7 @@ def _affected_services(task: Task, command: commands.StartRun) -> tuple[str, ...
         name.removeprefix(PROXY_TARGET_PREFIX) for name in command.targets if name.startswith(PROXY_TARGET_PREFIX)
     }
     service_names = proxies or {f"node:{command.node}"}  # A run without proxies affects the node itself.
-    names = {results.clip(name, limits.MAX_PROXY_NAME_LENGTH) for name in service_names}
+    names = {clip(name, limits.MAX_PROXY_NAME_LENGTH) for name in service_names}
     return tuple(sorted(names.union(task.services))[: limits.MAX_TASK_SERVICES])
 
 
@@ -221,7 +224,7 @@ def _check_start_request(
     if node is None or (node.incarnation, node.data_directory_id) != (command.incarnation, command.directory):
         return results.refuse(
             results.REFUSED,
-            f"this incarnation of {results.clip(command.node, _MAX_QUOTED_NODE_BYTES)} is not registered",
+            f"this incarnation of {clip(command.node, _MAX_QUOTED_NODE_BYTES)} is not registered",
         )
     if node.status is not NodeStatus.ACTIVE:
         return results.refuse(results.REFUSED, f"{node.name} is {node.status}", retryable=True)
@@ -239,9 +242,7 @@ def _check_start_request(
 def _check_node_capability(node: Node, task: Task, run: Run) -> CommandResult | None:
     unsupported_reasons = capability.unsupported_reasons(node, [task.orchestration.steps[run.id.step]])
     if unsupported_reasons:
-        return results.refuse(
-            results.REFUSED, f"{node.name} cannot run the step: {results.join_names(unsupported_reasons, 3)}"
-        )
+        return results.refuse(results.REFUSED, f"{node.name} cannot run the step: {join_names(unsupported_reasons, 3)}")
     # The node's environment, such as staging or production, may have changed since the task was submitted.
     return next(iter(admission.check_environment({node.name: node}, (node.name,), task.orchestration)), None)
 

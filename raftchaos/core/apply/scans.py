@@ -13,7 +13,7 @@ from raftchaos.core.apply.transaction import Transaction
 from raftchaos.core.fsm import commands, results, run_reasons
 from raftchaos.core.fsm.results import CommandResult
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.run_ids import RunStatus
 from raftchaos.model.state.statuses import TaskStatus
 
 

@@ -25,6 +25,7 @@ from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.state.events import EventType
 from raftchaos.model.state.schedules import Firing, Schedule
 from raftchaos.model.state.statuses import ConcurrencyPolicy, TaskStatus
+from raftchaos.model.text import clip
 
 
 def scheduled_task_id(schedule: str, at_ms: int) -> str:
@@ -94,7 +95,7 @@ def fire_schedule(transaction: Transaction, command: commands.FireSchedule) -> C
     unfinished_task_ids = [firing.task for firing in schedule.firings if _is_unfinished(transaction, firing)]
     skip_reason = command.reason or _skip_reason(transaction, schedule, unfinished_task_ids)
     if skip_reason or command.orchestration is None:
-        skipped = Firing(command.at_ms, reason=results.clip(skip_reason or "", limits.MAX_REASON_LENGTH))
+        skipped = Firing(command.at_ms, reason=clip(skip_reason or "", limits.MAX_REASON_LENGTH))
         return _record_firing(transaction, schedule, command, skipped)
     if unfinished_task_ids and schedule.policy is ConcurrencyPolicy.REPLACE:
         _cancel_replaced_tasks(transaction, unfinished_task_ids)
@@ -102,7 +103,7 @@ def fire_schedule(transaction: Transaction, command: commands.FireSchedule) -> C
         return results.ok(schedule=schedule.name, waiting=unfinished_task_ids)
     task_id = scheduled_task_id(schedule.name, command.at_ms)
     result = submit_task(transaction, commands.SubmitTask(task_id, command.orchestration), schedule)
-    error = "" if result["ok"] else results.clip(str(result["error"]), limits.MAX_REASON_LENGTH)
+    error = "" if result["ok"] else clip(str(result["error"]), limits.MAX_REASON_LENGTH)
     return _record_firing(transaction, schedule, command, Firing(command.at_ms, "" if error else task_id, error))
 
 
@@ -183,7 +184,7 @@ def add_freeze(transaction: Transaction, command: commands.AddFreeze) -> Command
     # when the count reaches 2 * `MAX_FREEZES`, the freeze with the earliest end is deleted.
     if len(others) >= 2 * limits.MAX_FREEZES:
         transaction.freezes.drop(min(others, key=lambda other: (other.to_ms, other.id)).id)
-    transaction.freezes.put(freeze.id, replace(freeze, reason=results.clip(freeze.reason, limits.MAX_REASON_LENGTH)))
+    transaction.freezes.put(freeze.id, replace(freeze, reason=clip(freeze.reason, limits.MAX_REASON_LENGTH)))
     return results.ok(freeze=freeze.id)
 
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.core.apply.transaction import Transaction
 from raftchaos.core.evaluation.verdict import conclude, first_failure
-from raftchaos.core.fsm import commands, results, run_reasons, task_summary
+from raftchaos.core.fsm import commands, early_end_reasons, results, run_reasons, task_summary
 from raftchaos.core.fsm.progress import Progress
 from raftchaos.core.fsm.results import CommandResult
 from raftchaos.core.fsm.state import ClusterState
@@ -29,10 +29,12 @@ from raftchaos.model.state.evaluation import Evaluation, StoredProbeSummary
 from raftchaos.model.state.events import EventType
 from raftchaos.model.state.probe_counts import CountsDuringFaults
 from raftchaos.model.state.resolved import HookAt, ResolvedOrchestration
-from raftchaos.model.state.runs import RunStatus, Survival
+from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.model.state.runs import Survival
 from raftchaos.model.state.schedules import Schedule
 from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.model.state.tasks import HookCall, Task
+from raftchaos.model.text import clip
 from raftchaos.records.record import pack
 
 WIND_DOWN_STATUSES = frozenset({TaskStatus.FAILED, TaskStatus.ABORTED, TaskStatus.REVERT_FAILED})
@@ -62,9 +64,7 @@ def submit_task(
         refusal = dict(decision.refusals[0])
         other_errors = [str(other["error"]) for other in decision.refusals[1:]]
         if other_errors:
-            refusal["error"] = results.clip(
-                "; ".join([str(refusal["error"]), *other_errors]), limits.MAX_RESULT_TEXT_LENGTH
-            )
+            refusal["error"] = clip("; ".join([str(refusal["error"]), *other_errors]), limits.MAX_RESULT_TEXT_LENGTH)
         return refusal
     caller = transaction.context.caller
     if schedule:
@@ -131,7 +131,7 @@ def cancel_task(transaction: Transaction, command: commands.CancelTask) -> Comma
                 task.id, replace(task, recovering_since_ms=task.recovering_since_ms or transaction.context.wall_ms)
             )
     else:
-        explanation = Explanation.of(None, CancelRequested(results.clip(command.reason, limits.MAX_REASON_LENGTH)))
+        explanation = Explanation.of(None, CancelRequested(clip(command.reason, limits.MAX_REASON_LENGTH)))
         wind_down(transaction, task, command.kind, TaskStatus.CANCELLED, explanation, run_reasons.CANCELLED)
     return results.ok(task=task.id, status=str(TaskStatus.REVERTING))
 
@@ -276,7 +276,7 @@ def record_step_evaluation(transaction: Transaction, command: commands.RecordSte
     for run in runs:
         if (run.id.iteration, run.id.step) == (command.iteration, command.step) and command.node in ("", run.id.node):
             is_complete = (
-                run.status in (RunStatus.SUCCEEDED, RunStatus.DONE) or run.reason == run_reasons.TARGET_REPLACED
+                run.status in (RunStatus.SUCCEEDED, RunStatus.DONE) or run.reason == early_end_reasons.TARGET_REPLACED
             )
             reason = run_reasons.STAGE_BROKE_SERVICE if should_stop_runs and is_complete else run.reason
             transaction.runs.put(run.id, replace(run, survival=command.survival, reason=reason))

@@ -15,15 +15,16 @@ from raftchaos import limits
 from raftchaos.core.apply import transitions
 from raftchaos.core.fsm.callers import Caller
 from raftchaos.core.fsm.notices import Notice
-from raftchaos.core.fsm.results import clip
 from raftchaos.core.fsm.state import ClusterState, HaltRecord
 from raftchaos.model.reasons.sentences import describe_explanation
 from raftchaos.model.state.events import Event, EventType
 from raftchaos.model.state.nodes import Node
-from raftchaos.model.state.runs import Run, RunId, RunStatus
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import Run
 from raftchaos.model.state.schedules import Freeze, Schedule
 from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.model.state.tasks import Task
+from raftchaos.model.text import clip
 from raftchaos.records.record import to_plain
 
 K = TypeVar("K")

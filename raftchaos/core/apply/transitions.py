@@ -9,7 +9,8 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from raftchaos.core.fsm import commands
-from raftchaos.model.state.runs import LIVE_RUN_STATUSES, RunStatus
+from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.model.state.runs import LIVE_RUN_STATUSES
 from raftchaos.model.state.statuses import TaskStatus
 
 # The causes of transitions.

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from raftchaos.core.fsm.progress import Progress
 from raftchaos.model.reasons.execution import BreakingPoint
-from raftchaos.model.state.resolved import ResolvedStep
+from raftchaos.model.state.resolved_steps import ResolvedStep
 from raftchaos.model.state.runs import Survival
 
 

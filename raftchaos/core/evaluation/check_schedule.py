@@ -27,7 +27,7 @@ from raftchaos.model.state.probe_failures import (
     UnexpectedStatus,
     is_slowness,
 )
-from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedProbe
 
 MAX_CHECKS_PER_INTERVAL: Final = 5
 """The highest number of checks in one interval, including the regular one."""

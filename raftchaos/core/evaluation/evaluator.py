@@ -61,7 +61,6 @@ from raftchaos.core.evaluation.windows import (
     window_since_one_shot,
 )
 from raftchaos.core.fsm.progress import Progress
-from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.planning.probe_assignment import ProbeAssignmentCache
 from raftchaos.core.stats.response_times import response_times
 from raftchaos.model.reasons.explanation import Explanation
@@ -77,9 +76,11 @@ from raftchaos.model.reasons.steady_state import (
     StepNeverActive,
 )
 from raftchaos.model.state.evaluation import BreachLocation, Evaluation, StoredAssertionResult, StoredProbeSummary
+from raftchaos.model.state.execution import ExecutionState
 from raftchaos.model.state.nodes import NodeStatus
 from raftchaos.model.state.probe_counts import CountsDuringFaults
-from raftchaos.model.state.resolved import AssertionKind, ProbePhase
+from raftchaos.model.state.resolved import AssertionKind
+from raftchaos.model.state.resolved_probes import ProbePhase
 from raftchaos.model.state.response_shapes import TaskBaselines
 from raftchaos.model.state.runs import Run, Survival
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus
@@ -154,9 +155,9 @@ class SteadyStateEvaluator(Evaluator):
         self._host_load = HostLoadHistory()
         self._first_update_ms = 0
         self._now_ms = 0
-        self._state = ClusterState()
+        self._state = ExecutionState()
 
-    def on_samples(self, now_ms: int, state: ClusterState, node: str, samples: Iterable[TaskSample]) -> None:
+    def on_samples(self, now_ms: int, state: ExecutionState, node: str, samples: Iterable[TaskSample]) -> None:
         """Record new samples of a node, which must be in their original order."""
         for task_sample in samples:
             task = state.tasks.get(task_sample.task)
@@ -170,7 +171,7 @@ class SteadyStateEvaluator(Evaluator):
                 if task.collects_baselines:
                     monitor.baselines.on_sample(task_sample)
 
-    def update(self, now_ms: int, state: ClusterState) -> None:
+    def update(self, now_ms: int, state: ExecutionState) -> None:
         """Process the buffered samples, and store the time and the cluster state for the planner's next calls."""
         self._first_update_ms = self._first_update_ms or now_ms
         self._now_ms = now_ms

@@ -30,7 +30,8 @@ from raftchaos.model.reasons.steady_state import (
     ProxyFaultExposure,
 )
 from raftchaos.model.state.evaluation import StoredProbeSummary
-from raftchaos.model.state.resolved import ProbePhase, ResolvedStep
+from raftchaos.model.state.resolved_probes import ProbePhase
+from raftchaos.model.state.resolved_steps import ResolvedStep
 from raftchaos.model.state.runs import Run
 from raftchaos.model.state.tasks import Task
 

@@ -44,7 +44,7 @@ from raftchaos.model.reasons.observations import (
 )
 from raftchaos.model.reasons.steady_state import FailingBeforeFaults
 from raftchaos.model.state.probe_failures import ProbeFailure, is_rate_limited_login
-from raftchaos.model.state.resolved import ProbePhase, ResolvedProbe, SourcePolicy
+from raftchaos.model.state.resolved_probes import ProbePhase, ResolvedProbe, SourcePolicy
 from raftchaos.records.record import MAX_INT64
 
 _FAILOVER_SECONDS: Final = limits.NODE_FAILURE_TIMEOUT + 2 * limits.PING_INTERVAL

@@ -32,7 +32,6 @@ from raftchaos.core.evaluation.baseline.call_attribution import (
     joint_use,
 )
 from raftchaos.core.evaluation.samples import CallTimings
-from raftchaos.core.fsm.results import clip
 from raftchaos.core.stats.active_intervals import Interval, merge_intervals
 from raftchaos.core.stats.call_log import CallLog, CallSlot, RequestPeriod
 from raftchaos.model.faults.proxy import PROXY_FAULTS
@@ -49,9 +48,12 @@ from raftchaos.model.reasons.execution import (
 from raftchaos.model.state.coverage import has_selected_calls
 from raftchaos.model.state.dependency_calls import DependencyUse, StoredDependencyCalls
 from raftchaos.model.state.nodes import Node, NodeStatus
-from raftchaos.model.state.resolved import AssertionKind, ProbePhase, ResolvedFault, ResolvedOrchestration, ResolvedStep
+from raftchaos.model.state.resolved import AssertionKind, ResolvedOrchestration
+from raftchaos.model.state.resolved_probes import ProbePhase
+from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
 from raftchaos.model.state.runs import Run, Survival
 from raftchaos.model.state.tasks import Task
+from raftchaos.model.text import clip
 from raftchaos.records.record import MAX_INT64
 
 _REQUEST_PROBE_TYPES: Final = ("http", "tcp")

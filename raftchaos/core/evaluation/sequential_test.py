@@ -20,7 +20,7 @@ from itertools import accumulate
 from math import exp, lgamma, log, log1p
 from typing import Final
 
-from raftchaos.model.state.resolved import DEFAULT_MAX_OUTAGE_SECONDS
+from raftchaos.model.state.resolved_probes import DEFAULT_MAX_OUTAGE_SECONDS
 
 ALPHA: Final = 0.01
 """The significance level: the probability of ever reporting a breach of an objective that is met."""

@@ -62,7 +62,7 @@ from raftchaos.model.reasons.observations import (
     TooManyErrors,
 )
 from raftchaos.model.state.probe_failures import is_slowness
-from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedProbe
 from raftchaos.records.record import MAX_INT64
 
 _MIN_COVERAGE: Final = 0.5

@@ -35,7 +35,8 @@ from raftchaos.model.reasons.steady_state import (
 )
 from raftchaos.model.state.evaluation import BreachLocation
 from raftchaos.model.state.probe_counts import CountsDuringFaults
-from raftchaos.model.state.resolved import AssertionKind, ProbePhase, ResolvedProbe
+from raftchaos.model.state.resolved import AssertionKind
+from raftchaos.model.state.resolved_probes import ProbePhase, ResolvedProbe
 from raftchaos.model.state.runs import Run, Survival
 from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import MAX_INT64

@@ -29,7 +29,7 @@ from raftchaos.core.stats.traffic_bucket import (
 )
 from raftchaos.model.probes.traffic import TrafficExpected, TrafficParameters
 from raftchaos.model.reasons.steady_state import ClientRequestCount, ClientsAllFailed, ClientSummary, ClientsUnanswered
-from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedProbe
 from raftchaos.records.record import from_plain
 
 _MAX_STORED_SECONDS: Final = 6 * 3600

@@ -37,9 +37,12 @@ from raftchaos.model.reasons.execution import (
 )
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
 from raftchaos.model.state.coverage import CAUSES_WITH_SOURCES
+from raftchaos.model.state.effects import AFFECTED_COUNTER
 from raftchaos.model.state.evaluation import Evaluation
-from raftchaos.model.state.resolved import AssertionKind, ProbePhase
-from raftchaos.model.state.runs import AFFECTED_COUNTER, ANY_NODE, Run, RunStatus
+from raftchaos.model.state.resolved import AssertionKind
+from raftchaos.model.state.resolved_probes import ProbePhase
+from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.model.state.runs import ANY_NODE, Run
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus, Verdict
 from raftchaos.model.state.tasks import Task
 

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Sequence
 from enum import StrEnum, auto
 from typing import Final, NamedTuple
 
-from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm import early_end_reasons, run_reasons
 from raftchaos.core.fsm.progress import UNSETTLED_STATES, Progress
 from raftchaos.core.stats.active_intervals import (
     Interval,
@@ -26,7 +26,8 @@ from raftchaos.core.stats.active_intervals import (
     pulse_timing_ms,
 )
 from raftchaos.model.faults.base import Pulse
-from raftchaos.model.state.resolved import AssertionKind, ProbePhase
+from raftchaos.model.state.resolved import AssertionKind
+from raftchaos.model.state.resolved_probes import ProbePhase
 from raftchaos.model.state.runs import Run
 from raftchaos.model.state.statuses import CoordinationMode
 from raftchaos.model.state.tasks import Task
@@ -266,7 +267,7 @@ def active_intervals_of(task: Task, runs: Iterable[Run]) -> tuple[Interval, ...]
 
 def _fault_end_ms(run: Run, runs: Iterable[Run], is_one_shot: bool) -> int:
     """Return the time at which the fault of a run stops affecting the service."""
-    if run.reason == run_reasons.TARGET_REPLACED:
+    if run.reason == early_end_reasons.TARGET_REPLACED:
         # The target was restarted or replaced. The fault counts as active until the next run starts on the new target.
         return min((other.active_ms for other in runs if other.active_ms >= run.ended_ms), default=MAX_INT64)
     if is_one_shot:

@@ -38,7 +38,8 @@ from raftchaos.model.api.report import (
 from raftchaos.model.probes import traffic
 from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.request_names import http_target
-from raftchaos.model.state.resolved import ResolvedLoad, ResolvedOrchestration, ResolvedProbe
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved_probes import ResolvedLoad, ResolvedProbe
 from raftchaos.model.state.runs import Run
 from raftchaos.network.address import is_loopback, is_wildcard, parse_address
 from raftchaos.records.record import MAX_INT64, Count, Record

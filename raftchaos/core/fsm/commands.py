@@ -28,13 +28,14 @@ from msgspec import Raw, Struct, field
 from raftchaos.core.fsm.callers import Caller
 from raftchaos.errors import RaftchaosError, UsageError
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.reasons.scan import ScanObstacle
+from raftchaos.model.reasons.scan_obstacles import ScanObstacle
 from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.model.scan.verdict import ScanCounts
 from raftchaos.model.state.evaluation import BreachLocation, Evaluation
 from raftchaos.model.state.probe_counts import CountsDuringFaults
 from raftchaos.model.state.probe_failures import ProbeFailure
-from raftchaos.model.state.resolved import HookAt, Pod, ResolvedOrchestration
+from raftchaos.model.state.resolved import HookAt, ResolvedOrchestration
+from raftchaos.model.state.resolved_steps import Pod
 from raftchaos.model.state.response_shapes import TaskBaselines
 from raftchaos.model.state.roles import ASSIGNABLE_ROLES
 from raftchaos.model.state.runs import Survival

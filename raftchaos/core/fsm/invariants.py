@@ -19,7 +19,8 @@ from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.planning.blast_radius import fault_keys, nodes_of, pods_of, runs_in_blast_radius
 from raftchaos.model.faults.proxy import SCAN
 from raftchaos.model.state.nodes import NodeStatus
-from raftchaos.model.state.runs import ANY_NODE, Run, RunStatus
+from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.model.state.runs import ANY_NODE, Run
 from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.state.tasks import Task
 

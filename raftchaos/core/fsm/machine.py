@@ -26,6 +26,7 @@ from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.errors import HostEnvironmentError, UsageError
 from raftchaos.hints import HINT_KEYS
+from raftchaos.model.text import clip
 
 MAX_INTERNAL_ERRORS = 100
 """The number of messages about internal errors that are kept."""
@@ -216,7 +217,7 @@ def _repeated_result(command: Command, cached_result: CommandResult) -> CommandR
     """
     if not isinstance(command, SubmitTask):
         return {**cached_result, "repeated": True}
-    message = results.clip(
+    message = clip(
         f"the task id {command.id} was refused before: {cached_result['error']}", limits.MAX_RESULT_TEXT_LENGTH
     )
     refusal = {key: value for key, value in cached_result.items() if key not in HINT_KEYS}

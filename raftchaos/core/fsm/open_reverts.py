@@ -12,7 +12,8 @@ from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.fsm.task_summary import NOT_REACHED, FinishedTask, decode_summary
 from raftchaos.model.api.reverts import UnrevertedFault
-from raftchaos.model.state.runs import Run, RunStatus
+from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.model.state.runs import Run
 from raftchaos.model.state.statuses import TaskStatus
 
 

@@ -26,8 +26,9 @@ from raftchaos import limits
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.planning.targeting import selection_size
 from raftchaos.model.reasons.execution import RolloutPosition
-from raftchaos.model.state.resolved import Pod, ResolvedStep
-from raftchaos.model.state.runs import ANY_NODE, Run, RunId, RunStatus
+from raftchaos.model.state.resolved_steps import Pod, ResolvedStep
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import ANY_NODE, Run
 from raftchaos.model.state.statuses import CoordinationMode
 from raftchaos.model.state.tasks import Task
 

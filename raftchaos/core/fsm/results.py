@@ -21,6 +21,7 @@ from raftchaos.errors import (
     UsageError,
 )
 from raftchaos.hints import Hint, InspectWith, encode_hint
+from raftchaos.model.text import clip
 
 CommandResult = dict[str, Any]
 
@@ -35,7 +36,6 @@ OUTCOME_UNKNOWN: Final = OutcomeUnknown.spec.code
 STALE_TERM: Final = "stale-term"
 _MASK_CONTROL_CHARACTERS: Final = dict.fromkeys([*range(32), *range(127, 160)], "?")
 _MAX_QUOTED_BYTES: Final = 120
-_ELLIPSIS: Final = "…"
 
 
 def ok(**data: Any) -> CommandResult:
@@ -58,25 +58,6 @@ def task_not_found(task: str) -> CommandResult:
     )
 
 
-def clip(text: str, max_bytes: int) -> str:
-    """Truncate text to `max_bytes` of UTF-8, ending it with an ellipsis if anything was removed.
-
-    Characters that UTF-8 cannot encode (lone surrogates) are replaced by "?".
-    """
-    encoded = text.encode("utf-8", "replace")
-    if len(encoded) <= max_bytes:
-        is_ascii = len(encoded) == len(text)
-        return text if is_ascii else encoded.decode()
-    kept_bytes = max(max_bytes - len(_ELLIPSIS.encode()), 0)
-    return encoded[:kept_bytes].decode("utf-8", "ignore") + _ELLIPSIS
-
-
 def quoted(text: str) -> str:
     """Truncate and quote text for a message. Unlike `repr`, the output is the same in every Python version."""
     return f"'{clip(text, _MAX_QUOTED_BYTES).translate(_MASK_CONTROL_CHARACTERS)}'"
-
-
-def join_names(names: list[str], limit: int = 10) -> str:
-    """Join the first `limit` names for a message, and say how many were left out."""
-    joined = ", ".join(names[:limit])
-    return joined if len(names) <= limit else f"{joined} and {len(names) - limit} more"

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftchaos.core.fsm.early_end_reasons import TARGET_REPLACED
 from raftchaos.model.state import statuses
 from raftchaos.model.state.statuses import InterruptReason, ReasonCategory
 
@@ -43,10 +44,6 @@ NODE_REMOVED: Final = statuses.NODE_REMOVED
 """The node was removed from the cluster."""
 NOT_REQUESTED: Final = statuses.NOT_REQUESTED
 """The run was planned, but no node asked to start it in time."""
-TARGET_REPLACED: Final = "something has taken the place of its target"
-"""The target process was restarted or the target pod was replaced. The run continues on the new target."""
-TARGET_RECOVERED: Final = "the target is serving again"
-"""The target of a one-shot fault, such as a killed process, is serving again, which completes the run."""
 SCAN_FINISHED: Final = "the scan has finished"
 """The client of a scan has delivered the result. The scan's run lasts until then, and has then succeeded."""
 NO_TARGET: Final = "it found no target there"

@@ -8,14 +8,12 @@ A *notice* is a notification for an external receiver.
 
 from __future__ import annotations
 
-from msgspec import Struct, field
+from msgspec import field
 
 from raftchaos.core.fsm.access import Access
 from raftchaos.core.fsm.notices import Notice
-from raftchaos.model.state.nodes import Node
-from raftchaos.model.state.runs import Run, RunId
+from raftchaos.model.state.execution import ExecutionState
 from raftchaos.model.state.schedules import Freeze, Schedule
-from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import Count, Record
 
 
@@ -30,29 +28,13 @@ class HaltRecord(Record, frozen=True):
     """The time of the halt, in milliseconds since the Unix epoch."""
 
 
-class ClusterState(Struct, frozen=True):
+class ClusterState(ExecutionState, frozen=True):
     """Everything that the peers agree on."""
 
-    nodes: dict[str, Node] = field(default_factory=dict)
-    tasks: dict[str, Task] = field(default_factory=dict)
-    """The unfinished tasks."""
-    runs: dict[RunId, Run] = field(default_factory=dict)
-    """The runs of unfinished tasks."""
-    finished_tasks: dict[str, bytes] = field(default_factory=dict)
-    """The summaries of the finished tasks by ID, oldest first.
-
-    Each summary is encoded by `raftchaos.core.fsm.task_summary.summarize`.
-    """
     retired_task_hashes: dict[bytes, None] = field(default_factory=dict)
     """The hashed IDs of the tasks that were evicted from `finished_tasks`, as an ordered set with the oldest first.
 
     The hashes are kept to prevent these IDs from being reused.
-    """
-    unreverted_runs: dict[RunId, Run] = field(default_factory=dict)
-    """The runs whose faults could not be reverted, including runs of finished tasks.
-
-    Such a run counts toward the limits on simultaneous faults until its node reports a successful revert, restarts or
-    is removed.
     """
     halts: dict[str, HaltRecord] = field(default_factory=dict)
     lifted_halts: dict[str, None] = field(default_factory=dict)
@@ -78,7 +60,3 @@ class ClusterState(Struct, frozen=True):
     def halted(self) -> bool:
         """Whether a halt is in effect, in which case no task or run may start."""
         return bool(self.halts)
-
-    def runs_of(self, task: str) -> list[Run]:
-        """Return the runs of a task, sorted by ID."""
-        return [self.runs[key] for key in sorted(key for key in self.runs if key.task == task)]

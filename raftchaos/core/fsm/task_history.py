@@ -36,7 +36,7 @@ from raftchaos.core.fsm.client_traffic import (
 )
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.operations import Operation, merge_operations, sort_by_requests
-from raftchaos.model.api.faults import OperationView
+from raftchaos.model.api.operation_view import OperationView
 from raftchaos.model.api.report import (
     TASK_PERIODS,
     PeriodTotals,
@@ -56,7 +56,7 @@ from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.redaction import redact_experiment
 from raftchaos.model.state.call_units import CallUnit
 from raftchaos.model.state.probe_failures import ProbeFailure
-from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedProbe
 from raftchaos.model.state.runs import Run
 from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import Count, Record

@@ -23,16 +23,18 @@ from raftchaos.core.evaluation.causes.confinement import confining_namespaces
 from raftchaos.core.evaluation.verdict import Conclusion
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.progress import Progress
-from raftchaos.core.fsm.results import clip
 from raftchaos.core.fsm.truncation import abridge_evaluation, abridge_explanation
 from raftchaos.model.faults.proxy import SCAN
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.sentences import describe_explanation
 from raftchaos.model.request_names import first_url
+from raftchaos.model.state.effects import AFFECTED_COUNTER, AWAY_MS_COUNTER
 from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.model.state.resolved import ResolvedOrchestration
-from raftchaos.model.state.runs import AFFECTED_COUNTER, ANY_NODE, AWAY_MS_COUNTER, Effect, Run, RunId, RunStatus
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import ANY_NODE, Effect, Run
 from raftchaos.model.state.statuses import CoordinationMode, TaskStatus, Verdict
+from raftchaos.model.text import clip
 from raftchaos.records.record import Count, Finite, Record, pack, unpack
 
 NOT_REACHED: Final = "notReached"

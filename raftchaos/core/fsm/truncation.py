@@ -18,10 +18,10 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from raftchaos import limits
-from raftchaos.core.fsm.results import clip
 from raftchaos.model.reasons.base import Abridged
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
 from raftchaos.model.state.evaluation import Evaluation
+from raftchaos.model.text import clip
 from raftchaos.records.record import pack
 
 _MIN_STRING_BYTES: Final = limits.MAX_NAME_LENGTH

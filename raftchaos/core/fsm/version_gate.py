@@ -13,9 +13,9 @@ import re
 from collections.abc import Mapping
 
 from raftchaos.core.fsm import commands
-from raftchaos.core.fsm.results import join_names
 from raftchaos.errors import Refused
 from raftchaos.model.state.nodes import Node
+from raftchaos.model.text import join_names
 
 _VERSION_PATTERN = re.compile(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})")
 

@@ -25,10 +25,11 @@ from typing import Final, NamedTuple
 
 from raftchaos import limits
 from raftchaos.core.fsm.commands import Command, NodeActive, NodeDegraded, NodeFailed
-from raftchaos.core.fsm.results import clip
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.model.state.nodes import Node, NodeStatus
-from raftchaos.model.state.runs import Run, RunId, RunStatus
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import Run
+from raftchaos.model.text import clip
 from raftchaos.records.record import Count, PeerMessage, Texts
 
 _PONG_STALL_SECONDS: Final = 6.0

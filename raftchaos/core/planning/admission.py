@@ -27,19 +27,14 @@ from raftchaos.core.planning import capability, targeting
 from raftchaos.hints import Hint, InspectWith
 from raftchaos.model.state.nodes import Node
 from raftchaos.model.state.probe_failures import MAX_FAILURE_BYTES
-from raftchaos.model.state.resolved import (
-    AssertionKind,
-    HookAt,
-    OnNoTargets,
-    ResolvedLoad,
-    ResolvedOrchestration,
-    ResolvedProbe,
-)
+from raftchaos.model.state.resolved import AssertionKind, HookAt, OnNoTargets, ResolvedOrchestration
+from raftchaos.model.state.resolved_probes import ResolvedLoad, ResolvedProbe
 from raftchaos.model.state.response_shapes import DERIVED_TIMEOUT_BYTES, MAX_SHAPE_BYTES
 from raftchaos.model.state.runs import Run
 from raftchaos.model.state.schedules import Schedule
 from raftchaos.model.state.statuses import CoordinationMode
 from raftchaos.model.state.tasks import Task
+from raftchaos.model.text import clip, join_names
 from raftchaos.records.record import pack
 
 _TASK_ID_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
@@ -304,12 +299,12 @@ def _check_blast_radius(task: Task, active_nodes: int) -> list[CommandResult]:
 def _check_named_nodes(targets: targeting.NodeSelection) -> list[CommandResult]:
     refusals: list[CommandResult] = []
     if targets.unknown:
-        names = results.join_names(list(targets.unknown))
+        names = join_names(list(targets.unknown))
         refusals.append(
             results.refuse(results.REFUSED, f"no such node: {names}", hint=InspectWith("raftchaos node list", "all"))
         )
     if targets.unavailable:
-        statuses = results.join_names([f"{name} is {reason}" for name, reason in targets.unavailable])
+        statuses = join_names([f"{name} is {reason}" for name, reason in targets.unavailable])
         refusals.append(results.refuse(results.REFUSED, f"not every named node is active: {statuses}"))
     return refusals
 
@@ -349,9 +344,7 @@ def _check_asserted_proxies(nodes: dict[str, Node], orchestration: ResolvedOrche
     missing_proxies = sorted(asserted_proxies.difference(known_proxies))
     if not missing_proxies:
         return []
-    hint = (
-        f"known proxies: {results.join_names(known_proxies)}" if known_proxies else "add one with `raftchaos proxy add`"
-    )
+    hint = f"known proxies: {join_names(known_proxies)}" if known_proxies else "add one with `raftchaos proxy add`"
     return [
         results.refuse(results.REFUSED, f"an assertion refers to {missing_proxies[0]}, which is not a proxy", hint=hint)
     ]
@@ -365,7 +358,7 @@ def _check_rollout_label(
     unlabeled = [name for name in names if label and label not in nodes[name].labels]
     if not unlabeled:
         return []
-    message = f"the rollout uses the label {results.quoted(label)}, which is missing on {results.join_names(unlabeled)}"
+    message = f"the rollout uses the label {results.quoted(label)}, which is missing on {join_names(unlabeled)}"
     return [results.refuse(results.REFUSED, message, hint="start these peers with --label, or choose other targets")]
 
 
@@ -398,9 +391,7 @@ def _check_capabilities(
 
 
 def _capability_refusal(summary: str, reasons_by_node: dict[str, list[str]]) -> CommandResult:
-    details = results.join_names(
-        [f"{name}: {', '.join(reasons_by_node[name][:5])}" for name in sorted(reasons_by_node)]
-    )
+    details = join_names([f"{name}: {', '.join(reasons_by_node[name][:5])}" for name in sorted(reasons_by_node)])
     return results.refuse(
         results.REFUSED, f"{summary}: {details}", hint="choose other targets, or add what is missing on those nodes"
     )
@@ -410,10 +401,10 @@ def _explain_no_match(nodes: dict[str, Node], orchestration: ResolvedOrchestrati
     """Explain why the experiment's target rule selected no node."""
     rule = orchestration.targets
     if matching := sorted(name for name, node in nodes.items() if targeting.matches(node, rule)):
-        return results.join_names([f"{name} is {targeting.unavailable_reason(nodes[name])}" for name in matching])
+        return join_names([f"{name} is {targeting.unavailable_reason(nodes[name])}" for name in matching])
     if rule.selector:
         selector_text = ", ".join(f"{key}={rule.selector[key]}" for key in sorted(rule.selector))
-        return f"the selector {results.clip(selector_text, 200)} matches no node"
+        return f"the selector {clip(selector_text, 200)} matches no node"
     return "no node is registered"
 
 

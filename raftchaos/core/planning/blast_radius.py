@@ -11,13 +11,13 @@ from collections.abc import Iterable, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from raftchaos.core.fsm.results import join_names
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.model.faults.proxy import SCAN
-from raftchaos.model.state.resolved import ResolvedFault
+from raftchaos.model.state.resolved_steps import ResolvedFault
 from raftchaos.model.state.runs import Run
 from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.state.tasks import Task
+from raftchaos.model.text import join_names
 
 
 def runs_in_blast_radius(state: ClusterState) -> list[Run]:

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from raftchaos.core.fsm.results import join_names
 from raftchaos.model.state.nodes import Node
-from raftchaos.model.state.resolved import ResolvedFault, ResolvedStep
+from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
+from raftchaos.model.text import join_names
 
 PROXY_FAULT_TYPES: Final = frozenset({"latency", "http_error", "reset_peer"})
 """The fault types that need at least one proxy. If such a fault names no proxy, it applies to all of a node's proxies.

@@ -29,8 +29,11 @@ from raftchaos.model.api.tasks import (
     RefusalView,
 )
 from raftchaos.model.redaction import fault_view, redact_load
-from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedStep
-from raftchaos.model.state.runs import AFFECTED_COUNTER, Run, RunId, RunStatus, Survival
+from raftchaos.model.state.effects import AFFECTED_COUNTER
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved_steps import ResolvedStep
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import Run, Survival
 from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import from_plain

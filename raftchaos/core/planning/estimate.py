@@ -11,7 +11,8 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from raftchaos.core.fsm.progress import FAILING_STATES, UNSETTLED_STATES, Progress, SlotState, slots
-from raftchaos.model.state.runs import Run, RunStatus
+from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.model.state.runs import Run
 from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.model.state.tasks import Task
 

@@ -23,7 +23,7 @@ from raftchaos.core.evaluation import bisection
 from raftchaos.core.evaluation.evaluator import Evaluator
 from raftchaos.core.evaluation.recovery import CONFIRMATION_SECONDS
 from raftchaos.core.evaluation.verdict import first_failure, step_failure
-from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm import early_end_reasons, run_reasons
 from raftchaos.core.fsm.commands import (
     Command,
     FinishTask,
@@ -42,7 +42,8 @@ from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.schema.errors import ExpressionError
 from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.model.state.nodes import Node, NodeStatus
-from raftchaos.model.state.resolved import AssertionKind, ProbePhase
+from raftchaos.model.state.resolved import AssertionKind
+from raftchaos.model.state.resolved_probes import ProbePhase
 from raftchaos.model.state.runs import ANY_NODE, Run
 from raftchaos.model.state.statuses import CoordinationMode, ReasonCategory, TaskStatus
 from raftchaos.model.state.tasks import Task
@@ -330,7 +331,9 @@ def _waits_for_health(round_: PlanningRound, progress: Progress, step: int) -> b
     if task.orchestration.steps_in_parallel and (any(run.live for run in iteration_runs) or any(lingering_one_shots)):
         return False
     health = round_.evaluator.assess_health(task)
-    was_retargeted = any(run.id.step == step and run.reason == run_reasons.TARGET_REPLACED for run in iteration_runs)
+    was_retargeted = any(
+        run.id.step == step and run.reason == early_end_reasons.TARGET_REPLACED for run in iteration_runs
+    )
     if health.awaits_recovery and not was_retargeted:
         return True
     needs_healthy_service = bool(task.awaiting_health_since_ms) or not task.may_have_injected
@@ -424,7 +427,7 @@ def _least_loaded_node(round_: PlanningRound, progress: Progress, step: int, slo
     ]
     candidates = [name for name in capable_nodes if nodes[name].schedulable] or capable_nodes or list(task.targets)
     attempts = progress.attempts(step, slot)
-    if attempts and attempts[-1].reason == run_reasons.TARGET_REPLACED and attempts[-1].node in candidates:
+    if attempts and attempts[-1].reason == early_end_reasons.TARGET_REPLACED and attempts[-1].node in candidates:
         return attempts[-1].node
     last_failed_node = attempts[-1].node if attempts and attempts[-1].reason != run_reasons.PAUSED else ""
     no_target_this_iteration = {run.node for run in attempts if run.reason == run_reasons.NO_TARGET}

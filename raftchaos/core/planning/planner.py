@@ -14,7 +14,7 @@ from raftchaos import limits
 from raftchaos.core.evaluation.evaluator import Evaluator
 from raftchaos.core.evaluation.verdict import not_reverted
 from raftchaos.core.evaluation.windows import unevaluated_windows
-from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm import early_end_reasons, run_reasons
 from raftchaos.core.fsm.commands import (
     Command,
     FinishTask,
@@ -32,8 +32,10 @@ from raftchaos.core.planning.hooks import gate_on_hooks
 from raftchaos.core.planning.modes import PlanningRound, next_commands, plan_finish, skip_reason
 from raftchaos.model.reasons.execution import DeadlinePassed, HealthNeverEstablished, NeverApproved, RunUnfinished
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.state.resolved import HookAt, ProbePhase
-from raftchaos.model.state.runs import ANY_NODE, Run, RunStatus, Survival
+from raftchaos.model.state.resolved import HookAt
+from raftchaos.model.state.resolved_probes import ProbePhase
+from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.model.state.runs import ANY_NODE, Run, Survival
 from raftchaos.model.state.statuses import CoordinationMode, ReasonCategory, TaskStatus
 from raftchaos.model.state.tasks import Task
 
@@ -186,7 +188,7 @@ def _plan_skips(round_: PlanningRound, progress: Progress) -> list[Command]:
         if reason is None and modes.is_offer_expired(round_.state, round_.now_ms, run):
             step = progress.task.orchestration.steps[run.id.step]
             may_retarget = step.retarget and step.pods and run.id.attempt <= limits.MAX_RETARGETS
-            reason = run_reasons.TARGET_REPLACED if may_retarget else run_reasons.NOT_REQUESTED
+            reason = early_end_reasons.TARGET_REPLACED if may_retarget else run_reasons.NOT_REQUESTED
         if reason:
             commands.append(SkipRun(round_.state.term, str(run.id), reason))
     return commands

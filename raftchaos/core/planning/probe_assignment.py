@@ -11,8 +11,9 @@ from collections.abc import Mapping
 
 from raftchaos import limits
 from raftchaos.core.planning.targeting import matches
+from raftchaos.model.state.node_selection import TargetRule
 from raftchaos.model.state.nodes import Node, NodeStatus
-from raftchaos.model.state.resolved import SourcePolicy, TargetRule
+from raftchaos.model.state.resolved_probes import SourcePolicy
 from raftchaos.model.state.tasks import Task
 
 

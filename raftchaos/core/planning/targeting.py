@@ -11,8 +11,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from raftchaos import limits
+from raftchaos.model.state.node_selection import TargetRule
 from raftchaos.model.state.nodes import Node, NodeStatus
-from raftchaos.model.state.resolved import PodRule, ResolvedOrchestration, SafetyLimits, TargetRule
+from raftchaos.model.state.resolved import ResolvedOrchestration, SafetyLimits
+from raftchaos.model.state.resolved_steps import PodRule
 from raftchaos.model.state.statuses import CoordinationMode
 
 

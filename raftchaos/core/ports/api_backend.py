@@ -22,15 +22,18 @@ from raftchaos.core.fsm.commands import Command
 from raftchaos.core.fsm.state import ClusterState, HaltRecord
 from raftchaos.core.fsm.task_history import TaskRecord
 from raftchaos.core.ports.analyst_report import AnalystReport
-from raftchaos.core.ports.components import DryRunDetails, ProposalResult, ReplicaStatus, needs_new_cluster
+from raftchaos.core.ports.components import ProposalResult, ReplicaStatus
+from raftchaos.core.ports.peer_health import PeerHealth
+from raftchaos.core.ports.run_executor import DryRunDetails
 from raftchaos.core.ports.scan import ScanServices
 from raftchaos.core.stats.traffic_totals import TrafficTotals
-from raftchaos.errors import NoQuorum, UsageError, error_from_code
-from raftchaos.hints import HINT_KEYS, Hint, RunCommand, decode_hint
+from raftchaos.errors import UsageError, error_from_code
+from raftchaos.hints import HINT_KEYS, decode_hint
 from raftchaos.model.api.access import AuditLine, IssuedToken
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.cluster import HaltResponse, JoinBody, JoinResponse
-from raftchaos.model.api.faults import ActiveFault, ObservedFault
+from raftchaos.model.api.faults import ActiveFault
+from raftchaos.model.api.observed_faults import ObservedFault
 from raftchaos.model.api.reverts import RevertConfirmation
 from raftchaos.model.api.temporary_proxies import TemporaryProxyBody
 from raftchaos.model.proxy_statistics import ProxyStatistics
@@ -86,23 +89,6 @@ class EventGap:
 
 
 @dataclass(frozen=True, slots=True)
-class DriftReport:
-    """The result of comparing this peer's active faults with its undo journal."""
-
-    observed: tuple[ObservedFault, ...] = ()
-    mismatches: tuple[str, ...] = ()
-    """The state of each fault that disagreed with the undo journal in two consecutive checks.
-
-    Each state is an `ObservedFault.drift_state`, such as `missing` or `leftOver`.
-    """
-    orphans: int = 0
-    """The number of faults that two consecutive checks found active without a lease or an undo record.
-
-    Only faults that belong to a task are counted.
-    """
-
-
-@dataclass(frozen=True, slots=True)
 class ProxyRecord:
     """A proxy of this node."""
 
@@ -151,20 +137,6 @@ class FanoutResult:
     """The response of each peer that answered, by name."""
     unanswered: Mapping[str, str]
     """The reason why each remaining peer did not answer, by name."""
-
-
-@dataclass(frozen=True, slots=True)
-class PeerHealth:
-    """The liveness and readiness of this peer."""
-
-    live: bool
-    """False if only a restart can help, in which case /healthz returns 503."""
-    ready: bool
-    """Whether the peer has caught up with the log, knows a leader, and has registered itself since it started."""
-    reasons: tuple[str, ...] = ()
-    """The reasons why the peer is not live, not ready or not healthy, for users to read."""
-    is_expected_by_other_cluster: bool = False
-    """Whether the peers of another cluster keep trying to reach this peer as one of their members."""
 
 
 class AccessServices(Protocol):
@@ -623,49 +595,3 @@ def raise_for_result(result: Mapping[str, Any]) -> Mapping[str, Any]:
     message = str(result.get("error") or "the cluster refused the command")
     details = {key: value for key, value in result.items() if key not in ("ok", "code", "error", *HINT_KEYS)}
     raise error_from_code(str(result.get("code", "refused")), message, hint=decode_hint(result), details=details)
-
-
-def no_quorum_message(status: ReplicaStatus) -> str:
-    """Return the error message for a write that found no quorum. The message names any missing peers."""
-    quorum = status.quorum
-    voter_count = len(quorum.voters)
-    reachable_count = len(quorum.reachable)
-    if quorum.has_quorum and status.leader is not None:
-        return f"the leader {status.leader} is known but did not respond in time: a disk or a peer may be slow"
-    if quorum.has_quorum:
-        return f"no leader: {reachable_count} of {voter_count} voting peers are reachable, and an election is running"
-    missing_phrase = "1 peer is missing" if quorum.missing == 1 else f"{quorum.missing} peers are missing"
-    # These voters were restored from a backup and have not caught up, so they do not count yet.
-    if quorum.recovering:
-        verb = "was" if len(quorum.recovering) == 1 else "were"
-        restored_phrase = f"{', '.join(quorum.recovering)} {verb} restored"
-        if needs_new_cluster(voter_count, len(quorum.recovering)):
-            return f"no quorum: {restored_phrase} from a backup, and the other voters have no majority"
-        return (
-            f"no quorum: {restored_phrase} from a backup and cannot vote until a leader is elected; "
-            f"{missing_phrase} for that election"
-        )
-    return (
-        f"no quorum: {missing_phrase} for a majority of the {voter_count} voters "
-        f"(not reachable: {_unreachable_voters(status)})"
-    )
-
-
-def no_quorum_hint(status: ReplicaStatus) -> Hint:
-    """Return the remedy for the situation that `no_quorum_message` describes."""
-    if status.quorum.has_quorum:
-        return "wait a moment and repeat the request"
-    if needs_new_cluster(len(status.quorum.voters), len(status.quorum.recovering)):
-        return RunCommand(
-            "stop all peers, then run on the one with the newest data", "raftchaos node force-new-cluster"
-        )
-    if status.quorum.recovering:
-        return (
-            f"start {_unreachable_voters(status)} "
-            "(if its data is lost for good, see 'The majority is lost for good' in docs/guides/operations.md)"
-        )
-    return NoQuorum.spec.hint
-
-
-def _unreachable_voters(status: ReplicaStatus) -> str:
-    return ", ".join(name for name in status.quorum.voters if name not in status.quorum.reachable) or "unknown"

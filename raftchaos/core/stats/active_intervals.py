@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from raftchaos.model.faults.base import Pulse
-from raftchaos.model.state.resolved import ResolvedStep
+from raftchaos.model.state.resolved_steps import ResolvedStep
 
 Interval = tuple[int, int]
 """The start and end of an interval in which a fault was active, in milliseconds."""

@@ -34,10 +34,10 @@ from typing import Annotated, Final, NamedTuple
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.core.fsm.results import clip
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import PendingRequests, RequestTotals
 from raftchaos.model.api.analytics import HealthFactor, HealthScore
+from raftchaos.model.text import clip
 from raftchaos.records.record import Count, Text
 
 MIN_HEALTHY_SCORE: Final = 60

@@ -13,7 +13,7 @@ from msgspec import Meta
 
 from raftchaos import limits
 from raftchaos.core.stats.histogram import MAX_COUNT, LogHistogram
-from raftchaos.model.api.faults import OperationView
+from raftchaos.model.api.operation_view import OperationView
 
 OTHER_OPERATIONS: Final = "other"
 """The proxy name and operation name under which operations are counted once there are too many distinct names."""

@@ -15,9 +15,9 @@ from pathlib import Path
 
 from raftchaos.errors import HostEnvironmentError, UnsupportedFormat
 from raftchaos.faults.journal.records import MAGIC, UndoRecord, encode_open_entry, parse_journal
-from raftchaos.identity.unix_socket import runtime_directory
 from raftchaos.records.formats import UNDO_JOURNAL
 from raftchaos.system.files import directory_id
+from raftchaos.system.runtime_directory import runtime_directory
 
 
 class JournalMirror:

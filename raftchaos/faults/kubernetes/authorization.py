@@ -1,8 +1,6 @@
-"""Authorizes an experiment's faults and requests on Kubernetes.
+"""Authorizes an experiment's faults on Kubernetes.
 
-A fault's *blast radius* is the set of pods, and possibly the node, that it affects. An experiment sends requests
-through its *probes* (health checks), *hooks* (actions at fixed points of the experiment) and *loads* (generated
-traffic).
+A fault's *blast radius* is the set of pods, and possibly the node, that it affects.
 
 There are two checks. The node and the pods in a fault's blast radius must *consent* to faults through an annotation,
 which is read at the time of injection. In addition, the user who applied the experiment must have access to every
@@ -12,26 +10,22 @@ node itself.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterator
 from contextlib import suppress
-from ipaddress import IPv4Address, IPv6Address, ip_address
-from typing import Any, Final
+from ipaddress import ip_address
+from typing import Final
 from urllib.parse import urlencode
 
 from raftchaos.errors import NotFound, Refused, UsageError
 from raftchaos.faults.base import NodeContext
 from raftchaos.faults.kubernetes.patch_fault import fetch_pod
-from raftchaos.faults.network import host_resolver
 from raftchaos.faults.runtime.blast_radius import TargetBlastRadius, find_blast_radius
 from raftchaos.faults.runtime.targets import Authorizer
 from raftchaos.hints import RunCommand
 from raftchaos.model.faults.base import Parameters
-from raftchaos.model.probes import PROBES, probe_type
-from raftchaos.model.probes.base import find_hosts
-from raftchaos.model.schema.base import SpecModel
 from raftchaos.model.schema.names import FORBIDDEN_NAMESPACE, SYSTEM_NAMESPACES
 from raftchaos.model.state.impersonation import Impersonation
-from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedStep
+from raftchaos.model.state.resolved_steps import ResolvedStep
 from raftchaos.network.kubernetes import (
     ACCESS_REVIEWS_PATH,
     CONSENT_ANNOTATION,
@@ -44,10 +38,6 @@ from raftchaos.network.kubernetes import (
     is_allowed,
 )
 
-Address = IPv4Address | IPv6Address
-
-_PASSIVE_PROBE_TYPES: Final = frozenset({"alert", "health", "prometheus", "traffic"})
-"""The probes that contact no workload. They only read data that monitoring or raftchaos has already collected."""
 _NARROW_TARGET_HINT: Final = "narrow the selection"
 _STATIC_POD_ANNOTATION: Final = "kubernetes.io/config.hash"
 """The annotation that holds the ID by which the node knows a static pod. This ID differs from the pod's UID."""
@@ -91,69 +81,7 @@ def authorize_fault(radius: TargetBlastRadius, node: str, step: ResolvedStep) ->
         for pod in _list_pods_on_node(server, node):
             checker.check_on_consenting_node(pod, protected_namespaces)
     if step.impersonation is not None:
-        _check_user(server, step.impersonation, namespaces)
-
-
-def authorize_requests(server: Kubernetes, experiment: ResolvedOrchestration) -> None:
-    """Check that the user may access everything that an experiment's loads, hooks and probes contact.
-
-    If a request names neither a host nor a namespace, the user needs access to the node. The probes in
-    `_PASSIVE_PROBE_TYPES` need no permission.
-
-    Raises:
-        Refused: If the user lacks access.
-        NotFound: If a host cannot be resolved.
-        ApiServerFailed: If the Kubernetes API cannot be queried.
-    """
-    # There are two possible restrictions: the rights of a known `user`, or confinement to the namespace
-    # `allowed_namespace` if the user is unknown. If neither applies, there is nothing to check.
-    if experiment.impersonation is None or not (
-        experiment.impersonation.user or experiment.impersonation.allowed_namespace
-    ):
-        return
-    probes = (*experiment.steady_state, *(hook.action for hook in experiment.hooks))
-    requests: list[tuple[type[SpecModel] | None, Mapping[str, Any]]] = [
-        (probe_type(probe.type).parameters if probe.type in PROBES else None, probe.parameters)
-        for probe in probes
-        if probe.type not in _PASSIVE_PROBE_TYPES
-    ]
-    requests += [(type(load.parameters), load.parameters.to_document()) for load in experiment.load]
-    hosts = set[str]()
-    namespaces = set[str]()
-    for parameter_class, parameters in requests:
-        named_hosts = set(find_hosts(parameter_class, parameters))
-        hosts |= named_hosts
-        if not named_hosts:
-            namespaces.add(str(parameters.get("namespace", "")))
-    _check_user(server, experiment.impersonation, namespaces | set(_namespaces_of_hosts(server, hosts)))
-
-
-def _namespaces_of_hosts(server: Kubernetes, hosts: Collection[str]) -> Iterator[str]:
-    """Yield the namespaces of the pods and services at the given hosts.
-
-    An address of a node yields "", and an address outside the cluster yields nothing because it needs no permission.
-
-    Raises:
-        NotFound: If a host name cannot be resolved. Such a name is not allowed, because the experiment's author could
-            later point it at any address.
-    """
-    resolved_addresses = [network.network_address for network in host_resolver.resolve_names_blocking(hosts)]
-    addresses = {getattr(address, "ipv4_mapped", None) or address for address in resolved_addresses}
-    for address in addresses:
-        if address.is_loopback or address.is_unspecified:
-            yield ""
-        for pod in server.get(f"/api/v1/pods?{urlencode({'fieldSelector': f'status.podIP={address}'})}")["items"]:
-            if address in _parse_addresses(pod_ip["ip"] for pod_ip in pod["status"].get("podIPs") or ()):
-                yield "" if pod["spec"].get("hostNetwork") else pod["metadata"]["namespace"]
-    services = server.get("/api/v1/services")["items"] if addresses else ()
-    for service in services:
-        if addresses & _parse_addresses(service["spec"].get("clusterIPs") or ()):
-            yield service["metadata"]["namespace"]
-
-
-def _parse_addresses(texts: Iterable[str]) -> set[Address]:
-    # A headless service has the address "None".
-    return {ip_address(text) for text in texts if text != "None"}
+        check_user(server, step.impersonation, namespaces)
 
 
 class ConsentChecker:
@@ -190,7 +118,7 @@ class ConsentChecker:
         return str(namespace)
 
 
-def _check_user(server: Kubernetes, impersonation: Impersonation, namespaces: Collection[str]) -> None:
+def check_user(server: Kubernetes, impersonation: Impersonation, namespaces: Collection[str]) -> None:
     """Raise `Refused` unless the experiment's user has access to all of the namespaces."""
     for namespace in sorted(namespaces):
         if impersonation.allowed_namespace and namespace != impersonation.allowed_namespace:

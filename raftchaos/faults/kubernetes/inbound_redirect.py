@@ -42,8 +42,8 @@ from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spe
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.identity import pod_certificates
 from raftchaos.model.kubelet_probes import KubeletProbe
-from raftchaos.model.state.resolved import Pod
-from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
+from raftchaos.model.state.effects import PROXY_TARGET_PREFIX
+from raftchaos.model.state.resolved_steps import Pod
 from raftchaos.network.address import HTTPS_PREFIX, format_address, parse_service
 from raftchaos.network.redirect import PROXY_SOCKET_MARK
 from raftchaos.system.threads import run_blocking

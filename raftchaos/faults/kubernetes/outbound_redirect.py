@@ -25,7 +25,7 @@ from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spe
 from raftchaos.faults.network.ruleset import Network
 from raftchaos.faults.network.sock_diag import TcpSocket
 from raftchaos.model.state.coverage import MissCause
-from raftchaos.model.state.resolved import Pod
+from raftchaos.model.state.resolved_steps import Pod
 from raftchaos.network.redirect import REDIRECT_PRIORITY, new_connections, own_connections, redirect_to, to_port
 from raftchaos.system.threads import run_blocking
 

@@ -22,7 +22,7 @@ from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.stress import process_tree
 from raftchaos.hints import InspectWith
 from raftchaos.model.faults.base import FaultType, Parameters
-from raftchaos.model.state.resolved import Pod
+from raftchaos.model.state.resolved_steps import Pod
 from raftchaos.network.kubernetes import HTTP_NOT_FOUND, JSON_PATCH, Json, Kubernetes, in_cluster_url
 from raftchaos.system.threads import run_blocking
 

@@ -20,7 +20,7 @@ from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.patch_fault import NOT_ON_KUBERNETES_NODE, fetch_pod
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.model.faults.host.pod_kill import FAULT, PodKillParameters
-from raftchaos.model.state.resolved import Pod
+from raftchaos.model.state.resolved_steps import Pod
 from raftchaos.network.kubernetes import (
     HTTP_NOT_FOUND,
     Json,

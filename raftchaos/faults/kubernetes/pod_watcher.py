@@ -14,8 +14,8 @@ from typing import Final
 
 from raftchaos.errors import ApiServerFailed, RaftchaosError
 from raftchaos.faults.runtime.injection import Injection
-from raftchaos.model.state.resolved import Pod
-from raftchaos.model.state.runs import NOT_READY_MS_COUNTER, RESTARTS_COUNTER
+from raftchaos.model.state.effects import NOT_READY_MS_COUNTER, RESTARTS_COUNTER
+from raftchaos.model.state.resolved_steps import Pod
 from raftchaos.network.kubernetes import HTTP_NOT_FOUND, Kubernetes, count_restarts, in_cluster_url, is_pod_ready
 from raftchaos.system.clock import Clock
 from raftchaos.system.threads import DedicatedThread

@@ -41,7 +41,7 @@ from raftchaos.faults.runtime import counters
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.model.faults.base import FaultType
 from raftchaos.model.faults.network_base import NamespaceParameters, NetworkParameters, port_range
-from raftchaos.model.spec.safety import SELF_HARM
+from raftchaos.model.spec.safeguards import SELF_HARM
 from raftchaos.system.threads import Batcher, run_blocking
 
 P = TypeVar("P", bound=NamespaceParameters)

@@ -17,7 +17,7 @@ from typing import Final
 
 from raftchaos.errors import Refused
 from raftchaos.faults.network.ruleset import PacketMatch, Ports
-from raftchaos.model.spec.safety import DISABLE_SAFEGUARD_HINT
+from raftchaos.model.spec.safeguards import DISABLE_SAFEGUARD_HINT
 from raftchaos.network.address import parse_address
 
 _LOOPBACK: Final = (ipaddress.ip_network("127.0.0.0/8"), ipaddress.ip_network("::1/128"))

@@ -22,7 +22,7 @@ from raftchaos.faults.process.procfs import iter_processes, oldest_pid
 from raftchaos.faults.process.selector import make_target_name
 from raftchaos.faults.runtime import capabilities
 from raftchaos.model.faults.network_base import Namespace, NamespaceParameters
-from raftchaos.model.state.resolved import Pod
+from raftchaos.model.state.resolved_steps import Pod
 
 _EPHEMERAL_RANGE_FILE: Final = Path("/proc/sys/net/ipv4/ip_local_port_range")
 

@@ -16,7 +16,7 @@ from raftchaos.errors import NotFound
 from raftchaos.faults.process.containers import read_cgroup_file
 from raftchaos.faults.process.procfs import oldest_pid
 from raftchaos.hints import InspectWith
-from raftchaos.model.state.resolved import Pod
+from raftchaos.model.state.resolved_steps import Pod
 
 _POD_UID_PATTERN: Final = re.compile(r"pod([0-9a-f]{8}(?:[-_][0-9a-f]{4}){3}[-_][0-9a-f]{12}|[0-9a-f]{32})(?![0-9a-f])")
 """Matches a pod's UID in a cgroup path.

@@ -15,7 +15,6 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
-from raftchaos.core.fsm.results import join_names
 from raftchaos.errors import InjectionFailed, NotFound
 from raftchaos.faults.base import CatalogFault, Host, NodeContext, check_discovered_target
 from raftchaos.faults.journal.records import UndoStep
@@ -25,7 +24,8 @@ from raftchaos.faults.process.replacement import ProcessSnapshot
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.model.faults.host.process_kill import FAULT, ProcessKillParameters
 from raftchaos.model.state.coverage import MissCause
-from raftchaos.model.state.resolved import Pod
+from raftchaos.model.state.resolved_steps import Pod
+from raftchaos.model.text import join_names
 
 PID_TARGET: Final = "process"
 """The prefix of a `process:<pid>` target, which stands for exactly one process."""

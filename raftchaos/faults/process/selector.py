@@ -23,7 +23,7 @@ from raftchaos.faults.stress import process_tree
 from raftchaos.hints import InspectWith
 from raftchaos.model.faults.process_selector import ProcessSelection
 from raftchaos.model.safe_regex import matches_shell_pattern
-from raftchaos.model.state.resolved import Pod
+from raftchaos.model.state.resolved_steps import Pod
 from raftchaos.subprocesses import spawn
 from raftchaos.system.files import read_regular_file
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from raftchaos.core.ports.components import ProxyControl
+from raftchaos.core.ports.proxy_control import ProxyControl
 from raftchaos.core.ports.proxy_spec import FaultSpec, encode_for_proxy
 from raftchaos.errors import NotFound, RaftchaosError, Refused
 from raftchaos.faults.base import CatalogFault, EndedInjections, Fault, Host, NodeContext
@@ -25,7 +25,7 @@ from raftchaos.model.faults.base import FaultType
 from raftchaos.model.faults.proxy import SCAN, proxy_fault_type
 from raftchaos.model.faults.proxy_base import ConnectionOrRequestParameters, ProxyParameters
 from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFEGUARD
-from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
+from raftchaos.model.state.effects import PROXY_TARGET_PREFIX
 from raftchaos.system import portability
 
 

@@ -29,7 +29,7 @@ from urllib.parse import quote
 from msgspec import ValidationError, convert
 
 from raftchaos import limits
-from raftchaos.core.ports.components import ProxyControl
+from raftchaos.core.ports.proxy_control import ProxyControl
 from raftchaos.core.ports.proxy_spec import MAIN_LEASE, FaultSpec, encode_for_proxy
 from raftchaos.core.ports.toxiproxy import RequestedFault
 from raftchaos.errors import FaultRefused, RaftchaosError, Refused
@@ -37,9 +37,9 @@ from raftchaos.faults.proxy.managed import data_plane_key
 from raftchaos.faults.reaper.pid_watch import process_start_time
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.faults.runtime.injection import Injection, fault_seed
-from raftchaos.model.api.faults import TOXIPROXY_RUN_PREFIX
+from raftchaos.model.api.observed_faults import TOXIPROXY_RUN_PREFIX
 from raftchaos.model.faults.proxy import proxy_fault_type
-from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
+from raftchaos.model.state.effects import PROXY_TARGET_PREFIX
 from raftchaos.system.clock import Clock
 
 _RENEWAL_INTERVAL_SECONDS: Final = 0.5

@@ -23,7 +23,7 @@ from raftchaos.faults.base import Fault
 from raftchaos.faults.journal.records import UndoRecord
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
 from raftchaos.faults.runtime.injection import Injection
-from raftchaos.model.api.faults import ObservedFault
+from raftchaos.model.api.observed_faults import ObservedFault
 
 log = logging.getLogger(__name__)
 

@@ -27,8 +27,8 @@ from functools import partial
 from typing import Final, Protocol
 
 from raftchaos import limits
-from raftchaos.core.fsm import run_reasons
-from raftchaos.core.ports.components import RevertResult
+from raftchaos.core.fsm import early_end_reasons
+from raftchaos.core.ports.run_executor import RevertResult
 from raftchaos.errors import ApiServerFailed, Conflict, InjectionFailed, NotFound, RaftchaosError, Refused
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Fault, Host
@@ -54,10 +54,10 @@ from raftchaos.faults.runtime.injection import (
 from raftchaos.faults.runtime.monitor import ReplacementMonitor, find_ended_faults, track_targets, wait_for_recovery
 from raftchaos.faults.runtime.pulse import beats
 from raftchaos.faults.runtime.targets import DecodedFault, TargetResolver
-from raftchaos.model.api.faults import ObservedFault
+from raftchaos.model.api.observed_faults import ObservedFault
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.faults.proxy import INTERNAL_FAULTS
-from raftchaos.model.state.resolved import ResolvedStep
+from raftchaos.model.state.resolved_steps import ResolvedStep
 from raftchaos.system.clock import Clock
 from raftchaos.system.threads import run_blocking
 
@@ -82,7 +82,7 @@ class ReaperState(Protocol):
 
 
 class FaultExecutor:
-    """Injects, monitors and reverts runs. This implements `raftchaos.core.ports.components.RunExecutor`.
+    """Injects, monitors and reverts runs. This implements `raftchaos.core.ports.run_executor.RunExecutor`.
 
     The constructor raises `DataCorrupt` if the undo journal is damaged.
     """
@@ -389,7 +389,7 @@ class FaultExecutor:
     async def _wait_for_recovery(self, run: str, injections: Sequence[Injection]) -> None:
         """End a one-shot run once the targets that it terminated are serving again."""
         await wait_for_recovery(injections, self._clock)
-        self._report_early_end(run, run_reasons.TARGET_RECOVERED)
+        self._report_early_end(run, early_end_reasons.TARGET_RECOVERED)
 
     async def _pulse(self, run: str, injection: Injection, permit: Callable[[], float]) -> None:
         """Inject and revert a fault according to its beats, until cancelled or until an injection or revert fails."""

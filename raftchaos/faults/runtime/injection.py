@@ -20,7 +20,6 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from raftchaos import limits
-from raftchaos.core.fsm.results import join_names
 from raftchaos.errors import InjectionFailed, RaftchaosError, Refused, RevertFailed
 from raftchaos.faults.base import CURRENT_PERMISSION_CHECK, Fault, PermissionCheck
 from raftchaos.faults.journal.records import Effects, UndoStep
@@ -32,7 +31,8 @@ from raftchaos.model.faults.base import TIMING_PARAMETERS, Parameters
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.reasons.coverage_text import describe_misses
 from raftchaos.model.state.coverage import Coverage
-from raftchaos.model.state.resolved import MAX_SEED
+from raftchaos.model.state.resolved_steps import MAX_SEED
+from raftchaos.model.text import join_names
 
 _PERMIT_POLL_SECONDS: Final = 0.1
 """How often an injection in progress checks whether it is still permitted."""

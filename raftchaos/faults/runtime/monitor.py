@@ -19,15 +19,16 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos import limits
-from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm import early_end_reasons
 from raftchaos.errors import NotFound, RaftchaosError, Refused
 from raftchaos.faults.base import EndedInjections, Fault
 from raftchaos.faults.process import pods
 from raftchaos.faults.process.procfs import ProcessStatus, oldest_pid, read_process
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
 from raftchaos.faults.runtime.injection import Injection
-from raftchaos.model.state.resolved import Pod, ResolvedStep
-from raftchaos.model.state.runs import AWAY_MS_COUNTER, RunId
+from raftchaos.model.state.effects import AWAY_MS_COUNTER
+from raftchaos.model.state.resolved_steps import Pod, ResolvedStep
+from raftchaos.model.state.run_ids import RunId
 from raftchaos.system.clock import Clock
 from raftchaos.system.threads import run_blocking
 
@@ -149,7 +150,7 @@ class ReplacementMonitor:
             for run, tracked in list(self.runs.items()):
                 # Test `self.runs` again, because the run may have been reverted during the `await`.
                 if await self._was_replaced(tracked) and run in self.runs:
-                    self._end_run(run, run_reasons.TARGET_REPLACED)
+                    self._end_run(run, early_end_reasons.TARGET_REPLACED)
 
     async def awaits_replacement_pod(self, run: str) -> bool:
         """Return whether a run's pod has exited, in which case the run moves to its replacement instead of failing."""

@@ -13,14 +13,14 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple, TypeVar
 
 from raftchaos import limits
-from raftchaos.core.ports.components import ProxyControl
+from raftchaos.core.ports.proxy_control import ProxyControl
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.base import Fault, NodeContext
 from raftchaos.faults.proxy.managed import find_tls_passthrough_proxies
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
 from raftchaos.faults.runtime.injection import TargetReporter
 from raftchaos.model.faults.base import Parameters
-from raftchaos.model.state.resolved import ResolvedStep
+from raftchaos.model.state.resolved_steps import ResolvedStep
 
 T = TypeVar("T")
 

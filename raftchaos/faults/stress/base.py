@@ -31,7 +31,7 @@ from raftchaos.faults.process.procfs import ProcessStatus, oldest_pid, read_proc
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.stress import cgroups, process_tree, progress_file, undo
 from raftchaos.model.faults.base import FaultType, Parameters
-from raftchaos.model.state.resolved import Pod
+from raftchaos.model.state.resolved_steps import Pod
 from raftchaos.subprocesses import spawn
 from raftchaos.system.threads import run_blocking
 

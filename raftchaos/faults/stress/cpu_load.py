@@ -14,7 +14,7 @@ from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.stress import headroom
 from raftchaos.faults.stress.base import StressorFault, resource_target
 from raftchaos.model.faults.host.cpu_load import FAULT, CpuLoadParameters
-from raftchaos.model.state.resolved import Pod
+from raftchaos.model.state.resolved_steps import Pod
 
 
 class CpuLoad(StressorFault[CpuLoadParameters]):

@@ -17,7 +17,7 @@ from raftchaos.faults.stress import filesystems
 from raftchaos.faults.stress.base import StressorFault
 from raftchaos.faults.stress.sizes import format_bytes
 from raftchaos.model.faults.host.disk_fill import FAULT, DiskFillParameters
-from raftchaos.model.spec.safety import DISABLE_SAFEGUARD_HINT, SELF_HARM
+from raftchaos.model.spec.safeguards import DISABLE_SAFEGUARD_HINT, SELF_HARM
 
 _DEFAULT_FILL_BYTES: Final = 1024 * 1024 * 1024
 

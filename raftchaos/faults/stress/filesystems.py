@@ -21,7 +21,7 @@ from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.process import pods
 from raftchaos.faults.reaper.pid_watch import read_stat
 from raftchaos.faults.stress import headroom
-from raftchaos.model.state.resolved import Pod
+from raftchaos.model.state.resolved_steps import Pod
 
 _IN_MEMORY_TYPES: Final = ("tmpfs", "ramfs", "devtmpfs")
 _USAGE_COMPARISONS: Final = 3

@@ -16,7 +16,7 @@ from raftchaos.faults.stress.base import StressorFault, resource_target
 from raftchaos.faults.stress.sizes import format_bytes
 from raftchaos.faults.stress.stressors.memory import MIN_CHUNK_BYTES
 from raftchaos.model.faults.host.memory_pressure import FAULT, MemoryPressureParameters
-from raftchaos.model.state.resolved import Pod
+from raftchaos.model.state.resolved_steps import Pod
 
 
 class MemoryPressure(StressorFault[MemoryPressureParameters]):

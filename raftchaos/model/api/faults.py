@@ -5,18 +5,16 @@ A clustered upstream *announces* the addresses of further servers to its clients
 
 from __future__ import annotations
 
-from typing import Annotated, Any, ClassVar, Final
+from typing import Annotated, Any
 
-from msgspec import Meta, field
-from msgspec.structs import force_setattr
+from msgspec import Meta
 
 from raftchaos import limits
 from raftchaos.model.api.base import END_OF_TEXT, Address, ApiObject, ApiRequestBody, ApiResponse
+from raftchaos.model.api.observed_faults import ObservedFault
+from raftchaos.model.api.operation_view import OperationView
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.network.address import parse_address, parse_port_range, parse_service
-
-TOXIPROXY_RUN_PREFIX: Final = "toxiproxy:"
-"""The prefix of run IDs for faults that were set through the toxiproxy API. Task IDs never contain a colon."""
 
 
 class ActiveFault(ApiObject, frozen=True):
@@ -30,40 +28,6 @@ class ActiveFault(ApiObject, frozen=True):
     """The target of the fault, such as `proxy:payments`."""
     problem: str = ""
     """The reason why the last attempt to revert the run failed, if it did. The revert is retried."""
-
-
-class ObservedFault(ApiObject, frozen=True):
-    """A fault as it was observed on a peer's machine, compared with the undo journal."""
-
-    DORMANT: ClassVar[str] = "dormant"
-    """The fault pulses or repeats, and is currently off."""
-    CHANGING: ClassVar[str] = "changing"
-    """The fault was being injected or reverted while the peer looked for it."""
-    MISSING: ClassVar[str] = "missing"
-    """The undo journal lists the fault as active, but it was not found."""
-    LEFT_OVER: ClassVar[str] = "leftOver"
-    """The fault was found, but the undo journal does not list it."""
-    UNREADABLE: ClassVar[str] = "unreadable"
-    """The peer cannot determine whether the fault is present."""
-
-    run: str
-    """The ID of the fault's run, or another identifier if it belongs to no run."""
-    fault: str
-    target: str
-    in_journal: bool
-    """Whether the undo journal lists the fault."""
-    drift_state: str
-    """The state of the fault: `dormant`, `changing`, `missing`, `leftOver` or `unreadable`.
-
-    It is empty if the machine and the journal agree that the fault is active.
-    """
-    effect: dict[str, int] = field(default_factory=dict)
-    """The counters of what the fault has done so far."""
-    origin: str = ""
-    """The source of the fault, derived from `run`: `task`, or `toxiproxy` for the toxiproxy API."""
-
-    def __post_init__(self) -> None:
-        force_setattr(self, "origin", "toxiproxy" if self.run.startswith(TOXIPROXY_RUN_PREFIX) else "task")
 
 
 class ObservedFaults(ApiResponse, frozen=True):
@@ -146,22 +110,6 @@ class ProxyBody(ApiRequestBody, frozen=True):
         parse_service(self.upstream, what="the field 'upstream'")
         if self.cluster:
             parse_port_range(self.cluster, what="the field 'cluster'")
-
-
-class OperationView(ApiObject, frozen=True):
-    """Statistics of one kind of command or query that clients sent through a proxy to a database or broker."""
-
-    proxy: str
-    """The name of the proxy, or `other` for the total of all operations beyond the tracking limit."""
-    name: str
-    """The operation without its values, such as `GET` or `update orders`."""
-    requests: int
-    failed: int
-    """The number of requests that got an error or no response."""
-    p50: float | None
-    """The median latency of the answered requests in milliseconds, or null if none was answered."""
-    p95: float | None
-    p99: float | None
 
 
 class ProxyView(ApiResponse, frozen=True):

@@ -18,7 +18,7 @@ from msgspec import field
 from raftchaos.model.api.analytics import Anomaly
 from raftchaos.model.api.base import ApiObject, ApiResponse, MissingNode
 from raftchaos.model.api.diagnosis import ReportedDiagnosis
-from raftchaos.model.api.faults import OperationView
+from raftchaos.model.api.operation_view import OperationView
 from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.model.api.tasks import TaskView
 from raftchaos.model.state.call_units import CallUnit

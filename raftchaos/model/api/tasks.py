@@ -18,7 +18,8 @@ from raftchaos.model.faults.common import CommonParameters
 from raftchaos.model.state.coverage import Coverage
 from raftchaos.model.state.dependency_calls import DependencyUse
 from raftchaos.model.state.impersonation import Impersonation
-from raftchaos.model.state.runs import Effect, RunStatus
+from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.model.state.runs import Effect
 from raftchaos.model.state.statuses import CoordinationMode, ReasonCategory, TaskStatus, Verdict
 
 _SCHEMA_REF_PREFIX: Final = "#/components/schemas/"

@@ -6,6 +6,7 @@ The *client* of a scan is the program that chooses its faults and sends its requ
 from __future__ import annotations
 
 from raftchaos.model.reasons.base import BaseReason
+from raftchaos.model.reasons.scan_obstacles import ScanObstacle
 
 
 class ScanFoundWeaknesses(BaseReason, frozen=True):
@@ -36,23 +37,6 @@ class ScanInterrupted(BaseReason, frozen=True):
 
     run_reason: str
 
-
-class ScanClientLost(BaseReason, frozen=True):
-    """The client did not renew the scan in time."""
-
-
-class ScanTraceLost(BaseReason, frozen=True):
-    """The proxy process restarted, and lost the scan's faults and the calls that it had recorded."""
-
-
-class ScanDisturbed(BaseReason, frozen=True):
-    """A fault that does not belong to the scan was active on one of its proxies."""
-
-    proxy: str
-
-
-ScanObstacle = ScanClientLost | ScanTraceLost | ScanDisturbed
-"""Any reason for which a node gives up a scan."""
 
 ScanReason = ScanFoundWeaknesses | ScanPassed | ScanIncomplete | ScanTestedNothing | ScanInterrupted | ScanObstacle
 """Any reason that is specific to a scan."""

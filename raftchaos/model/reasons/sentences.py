@@ -21,6 +21,7 @@ from raftchaos.model.reasons.coverage_text import describe_misses
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
 from raftchaos.model.reasons.job_text import describe_jobs
 from raftchaos.model.reasons.probe_failure_text import describe_failure
+from raftchaos.model.reasons.scan_obstacles import ScanClientLost, ScanDisturbed, ScanTraceLost
 from raftchaos.model.state.statuses import NODE_DRAINED, NODE_REMOVED, NOT_REQUESTED, InterruptReason, ReasonCategory
 
 _SHORTEST_MENTIONED_MS: Final = 1000
@@ -625,11 +626,11 @@ def _scan(reason: scan.ScanReason, plain: bool) -> str:
             return "the scan could not complete any check"
         case scan.ScanInterrupted(run_reason):
             return f"the scan was interrupted: {_run_reason(run_reason, plain)}"
-        case scan.ScanClientLost():
+        case ScanClientLost():
             return "the program that was running the scan stopped responding"
-        case scan.ScanTraceLost():
+        case ScanTraceLost():
             return "the proxy process restarted during the scan, so the recorded calls are incomplete"
-        case scan.ScanDisturbed(proxy):
+        case ScanDisturbed(proxy):
             return f"another fault was active on the proxy {_quoted(proxy)} during the scan"
         case _:
             assert_never(reason)

@@ -27,7 +27,8 @@ from raftchaos.model.spec.steady_state import Probe
 from raftchaos.model.spec.steps import ScenarioFault, Step
 from raftchaos.model.spec.targets import TargetNodes, TargetPods, TargetService, validate_pod_targets
 from raftchaos.model.spec.variables import VARIABLE_RULE, is_variable_name, validate_has_value
-from raftchaos.model.state.resolved import DEFAULT_RECOVERY_TIMEOUT_SECONDS, MAX_SEED
+from raftchaos.model.state.resolved import DEFAULT_RECOVERY_TIMEOUT_SECONDS
+from raftchaos.model.state.resolved_steps import MAX_SEED
 
 API_VERSION: Final = "raftchaos.io/v1"
 

@@ -13,7 +13,8 @@ from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.schema.values import StepName
 from raftchaos.model.spec.application import RequestReference
 from raftchaos.model.spec.steady_state import SourceNodes, resolve_source_nodes
-from raftchaos.model.state.resolved import AssertionKind, ResolvedAssertion, ResolvedLoad
+from raftchaos.model.state.resolved import AssertionKind, ResolvedAssertion
+from raftchaos.model.state.resolved_probes import ResolvedLoad
 
 
 class Load(LoadParameters):

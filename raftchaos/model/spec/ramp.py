@@ -16,7 +16,7 @@ from msgspec import Meta, field
 from raftchaos.model.schema.base import SpecModel
 from raftchaos.model.schema.validator import ignore_problem, parse_model
 from raftchaos.model.schema.violations import FieldConflict, Violation
-from raftchaos.model.state.resolved import ResolvedFault
+from raftchaos.model.state.resolved_steps import ResolvedFault
 from raftchaos.model.validation.faults import ScenarioTable, ValidationContext, resolve_step_faults
 
 _STAGE_RATIO: Final = 1.15  # A search aims for this factor between the strengths of adjacent stages.

@@ -14,7 +14,8 @@ from raftchaos import limits
 from raftchaos.model.schema.base import ErrorMessage, SpecModel
 from raftchaos.model.schema.values import Delay, Label, NodeCount
 from raftchaos.model.schema.violations import InvalidValue, Violation
-from raftchaos.model.state.resolved import ResolvedRollout, TargetRule
+from raftchaos.model.state.node_selection import TargetRule
+from raftchaos.model.state.resolved import ResolvedRollout
 
 _DEFAULT_HOLD_SECONDS: Final = 60.0
 

@@ -13,24 +13,11 @@ from raftchaos import limits
 from raftchaos.model.probes import health
 from raftchaos.model.schema.base import UNIQUE_ITEMS, SpecModel
 from raftchaos.model.schema.values import NodeCount, WholePercent
-from raftchaos.model.state.resolved import ProbePhase, ResolvedProbe, SafetyLimits, SourcePolicy
+from raftchaos.model.state.resolved import SafetyLimits
+from raftchaos.model.state.resolved_probes import ProbePhase, ResolvedProbe, SourcePolicy
 
 # Three samples must fail, because even a very brief anomaly can lower the health score in two consecutive samples.
 _HEALTH_FAILURE_THRESHOLD: Final = 3
-SELF_HARM: Final = "selfHarm"
-"""The name of the safeguard that keeps faults from harming the peer itself.
-
-It rejects:
-
-- faults that would cut the peer off from its cluster or from the loopback interface,
-- network faults that name neither a host nor a port,
-- faults that would fill the root file system, or a file system that holds the peer's data or logs.
-"""
-
-DISABLE_SAFEGUARD_HINT: Final = (
-    f"set `safety: {{disableSafeguards: [{SELF_HARM}]}}` (or pass `--disable-safeguard {SELF_HARM}`) if "
-    "this is intended"
-)
 
 
 class Safety(SpecModel):

@@ -12,7 +12,8 @@ from raftchaos.model.schema.base import UNIQUE_ITEMS, ErrorMessage, SpecModel
 from raftchaos.model.schema.values import Label, Name, StepName
 from raftchaos.model.schema.violations import FieldConflict, Violation
 from raftchaos.model.spec.application import RequestReference
-from raftchaos.model.state.resolved import DEFAULT_MAX_OUTAGE_SECONDS, SourcePolicy, TargetRule
+from raftchaos.model.state.node_selection import TargetRule
+from raftchaos.model.state.resolved_probes import DEFAULT_MAX_OUTAGE_SECONDS, SourcePolicy
 
 _Threshold = Annotated[int, Meta(ge=1, le=100)]
 

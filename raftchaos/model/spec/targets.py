@@ -13,7 +13,8 @@ from raftchaos.model.schema.base import UNIQUE_ITEMS, Constraint, Shorthand, Spe
 from raftchaos.model.schema.names import FORBIDDEN_NAMESPACE
 from raftchaos.model.schema.values import Label, Name, NodeCount, PodName, WholePercent
 from raftchaos.model.schema.violations import ExclusiveFields, MissingField, Violation
-from raftchaos.model.state.resolved import PodRule, TargetRule
+from raftchaos.model.state.node_selection import TargetRule
+from raftchaos.model.state.resolved_steps import PodRule
 
 
 class TargetNodes(SpecModel):

@@ -19,7 +19,7 @@ from collections.abc import Mapping
 from enum import StrEnum
 from typing import Final, Self
 
-from raftchaos.model.state.runs import AFFECTED_COUNTER, RESTARTS_COUNTER
+from raftchaos.model.state.effects import AFFECTED_COUNTER, RESTARTS_COUNTER
 from raftchaos.records.record import Integer, Record
 
 

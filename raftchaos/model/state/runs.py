@@ -9,9 +9,8 @@ A *one-shot* fault, such as killing a process, happens once and cannot be revert
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Final, NamedTuple
 
-from raftchaos.errors import UsageError
+from raftchaos.model.state.run_ids import RunId, RunStatus
 from raftchaos.records.record import Count, Finite, Integer, Record
 
 ANY_NODE = "*"
@@ -19,46 +18,6 @@ ANY_NODE = "*"
 
 Such runs exist only in the coordination mode `peerToPeer`.
 """
-PROXY_TARGET_PREFIX = "proxy:"
-"""The prefix of a target that is a proxy, as in `proxy:payments`."""
-
-
-class RunId(NamedTuple):
-    """The permanent identifier of a run. `iteration` and `attempt` start at 1, and `step` is a list index."""
-
-    task: str
-    iteration: Count
-    step: Count
-    node: str
-    attempt: Count
-
-    def __str__(self) -> str:
-        return f"{self.task}/{self.iteration}/{self.step}/{self.node}/{self.attempt}"
-
-    @classmethod
-    def parse(cls, text: str) -> RunId:
-        """Parse the result of `str(run_id)`, and raise `UsageError` for any other text."""
-        parts = text.split("/")
-        try:
-            task, iteration, step, node, attempt = parts
-            return cls(task, int(iteration), int(step), node, int(attempt))
-        except ValueError:
-            raise UsageError(f"found the run id {text!r}, expected task/iteration/step/node/attempt") from None
-
-
-class RunStatus(StrEnum):
-    """The status of a run. The values appear in the API and in metrics."""
-
-    PLANNED = "planned"
-    GRANTED = "granted"
-    ACTIVE = "active"
-    REVERTING = "reverting"
-    SUCCEEDED = "succeeded"
-    DONE = "done"  # The equivalent of SUCCEEDED for a step with only one-shot faults.
-    FAILED = "failed"
-    INTERRUPTED = "interrupted"
-    REVERT_FAILED = "revertFailed"
-    SKIPPED = "skipped"
 
 
 class Survival(StrEnum):
@@ -90,20 +49,8 @@ ENDED_RUN_STATUSES = frozenset(
 Effect = dict[str, Integer]
 """The counters that measure the effect of one fault of a run. They are collected where the fault acted.
 
-`raftchaos.model.state.coverage` classifies the counters for the verdict. The constants below name the counters that are
-also read individually outside the fault's own code.
+`raftchaos.model.state.coverage` classifies the counters for the verdict.
 """
-AFFECTED_COUNTER: Final = "affected"
-"""The counter of the requests, processes or resources that a fault affected. Zero means the fault had no effect."""
-TRIAL_FAULTS_COUNTER: Final = "faults_total"
-"""The number of faults that a scan has injected. It is absent if there were none."""
-AWAY_MS_COUNTER: Final = "away_ms"
-"""The time for which a one-shot fault made its target unavailable, or the longest such time among several targets."""
-
-NOT_READY_MS_COUNTER: Final = "not_ready_ms"
-"""The total time for which a run's pods were not ready. It is stored in the `Effect` of the run's first fault."""
-RESTARTS_COUNTER: Final = "restarts"
-"""The number of container restarts in a run's pods. It is stored in the `Effect` of the run's first fault."""
 
 
 class Run(Record, frozen=True, array_like=True):

@@ -12,7 +12,8 @@ from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.scan.verdict import ScanCounts
 from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.model.state.probe_failures import ProbeFailure
-from raftchaos.model.state.resolved import HookAt, ResolvedOrchestration, ResolvedProbe
+from raftchaos.model.state.resolved import HookAt, ResolvedOrchestration
+from raftchaos.model.state.resolved_probes import ResolvedProbe
 from raftchaos.model.state.response_shapes import TaskBaselines
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, TaskStatus
 from raftchaos.records.record import Count, Record

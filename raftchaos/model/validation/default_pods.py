@@ -20,7 +20,7 @@ from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.schema.violations import FieldConflict
 from raftchaos.model.spec.ramp import StepVariant, expand_step
 from raftchaos.model.spec.targets import POD_TARGET_FIELDS, RESOURCE_ANNOTATION, TargetNodes
-from raftchaos.model.state.resolved import PodRule, ResolvedFault
+from raftchaos.model.state.resolved_steps import PodRule, ResolvedFault
 from raftchaos.model.validation.faults import ScenarioTable, ValidationContext
 
 

@@ -47,17 +47,9 @@ from raftchaos.model.spec.documents import API_VERSION, DOCUMENT_KINDS, ChaosOrc
 from raftchaos.model.spec.ramp import StepVariant
 from raftchaos.model.spec.steps import UnconditionalStep, iter_spec_entries
 from raftchaos.model.spec.variables import render_document
-from raftchaos.model.state.resolved import (
-    Condition,
-    OnNoTargets,
-    PodRule,
-    ProbePhase,
-    ResolvedFault,
-    ResolvedOrchestration,
-    ResolvedStep,
-    StepStage,
-    seed_of_name,
-)
+from raftchaos.model.state.resolved import OnNoTargets, ResolvedOrchestration, seed_of_name
+from raftchaos.model.state.resolved_probes import ProbePhase
+from raftchaos.model.state.resolved_steps import Condition, PodRule, ResolvedFault, ResolvedStep, StepStage
 from raftchaos.model.state.statuses import CoordinationMode
 from raftchaos.model.unsupported_formats import migration_advice, unsupported_tool
 from raftchaos.model.validation.default_pods import default_pod_rule, expand_step_with_default, names_target_on_node

@@ -33,7 +33,7 @@ from raftchaos.model.schema.renamed_fields import RENAMED_FIELD, replacement_of
 from raftchaos.model.schema.validator import ProblemReporter, parse_model
 from raftchaos.model.schema.violations import FieldConflict, InvalidValue, UnknownField, UnknownReference
 from raftchaos.model.spec.targets import POD_TARGET_FIELDS
-from raftchaos.model.state.resolved import ResolvedFault
+from raftchaos.model.state.resolved_steps import ResolvedFault
 from raftchaos.records.record import is_plain
 
 ScenarioTable = Mapping[str, tuple[ResolvedFault, ...] | None]

@@ -24,16 +24,9 @@ from raftchaos.model.schema.violations import FieldConflict, UnknownReference
 from raftchaos.model.spec.assertions import SUBJECT_FIELDS
 from raftchaos.model.spec.hooks import Hook
 from raftchaos.model.spec.steady_state import Probe, resolve_source_nodes
-from raftchaos.model.state.resolved import (
-    AssertionKind,
-    HookAt,
-    ProbePhase,
-    ResolvedAssertion,
-    ResolvedHook,
-    ResolvedOrchestration,
-    ResolvedProbe,
-    ResolvedStep,
-)
+from raftchaos.model.state.resolved import AssertionKind, HookAt, ResolvedAssertion, ResolvedHook, ResolvedOrchestration
+from raftchaos.model.state.resolved_probes import ProbePhase, ResolvedProbe
+from raftchaos.model.state.resolved_steps import ResolvedStep
 from raftchaos.model.validation.faults import ValidationContext, check_serializable, reject_nulls_and_references
 
 _DEFAULT_INTERVAL_SECONDS: Final = 1.0

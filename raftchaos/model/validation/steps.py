@@ -31,7 +31,8 @@ from raftchaos.model.spec.steps import Step, UnconditionalStep, iter_spec_entrie
 from raftchaos.model.spec.targets import POD_TARGET_FIELDS, TargetNodes
 from raftchaos.model.spec.variables import MAX_EXPRESSION_CHARS_SHOWN
 from raftchaos.model.state.evaluation import StoredProbeSummary
-from raftchaos.model.state.resolved import Condition, PodRule, ResolvedOrchestration, ResolvedStep
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved_steps import Condition, PodRule, ResolvedStep
 from raftchaos.model.validation.faults import ValidationContext
 
 _NESTING_STEP_FIELDS: Final = frozenset({"name", "orchestration", "when", "else"})

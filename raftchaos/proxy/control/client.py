@@ -23,9 +23,9 @@ from typing import Any, Self, TypeVar
 from msgspec import ValidationError, convert, to_builtins
 
 from raftchaos import limits
-from raftchaos.core.ports.components import HasFileno
+from raftchaos.core.ports.proxy_control import HasFileno
 from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.core.ports.scan import ScanCommand, ScanReply
+from raftchaos.core.ports.scan_messages import ScanCommand, ScanReply
 from raftchaos.errors import FaultRefused, ProxyUnavailable, Refused
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.control.messages import (

@@ -24,7 +24,7 @@ from msgspec import ValidationError
 from raftchaos import limits
 from raftchaos._version import VERSION
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.core.ports.scan import ScanCommand
+from raftchaos.core.ports.scan_messages import ScanCommand
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, UsageError
 from raftchaos.proxy.control.client import ControlChannel, close_all
 from raftchaos.proxy.control.messages import (

@@ -25,9 +25,9 @@ from msgspec import structs
 
 from raftchaos import limits
 from raftchaos._version import VERSION
-from raftchaos.core.ports.components import HasFileno
+from raftchaos.core.ports.proxy_control import HasFileno
 from raftchaos.core.ports.proxy_spec import LEASES, NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.core.ports.scan import ScanCommand, ScanReply
+from raftchaos.core.ports.scan_messages import ScanCommand, ScanReply
 from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.errors import HostEnvironmentError, ProxyUnavailable, RaftchaosError
 from raftchaos.model.proxy_statistics import ProxyStatistics
@@ -154,7 +154,7 @@ class ProxyProcessHandle:
 
 
 class ProxySupervisor:
-    """Implements `raftchaos.core.ports.components.ProxyControl` with a real proxy process.
+    """Implements `raftchaos.core.ports.proxy_control.ProxyControl` with a real proxy process.
 
     The process is pinged regularly. One that hangs is killed and replaced. One that is merely busy is left alone,
     because a restart would break the connections of real clients. When a process is *lost* (it has exited or hangs),

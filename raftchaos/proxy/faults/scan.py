@@ -17,12 +17,12 @@ from dataclasses import dataclass
 from typing import ClassVar, Final
 
 from raftchaos import limits
-from raftchaos.core.ports.scan import ScanCommand, ScanReply
+from raftchaos.core.ports.scan_messages import ScanCommand, ScanReply
 from raftchaos.errors import FaultRefused
 from raftchaos.model.faults.proxy.scan import ScanParameters
-from raftchaos.model.reasons.scan import ScanClientLost, ScanDisturbed, ScanObstacle, ScanTraceLost
+from raftchaos.model.reasons.scan_obstacles import ScanClientLost, ScanDisturbed, ScanObstacle, ScanTraceLost
 from raftchaos.model.scan.trials import Trace, TrialFault, merge_traces
-from raftchaos.model.state.runs import AFFECTED_COUNTER, TRIAL_FAULTS_COUNTER
+from raftchaos.model.state.effects import AFFECTED_COUNTER, TRIAL_FAULTS_COUNTER
 from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.toxic import FAULTS, ClientInfo, Toxic, TrafficFault

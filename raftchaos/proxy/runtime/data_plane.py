@@ -20,7 +20,7 @@ from typing import Final
 
 from raftchaos import limits
 from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.core.ports.scan import ScanCommand, ScanReply
+from raftchaos.core.ports.scan_messages import ScanCommand, ScanReply
 from raftchaos.errors import UnsupportedFormat, UsageError
 from raftchaos.model.faults.proxy.scan import is_proxy_group
 from raftchaos.model.proxy_statistics import ProxyStatistics

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
 from raftchaos import limits
-from raftchaos.core.ports.scan import ScanCommand, ScanReply
+from raftchaos.core.ports.scan_messages import ScanCommand, ScanReply
 from raftchaos.errors import FaultRefused, UsageError
 from raftchaos.model.scan.trials import merge_traces
 from raftchaos.proxy.faults.scan import Scan

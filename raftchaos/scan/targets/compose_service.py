@@ -23,7 +23,7 @@ from raftchaos.compose.replacement import DEFAULT_GRACE_SECONDS
 from raftchaos.compose.session import ComposeCapture
 from raftchaos.compose.supervision import SidecarFailed
 from raftchaos.compose.volumes import VolumePolicy
-from raftchaos.core.ports.scan import ScanSession
+from raftchaos.core.ports.scan_session import ScanSession
 from raftchaos.model.scan.trials import Trace, TrialFault
 from raftchaos.network.container_engine import COMPOSE_PROJECT_LABEL
 from raftchaos.scan.cases import Gap, ScanStopped

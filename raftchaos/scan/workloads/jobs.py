@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos.core.ports.scan import ScanSession
+from raftchaos.core.ports.scan_session import ScanSession
 from raftchaos.errors import RaftchaosError, UsageError
 from raftchaos.jobs.errors import JobLedgerError
 from raftchaos.jobs.tracker import JobTracker

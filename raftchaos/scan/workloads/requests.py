@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from raftchaos.core.ports.scan import ScanSession
+from raftchaos.core.ports.scan_session import ScanSession
 from raftchaos.errors import FaultRefused, UsageError
 from raftchaos.model.api.finding_details import TimelineEvent
 from raftchaos.model.calls import Call, CallKind

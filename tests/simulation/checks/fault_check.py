@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from raftchaos import limits
 from raftchaos.agent.run_status import LocalRunPhase
 from raftchaos.core.fsm.progress import slot_of
-from raftchaos.model.state.runs import RunId, RunStatus
+from raftchaos.model.state.run_ids import RunId, RunStatus
 from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
 
 if TYPE_CHECKING:

@@ -22,8 +22,11 @@ from raftchaos.errors import ProxyUnavailable
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.model.state.resolved import ResolvedFault, ResolvedOrchestration, ResolvedStep, SafetyLimits, TargetRule
-from raftchaos.model.state.runs import Run, RunId, RunStatus
+from raftchaos.model.state.node_selection import TargetRule
+from raftchaos.model.state.resolved import ResolvedOrchestration, SafetyLimits
+from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import Run
 from raftchaos.model.state.statuses import CoordinationMode
 from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane

@@ -12,8 +12,8 @@ from typing import Any
 
 import aiohttp
 
-from raftchaos.api import ApiServer
 from raftchaos.api.auth import ListenerPolicy
+from raftchaos.api.server import ApiServer
 from raftchaos.core.fsm import commands
 from raftchaos.identity.certificates import CertificateAuthority
 from raftchaos.identity.tls import PeerTlsContexts, client_context

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftchaos.errors import error_classes_by_code
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.run_ids import RunStatus
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 
 

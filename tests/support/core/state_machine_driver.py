@@ -26,16 +26,13 @@ from raftchaos.core.planning.planner import plan
 from raftchaos.core.planning.probe_assignment import assigned_nodes
 from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.core.stats.traffic_bucket import NO_STATUS_COUNTS, PendingRequests, StatusCounts
+from raftchaos.model.state.node_selection import TargetRule
 from raftchaos.model.state.nodes import NodeStatus
-from raftchaos.model.state.resolved import (
-    ResolvedFault,
-    ResolvedOrchestration,
-    ResolvedProbe,
-    ResolvedStep,
-    SafetyLimits,
-    TargetRule,
-)
-from raftchaos.model.state.runs import ANY_NODE, Run, RunId, RunStatus
+from raftchaos.model.state.resolved import ResolvedOrchestration, SafetyLimits
+from raftchaos.model.state.resolved_probes import ResolvedProbe
+from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import ANY_NODE, Run
 from raftchaos.model.state.statuses import CoordinationMode
 from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.core.ports.components import HasFileno
+from raftchaos.core.ports.proxy_control import HasFileno
 from raftchaos.core.ports.proxy_spec import MAIN_LEASE, NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.errors import NotFound, Refused
 from raftchaos.model.proxy_statistics import ProxyStatistics

@@ -13,8 +13,8 @@ from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.fsm.state import ClusterState, HaltRecord
 from raftchaos.core.leases.node_lease import NodeLease
 from raftchaos.core.ports.analyst_report import AnalystReport
-from raftchaos.core.ports.api_backend import DriftReport, PeerHealth
 from raftchaos.core.ports.components import CommittedEntry, ReplicaMetrics, ReplicaStatus
+from raftchaos.core.ports.peer_health import DriftReport, PeerHealth
 from raftchaos.core.stats.health import compute_health
 from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.model.api.analytics import HealthScore
@@ -23,7 +23,8 @@ from raftchaos.model.api.faults import ActiveFault
 from raftchaos.model.loader import parse_submission
 from raftchaos.model.state.nodes import Node
 from raftchaos.model.state.resolved import ResolvedOrchestration
-from raftchaos.model.state.runs import Run, RunId, RunStatus
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import Run
 from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.model.state.tasks import Task
 from raftchaos.telemetry.source import ProcessUsage

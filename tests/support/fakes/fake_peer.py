@@ -10,7 +10,8 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from raftchaos.api import ApiServer, EventFeed
+from raftchaos.api.events import EventFeed
+from raftchaos.api.server import ApiServer
 from raftchaos.api.survey import own_warnings
 from raftchaos.client import Client, Credentials
 from raftchaos.core.fsm import commands
@@ -28,11 +29,12 @@ from raftchaos.core.ports.api_backend import (
     EventGap,
     EventId,
     FanoutResult,
-    PeerHealth,
     ProxyRecord,
     raise_for_result,
 )
-from raftchaos.core.ports.components import CommittedEntry, DryRunDetails, ProposalResult, ReplicaStatus
+from raftchaos.core.ports.components import CommittedEntry, ProposalResult, ReplicaStatus
+from raftchaos.core.ports.peer_health import PeerHealth
+from raftchaos.core.ports.run_executor import DryRunDetails
 from raftchaos.core.stats.health import compute_health
 from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.errors import AnalystUnavailable, Conflict, NoQuorum, NotFound, RaftchaosError, Refused
@@ -40,7 +42,8 @@ from raftchaos.identity.tokens import new_api_token, new_join_token
 from raftchaos.model.api.access import AuditLine, IssuedToken
 from raftchaos.model.api.analytics import HealthScore, Insight, Insights
 from raftchaos.model.api.cluster import HaltResponse, JoinBody, JoinResponse, Quorum
-from raftchaos.model.api.faults import ActiveFault, ObservedFault
+from raftchaos.model.api.faults import ActiveFault
+from raftchaos.model.api.observed_faults import ObservedFault
 from raftchaos.model.api.reverts import RevertConfirmation, UnrevertedFault
 from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.model.api.scans import ExchangeResponse

@@ -14,7 +14,7 @@ from raftchaos.faults.base import Fault, Host
 from raftchaos.faults.journal.reverter import Reverter
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.model.state.resolved import ResolvedFault, ResolvedStep
+from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 

@@ -22,8 +22,10 @@ from raftchaos.model.state.call_units import CallUnit
 from raftchaos.model.state.dependency_calls import DependencyUse, StoredDependencyCalls
 from raftchaos.model.state.evaluation import BreachLocation, Evaluation
 from raftchaos.model.state.probe_failures import ProbeFailure
-from raftchaos.model.state.resolved import ResolvedFault, ResolvedProbe, ResolvedStep
-from raftchaos.model.state.runs import Run, RunId, RunStatus
+from raftchaos.model.state.resolved_probes import ResolvedProbe
+from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import Run
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus
 from tests.support.report.experiment_reports import START_MS, task
 

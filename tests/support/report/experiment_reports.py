@@ -25,17 +25,13 @@ from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import FailedChecks, FailedRequests, ProbeCouldNotRun, TooManyErrors
 from raftchaos.model.reasons.steady_state import ClientRequestCount
 from raftchaos.model.state.evaluation import BreachLocation, Evaluation, StoredAssertionResult
+from raftchaos.model.state.node_selection import TargetRule
 from raftchaos.model.state.probe_failures import UnexpectedStatus
-from raftchaos.model.state.resolved import (
-    AssertionKind,
-    ResolvedFault,
-    ResolvedOrchestration,
-    ResolvedProbe,
-    ResolvedStep,
-    SafetyLimits,
-    TargetRule,
-)
-from raftchaos.model.state.runs import Run, RunId, RunStatus
+from raftchaos.model.state.resolved import AssertionKind, ResolvedOrchestration, SafetyLimits
+from raftchaos.model.state.resolved_probes import ResolvedProbe
+from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import Run
 from raftchaos.model.state.statuses import CoordinationMode, ReasonCategory, TaskStatus
 from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import pack

@@ -12,7 +12,7 @@ from typing import Any, Self
 from aiohttp import web
 
 from raftchaos.model.state.probe_failures import ProbeFailure
-from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedProbe
 from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.runner import create_prober, run_probe_once
 

@@ -16,9 +16,10 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE, find_peer_pid
+from raftchaos.identity.unix_socket import find_peer_pid
 from raftchaos.network.address import parse_address
 from raftchaos.subprocesses.ports import free_port
+from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from tests.support.processes.cluster_driver import call_api, orchestration, wait_until
 from tests.support.services.real_servers import redis, running_server
 from tests.support.services.redis_backed_service import REDIS_BACKED_SERVICE

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from raftchaos.identity.address_book import read_address_book
-from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
+from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
 
 

@@ -19,8 +19,8 @@ from typing import Any
 import pytest
 
 from raftchaos.identity.certificates import create_server_certificate
-from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
 from raftchaos.subprocesses.ports import free_port
+from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
 from tests.support.requirements import require, require_programs
 

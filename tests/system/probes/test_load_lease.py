@@ -10,7 +10,7 @@ import pytest
 
 from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.state.resolved import ResolvedLoad
+from raftchaos.model.state.resolved_probes import ResolvedLoad
 from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.supervisor import LoadProcess
 from raftchaos.system.clock import SystemClock

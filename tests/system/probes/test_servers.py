@@ -28,7 +28,7 @@ from raftchaos.model.state.probe_failures import (
     UnexpectedStatus,
     UnsupportedResultType,
 )
-from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedProbe
 from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.ipc import ProbeResult
 from raftchaos.probes.runner import create_prober, run_probe_once

@@ -13,8 +13,8 @@ from raftchaos.client import Client, Credentials, ScanSession
 from raftchaos.errors import Forbidden, Halted, Refused, ScanEndCause, ScanEnded, UsageError
 from raftchaos.model.api.scan_report import AcceptedFinding, CaseStatus
 from raftchaos.model.scan.trials import TrialFault
+from raftchaos.model.state.effects import AFFECTED_COUNTER, TRIAL_FAULTS_COUNTER
 from raftchaos.model.state.roles import Role
-from raftchaos.model.state.runs import AFFECTED_COUNTER, TRIAL_FAULTS_COUNTER
 from raftchaos.model.state.statuses import TaskStatus, Verdict
 from raftchaos.report import FORMATS, render_reports
 from raftchaos.scan.cases import Case

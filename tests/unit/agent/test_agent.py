@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm import early_end_reasons
 from raftchaos.core.fsm.commands import CancelTask, NodeFailed, PauseTask, PlanRuns
-from raftchaos.core.ports.components import RevertResult
+from raftchaos.core.ports.run_executor import RevertResult
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.model.api.faults import ActiveFault
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.run_ids import RunStatus
 from raftchaos.model.state.statuses import CoordinationMode
 from tests.support.agent.agent_driver import AgentCluster, status_is
 from tests.support.waiting import until
@@ -205,7 +205,7 @@ async def test_a_retargeted_run_waits_for_the_replacement_of_its_target(
     run = await cluster.task(retarget=True)
     await until(status_is(node, run, ACTIVE))
     with monkeypatch.context() as patch:
-        patch.setattr(node.executor, "early_end_reasons", lambda: {str(run): run_reasons.TARGET_REPLACED})
+        patch.setattr(node.executor, "early_end_reasons", lambda: {str(run): early_end_reasons.TARGET_REPLACED})
         patch.setattr(type(node.executor.fault("latency")), "resolve", is_gone)
         await until(status_is(node, run, INTERRUPTED))
         next_attempt = run._replace(attempt=2)

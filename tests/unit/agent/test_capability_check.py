@@ -15,17 +15,12 @@ from raftchaos.agent.context import PeerContext
 from raftchaos.client.transport import ATTEMPT_TIMEOUT_SECONDS
 from raftchaos.core.fsm.log_clock import LogClock
 from raftchaos.core.fsm.machine import ReplicatedState
-from raftchaos.core.ports.components import DryRunDetails
+from raftchaos.core.ports.run_executor import DryRunDetails
 from raftchaos.errors import NotFound, Refused
+from raftchaos.model.state.node_selection import TargetRule
 from raftchaos.model.state.nodes import Node, NodeStatus
-from raftchaos.model.state.resolved import (
-    Pod,
-    ResolvedFault,
-    ResolvedOrchestration,
-    ResolvedStep,
-    SafetyLimits,
-    TargetRule,
-)
+from raftchaos.model.state.resolved import ResolvedOrchestration, SafetyLimits
+from raftchaos.model.state.resolved_steps import Pod, ResolvedFault, ResolvedStep
 from raftchaos.model.state.statuses import CoordinationMode
 from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica

@@ -13,7 +13,7 @@ from raftchaos import limits
 from raftchaos.agent.halts import HaltMessage
 from raftchaos.core.fsm.commands import Resume
 from raftchaos.errors import DataCorrupt, UsageError
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.run_ids import RunStatus
 from raftchaos.records.files import read_record, write_record
 from raftchaos.records.formats import HALTS, Format
 from tests.support.agent.agent_driver import TIMEOUT_SECONDS, AgentCluster, status_is

@@ -7,7 +7,8 @@ from collections.abc import Mapping
 
 from raftchaos.agent.hooks import HookRunner
 from raftchaos.core.fsm.commands import CallHooks, SubmitTask, encode
-from raftchaos.model.state.resolved import HookAt, ResolvedHook, ResolvedProbe
+from raftchaos.model.state.resolved import HookAt, ResolvedHook
+from raftchaos.model.state.resolved_probes import ResolvedProbe
 from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
 from tests.support.core.state_machine_driver import orchestration, probe
 from tests.support.probe_results import STATUS_503

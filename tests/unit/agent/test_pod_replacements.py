@@ -10,11 +10,12 @@ from msgspec.structs import replace
 
 from raftchaos.agent.pod_replacements import PodReplacementFinder
 from raftchaos.core.fsm.commands import ReplacePods, RunFinished, StartRun, SubmitTask
-from raftchaos.core.fsm.run_reasons import TARGET_REPLACED
+from raftchaos.core.fsm.early_end_reasons import TARGET_REPLACED
 from raftchaos.core.planning.planner import plan
 from raftchaos.errors import Refused
-from raftchaos.model.state.resolved import Pod, ResolvedOrchestration
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved_steps import Pod
+from raftchaos.model.state.run_ids import RunStatus
 from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
 from tests.support.core.state_machine_driver import orchestration
 from tests.support.core_tasks import pod_step

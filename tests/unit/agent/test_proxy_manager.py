@@ -14,7 +14,7 @@ from cryptography import x509
 from raftchaos import limits
 from raftchaos.agent.proxy_config import listen_on
 from raftchaos.agent.proxy_manager import ProxyManager
-from raftchaos.core.ports.components import HasFileno
+from raftchaos.core.ports.proxy_control import HasFileno
 from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.errors import (
     Conflict,

@@ -23,11 +23,15 @@ from raftchaos.agent.reconcile import (
     reconcile,
 )
 from raftchaos.agent.run_status import EXPIRED_EPOCH, LocalRun, LocalRunPhase
-from raftchaos.core.fsm.run_reasons import ONE_SHOT_OUTCOME_UNKNOWN, TARGET_RECOVERED
+from raftchaos.core.fsm.early_end_reasons import TARGET_RECOVERED
+from raftchaos.core.fsm.run_reasons import ONE_SHOT_OUTCOME_UNKNOWN
 from raftchaos.core.fsm.state import ClusterState, HaltRecord
+from raftchaos.model.state.node_selection import TargetRule
 from raftchaos.model.state.nodes import Node, NodeStatus
-from raftchaos.model.state.resolved import ResolvedFault, ResolvedOrchestration, ResolvedStep, SafetyLimits, TargetRule
-from raftchaos.model.state.runs import ANY_NODE, Run, RunId, RunStatus
+from raftchaos.model.state.resolved import ResolvedOrchestration, SafetyLimits
+from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import ANY_NODE, Run
 from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.state.tasks import Task
 

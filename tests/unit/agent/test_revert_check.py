@@ -10,7 +10,7 @@ import pytest
 from raftchaos.api.task_views import find_task
 from raftchaos.core.fsm.commands import CancelTask, FinishTask, NodeFailed, RunFinished
 from raftchaos.model.api.reverts import RevertConfirmation, RevertObstacle
-from raftchaos.model.state.runs import RunId, RunStatus
+from raftchaos.model.state.run_ids import RunId, RunStatus
 from tests.support.agent.agent_driver import TIMEOUT_SECONDS, AgentCluster, status_is
 from tests.support.waiting import until
 

@@ -30,15 +30,10 @@ from raftchaos.core.ports.analyst_report import AnalystReport
 from raftchaos.core.stats.health import HealthReading
 from raftchaos.core.stats.traffic_bucket import LOAD, REQUEST, TrafficBucket
 from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.state.node_selection import TargetRule
 from raftchaos.model.state.probe_failures import HealthScoreTooLow, UnexplainedAnomaly
-from raftchaos.model.state.resolved import (
-    AssertionKind,
-    ResolvedAssertion,
-    ResolvedLoad,
-    ResolvedProbe,
-    SourcePolicy,
-    TargetRule,
-)
+from raftchaos.model.state.resolved import AssertionKind, ResolvedAssertion
+from raftchaos.model.state.resolved_probes import ResolvedLoad, ResolvedProbe, SourcePolicy
 from raftchaos.model.state.response_shapes import ResponseShape, TaskBaselines
 from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
 from tests.support.core.state_machine_driver import PROBE_FAILED, PROBE_PASSED, PROBE_UNAVAILABLE, orchestration, probe

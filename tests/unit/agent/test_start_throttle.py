@@ -7,8 +7,9 @@ from typing import Any
 from raftchaos import limits
 from raftchaos.agent.start_throttle import StartThrottle
 from raftchaos.core.fsm import commands as c
-from raftchaos.model.state.resolved import SafetyLimits, TargetRule
-from raftchaos.model.state.runs import RunId
+from raftchaos.model.state.node_selection import TargetRule
+from raftchaos.model.state.resolved import SafetyLimits
+from raftchaos.model.state.run_ids import RunId
 from tests.support.agent.agent_driver import ShiftedClock
 from tests.support.core.state_machine_driver import StateMachineDriver
 from tests.support.core_tasks import plan_first_run, start_run

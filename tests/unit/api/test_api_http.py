@@ -14,9 +14,9 @@ import pytest
 from aiohttp.http_exceptions import BadHttpMessage
 
 from raftchaos import limits
-from raftchaos.api import ApiServer
 from raftchaos.api.auth import ListenerPolicy
 from raftchaos.api.routes import ROUTES, Role
+from raftchaos.api.server import ApiServer
 from raftchaos.errors import HostEnvironmentError, NoQuorum, error_classes_by_code, error_from_problem
 from raftchaos.http_server.server import aiohttp_logger
 from raftchaos.system.clock import SystemClock

@@ -16,9 +16,10 @@ import aiohttp
 import pytest
 
 from raftchaos import limits
-from raftchaos.api import ApiServer, auth
+from raftchaos.api import auth
 from raftchaos.api.auth import ListenerPolicy
 from raftchaos.api.routes import ROUTES
+from raftchaos.api.server import ApiServer
 from raftchaos.client import Client, Credentials
 from raftchaos.core.fsm import commands
 from raftchaos.errors import Forbidden, Refused, TooManyFailures, Unauthenticated, Unreachable, UsageError

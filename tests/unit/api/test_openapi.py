@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from raftchaos.api.routes import PREFIX, ROUTES
 from raftchaos.core.fsm import commands
-from raftchaos.model.api.faults import TOXIPROXY_RUN_PREFIX, ObservedFault
+from raftchaos.model.api.observed_faults import TOXIPROXY_RUN_PREFIX, ObservedFault
 from raftchaos.scan.report.summary import build_scan_report
 from raftchaos.scan.results import ScanResult
 from raftchaos.system.clock import SystemClock

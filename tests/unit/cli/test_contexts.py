@@ -17,9 +17,9 @@ from raftchaos.client import Client
 from raftchaos.errors import HostEnvironmentError, Unreachable, UsageError
 from raftchaos.identity import unix_socket
 from raftchaos.identity.temporary_peer import startup_lock
-from raftchaos.identity.unix_socket import runtime_directory
 from raftchaos.network.address import DEFAULT_API
 from raftchaos.system.portability import short_socket_path
+from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE, runtime_directory
 
 LOCAL_ADDRESS = DEFAULT_API
 REMOTE_ADDRESS = "node-1.example:7480"
@@ -30,7 +30,7 @@ def own_peer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket
     """Listen on the Unix socket of the default address, as a local peer does."""
     monkeypatch.delenv("RAFTCHAOS_TOKEN", raising=False)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
-    monkeypatch.setenv(unix_socket.RUNTIME_DIR_VARIABLE, str(tmp_path / "run"))
+    monkeypatch.setenv(RUNTIME_DIR_VARIABLE, str(tmp_path / "run"))
     with socket.socket(socket.AF_UNIX) as listener:
         # `tmp_path` contains the user's name, so the whole path can exceed the kernel's limit for sockets.
         with short_socket_path(unix_socket.server_socket_path(LOCAL_ADDRESS)) as name:

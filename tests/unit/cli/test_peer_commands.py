@@ -13,8 +13,8 @@ from raftchaos import limits
 from raftchaos.cli.main import cli, main
 from raftchaos.cli.views.output import text_with_peer
 from raftchaos.core.fsm import commands
-from raftchaos.core.ports.api_backend import PeerHealth
-from raftchaos.model.api.faults import ObservedFault
+from raftchaos.core.ports.peer_health import PeerHealth
+from raftchaos.model.api.observed_faults import ObservedFault
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
 from tests.support.fakes.fake_peer import TERM, ServedPeers, TaskDriver
 

@@ -10,7 +10,7 @@ import pytest
 
 from raftchaos.consensus import status
 from raftchaos.consensus.raft.data_loss_recovery import CONTACT_TIMEOUT
-from raftchaos.core.ports.api_backend import no_quorum_hint, no_quorum_message
+from raftchaos.core.ports.no_quorum import no_quorum_hint, no_quorum_message
 from raftchaos.errors import HostEnvironmentError
 from tests.support.consensus.virtual_cluster import Disk, VirtualCluster, VirtualPeer, acknowledgment
 

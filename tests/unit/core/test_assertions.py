@@ -14,7 +14,8 @@ from raftchaos.model.reasons import assertions as reasons
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
 from raftchaos.model.reasons.observations import TooFewBaselineRequests
 from raftchaos.model.state.probe_failures import UnexplainedAnomaly
-from raftchaos.model.state.resolved import AssertionKind, ProbePhase, ResolvedAssertion, ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.resolved import AssertionKind, ResolvedAssertion
+from raftchaos.model.state.resolved_probes import ProbePhase, ResolvedLoad, ResolvedProbe
 from raftchaos.model.state.statuses import ReasonCategory
 from tests.support.core.state_machine_driver import (
     PROBE_FAILED,

@@ -10,7 +10,7 @@ from raftchaos.core.fsm.callers import Caller
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.model.api.access import AuditCaller, AuditLine, AuditOutcome
-from raftchaos.model.state.resolved import ResolvedFault
+from raftchaos.model.state.resolved_steps import ResolvedFault
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 
 OPS = Caller("ops", "admin", "", "socket")

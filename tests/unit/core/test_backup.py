@@ -14,7 +14,7 @@ from raftchaos.core.fsm.task_summary import decode_summary
 from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.errors import UnsupportedFormat
 from raftchaos.model.reasons.execution import RestoredFromBackup
-from raftchaos.model.state.resolved import TargetRule
+from raftchaos.model.state.node_selection import TargetRule
 from raftchaos.model.state.statuses import TaskStatus
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 

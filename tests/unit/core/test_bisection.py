@@ -9,8 +9,9 @@ from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.execution import BreakingPoint, DependencyUseUnknown
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import FaultsSurvived, MultiStepExposure
-from raftchaos.model.state.resolved import StepStage
-from raftchaos.model.state.runs import RunStatus, Survival
+from raftchaos.model.state.resolved_steps import StepStage
+from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.model.state.runs import Survival
 from tests.support.core.state_machine_driver import (
     PROBE_FAILED,
     PROBE_PASSED,

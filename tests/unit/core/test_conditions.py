@@ -11,7 +11,8 @@ from raftchaos.core.fsm.commands import LeaderStarted
 from raftchaos.core.planning.dry_run import dry_run
 from raftchaos.model.reasons.execution import BreakingPoint, ConditionNotEvaluated, NoConditionHeld
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.state.resolved import Condition, ResolvedOrchestration, ResolvedStep, StepStage
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved_steps import Condition, ResolvedStep, StepStage
 from raftchaos.model.state.statuses import ReasonCategory
 from tests.support.core.state_machine_driver import (
     PROBE_FAILED,

@@ -18,7 +18,9 @@ from raftchaos.model.reasons.steady_state import (
     OtherTasksActive,
 )
 from raftchaos.model.state.nodes import NodeStatus
-from raftchaos.model.state.resolved import Pod, PodRule, ResolvedFault, ResolvedOrchestration, ResolvedProbe
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved_probes import ResolvedProbe
+from raftchaos.model.state.resolved_steps import Pod, PodRule, ResolvedFault
 from tests.support.core.assertions import active_run
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 from tests.support.reasons import about_seconds

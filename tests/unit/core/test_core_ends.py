@@ -18,7 +18,7 @@ from raftchaos.model.reasons.execution import (
 )
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.state.impersonation import Impersonation
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.run_ids import RunStatus
 from raftchaos.model.state.schedules import Freeze
 from raftchaos.model.state.statuses import ReasonCategory
 from tests.support.core.assertions import active_run, assert_refused

@@ -25,7 +25,7 @@ from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.ports.components import CommittedEntry, StateMachine
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.model.state.events import Event, EventType
-from raftchaos.model.state.resolved import TargetRule
+from raftchaos.model.state.node_selection import TargetRule
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 
 

@@ -7,7 +7,8 @@ import pytest
 from raftchaos.core.fsm import commands as c
 from raftchaos.model.reasons.execution import StepFailed
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.state.resolved import SafetyLimits, TargetRule
+from raftchaos.model.state.node_selection import TargetRule
+from raftchaos.model.state.resolved import SafetyLimits
 from raftchaos.model.state.statuses import NOT_REQUESTED, ReasonCategory
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 from tests.support.reasons import assert_reason

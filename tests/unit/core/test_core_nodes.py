@@ -10,7 +10,7 @@ from raftchaos import limits
 from raftchaos.core.apply.dispatch import HANDLERS
 from raftchaos.core.fsm import commands as c
 from raftchaos.model.state.nodes import NodeStatus
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.run_ids import RunStatus
 from tests.support.core.assertions import active_run, assert_refused, new_node_fields
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration
 

@@ -34,9 +34,13 @@ from raftchaos.model.reasons.execution import (
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import MultiStepExposure, NotCheckedDuringFaults
 from raftchaos.model.state.evaluation import Evaluation
+from raftchaos.model.state.node_selection import TargetRule
 from raftchaos.model.state.nodes import Node, NodeStatus
-from raftchaos.model.state.resolved import ResolvedFault, ResolvedProbe, SafetyLimits, TargetRule
-from raftchaos.model.state.runs import LIVE_RUN_STATUSES, Run, RunId, RunStatus
+from raftchaos.model.state.resolved import SafetyLimits
+from raftchaos.model.state.resolved_probes import ResolvedProbe
+from raftchaos.model.state.resolved_steps import ResolvedFault
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import LIVE_RUN_STATUSES, Run
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, ReasonCategory, TaskStatus, Verdict
 from raftchaos.model.state.tasks import Task
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step

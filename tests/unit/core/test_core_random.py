@@ -24,24 +24,19 @@ from raftchaos.core.fsm.invariants import check
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.reasons.scan import ScanObstacle
+from raftchaos.model.reasons.scan_obstacles import ScanObstacle
 from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.model.scan.verdict import ScanCounts
 from raftchaos.model.state.evaluation import BreachLocation, Evaluation
+from raftchaos.model.state.node_selection import TargetRule
 from raftchaos.model.state.nodes import NodeStatus
 from raftchaos.model.state.probe_counts import CountsDuringFaults
 from raftchaos.model.state.probe_failures import ProbeFailure
-from raftchaos.model.state.resolved import (
-    HookAt,
-    OnNoTargets,
-    Pod,
-    ResolvedHook,
-    ResolvedRollout,
-    SafetyLimits,
-    TargetRule,
-)
+from raftchaos.model.state.resolved import HookAt, OnNoTargets, ResolvedHook, ResolvedRollout, SafetyLimits
+from raftchaos.model.state.resolved_steps import Pod
 from raftchaos.model.state.response_shapes import TaskBaselines
-from raftchaos.model.state.runs import RunStatus, Survival
+from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.model.state.runs import Survival
 from raftchaos.model.state.schedules import Freeze, Schedule
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, TaskStatus
 from raftchaos.records.record import to_plain

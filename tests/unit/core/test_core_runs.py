@@ -9,7 +9,9 @@ import pytest
 from raftchaos import limits
 from raftchaos.core.fsm import commands as c
 from raftchaos.model.reasons.execution import FaultNotReverted
-from raftchaos.model.state.resolved import ResolvedFault, SafetyLimits, TargetRule
+from raftchaos.model.state.node_selection import TargetRule
+from raftchaos.model.state.resolved import SafetyLimits
+from raftchaos.model.state.resolved_steps import ResolvedFault
 from tests.support.core.assertions import active_run, assert_refused
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 from tests.support.core_tasks import plan_first_run, start_run

@@ -12,7 +12,10 @@ from raftchaos.core.planning.probe_assignment import assigned_nodes
 from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.model.loader import load_documents, parse_submission
 from raftchaos.model.reasons.execution import NoNodeMatched
-from raftchaos.model.state.resolved import OnNoTargets, ResolvedFault, SafetyLimits, SourcePolicy, TargetRule
+from raftchaos.model.state.node_selection import TargetRule
+from raftchaos.model.state.resolved import OnNoTargets, SafetyLimits
+from raftchaos.model.state.resolved_probes import SourcePolicy
+from raftchaos.model.state.resolved_steps import ResolvedFault
 from raftchaos.model.state.schedules import Schedule, ScheduleTiming
 from raftchaos.model.templates import TEMPLATES
 from raftchaos.records.record import to_plain

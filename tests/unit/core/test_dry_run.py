@@ -9,7 +9,10 @@ from raftchaos.core.planning.dry_run import dry_run
 from raftchaos.core.planning.planner import plan
 from raftchaos.model.api.tasks import BisectionStage, BlastRadiusView, PlannedLoad, PlannedRun
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.state.resolved import ResolvedLoad, SafetyLimits, SourcePolicy, StepStage, TargetRule
+from raftchaos.model.state.node_selection import TargetRule
+from raftchaos.model.state.resolved import SafetyLimits
+from raftchaos.model.state.resolved_probes import ResolvedLoad, SourcePolicy
+from raftchaos.model.state.resolved_steps import StepStage
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 
 

@@ -6,8 +6,11 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.core.planning.estimate import completed_fraction, current_step
-from raftchaos.model.state.resolved import ResolvedFault, ResolvedOrchestration, ResolvedStep, SafetyLimits, TargetRule
-from raftchaos.model.state.runs import Run, RunId, RunStatus
+from raftchaos.model.state.node_selection import TargetRule
+from raftchaos.model.state.resolved import ResolvedOrchestration, SafetyLimits
+from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import Run
 from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.state.tasks import Task
 

@@ -12,7 +12,7 @@ from raftchaos.core.evaluation.samples import ProbeSample
 from raftchaos.core.evaluation.slo import PolledObjective
 from raftchaos.core.evaluation.window_stats import Measurement
 from raftchaos.model.state.probe_failures import ProbeFailure, ResponseTimeout, UnexpectedStatus
-from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedProbe
 from tests.support.probe_results import STATUS_503
 
 PROBE = ResolvedProbe("shop", "http", {}, {}, allows_extra_checks=True)

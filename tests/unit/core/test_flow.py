@@ -11,7 +11,9 @@ from raftchaos.core.planning import admission
 from raftchaos.model.reasons.execution import RolloutPosition, StepFailed
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import NotRecovered
-from raftchaos.model.state.resolved import ResolvedFault, ResolvedRollout, TargetRule
+from raftchaos.model.state.node_selection import TargetRule
+from raftchaos.model.state.resolved import ResolvedRollout
+from raftchaos.model.state.resolved_steps import ResolvedFault
 from raftchaos.model.state.statuses import ReasonCategory
 from tests.support.core.state_machine_driver import PROBE_FAILED, StateMachineDriver, orchestration, probe, step
 from tests.support.reasons import assert_reason, codes

@@ -8,8 +8,10 @@ from raftchaos.core.fsm.commands import CallHooks, CancelTask, Halt, HookCalled,
 from raftchaos.model.reasons.execution import EndHookFailed, StartHookFailed
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.state.probe_failures import ResponseTimeout
-from raftchaos.model.state.resolved import Condition, HookAt, ProbePhase, ResolvedHook
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.resolved import HookAt, ResolvedHook
+from raftchaos.model.state.resolved_probes import ProbePhase
+from raftchaos.model.state.resolved_steps import Condition
+from raftchaos.model.state.run_ids import RunStatus
 from raftchaos.model.state.statuses import ReasonCategory
 from tests.support.core.assertions import assert_refused
 from tests.support.core.state_machine_driver import PROBE_FAILED, StateMachineDriver, orchestration, probe, step

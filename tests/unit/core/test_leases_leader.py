@@ -12,7 +12,8 @@ from raftchaos.core.fsm.commands import NodeActive, NodeDegraded, NodeFailed
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.leases.leader_leases import LeaderLeases, Ping, PingVerdict, WaitingPing
 from raftchaos.model.state.nodes import Node, NodeStatus
-from raftchaos.model.state.runs import Run, RunId, RunStatus
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import Run
 
 TERM = 4
 RUN_ID = RunId("task", 1, 0, "n1", 1)

@@ -22,7 +22,8 @@ from raftchaos.model.reasons.execution import (
 )
 from raftchaos.model.state.dependency_calls import DependencyUse
 from raftchaos.model.state.evaluation import Evaluation
-from raftchaos.model.state.runs import Run, RunId, RunStatus
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import Run
 from tests.support.core.state_machine_driver import StateMachineDriver
 
 FIRST_REQUEST_MS = 100_000

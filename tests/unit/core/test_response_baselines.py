@@ -11,7 +11,7 @@ from raftchaos.core.fsm.commands import RecordBaselines
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.reasons.observations import FailedRequests, NoResponseBaseline, ProbeCouldNotRun
 from raftchaos.model.state.probe_failures import LoginFailed, UnexpectedStatus
-from raftchaos.model.state.resolved import ProbePhase, ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.resolved_probes import ProbePhase, ResolvedLoad, ResolvedProbe
 from raftchaos.model.state.response_shapes import ResponseShape, TaskBaselines
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 from tests.support.reasons import assert_reason

@@ -8,7 +8,8 @@ from raftchaos.core.evaluation.probe_series import PolledSeries
 from raftchaos.core.evaluation.samples import ProbeSample
 from raftchaos.core.stats.response_times import response_times
 from raftchaos.model.state.evaluation import ResponseTimePercentiles
-from raftchaos.model.state.runs import Run, RunId, RunStatus
+from raftchaos.model.state.run_ids import RunId, RunStatus
+from raftchaos.model.state.runs import Run
 from tests.support.core.state_machine_driver import probe
 
 

@@ -6,12 +6,13 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm import early_end_reasons, run_reasons
 from raftchaos.core.fsm.commands import ReplacePods, RunFinished
 from raftchaos.core.planning import admission
 from raftchaos.model.reasons.execution import BreakingPoint, StepFailed
-from raftchaos.model.state.resolved import SafetyLimits, StepStage
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.resolved import SafetyLimits
+from raftchaos.model.state.resolved_steps import StepStage
+from raftchaos.model.state.run_ids import RunStatus
 from tests.support.core.assertions import assert_refused
 from tests.support.core.state_machine_driver import (
     PROBE_FAILED,
@@ -29,7 +30,7 @@ def end_targets(driver: StateMachineDriver) -> None:
     """Make every active run report that its target was replaced."""
     for run in [run for run in driver.state.runs.values() if run.status is RunStatus.ACTIVE]:
         driver.must(
-            RunFinished(str(run.id), run.node, 1, "interrupted", run_reasons.TARGET_REPLACED, [{"affected": 1}])
+            RunFinished(str(run.id), run.node, 1, "interrupted", early_end_reasons.TARGET_REPLACED, [{"affected": 1}])
         )
 
 
@@ -135,7 +136,7 @@ def test_an_active_run_keeps_its_pods() -> None:
     driver.accept("t", orchestration("parallel", replace(pod_step("one", "n1", "n2"), retarget=True)))
     driver.pass_time(4)
     run = driver.run("t/1/0/n1/1")
-    driver.must(RunFinished(str(run.id), "n1", 1, "interrupted", run_reasons.TARGET_REPLACED, [{"affected": 1}]))
+    driver.must(RunFinished(str(run.id), "n1", 1, "interrupted", early_end_reasons.TARGET_REPLACED, [{"affected": 1}]))
     replace_all(driver, "n3")
     assert driver.state.tasks["t"].orchestration.steps[0].nodes == ("n2", "n3")
     assert driver.finish("t").verdict == "observed"

@@ -8,11 +8,12 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm import early_end_reasons
 from raftchaos.core.fsm.commands import ReplacePods, RunFinished
 from raftchaos.core.fsm.progress import Progress
-from raftchaos.model.state.resolved import Pod, ResolvedOrchestration
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved_steps import Pod
+from raftchaos.model.state.run_ids import RunStatus
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration
 from tests.support.core_tasks import pod_step
 from tests.support.sweeps import sweep
@@ -38,7 +39,7 @@ def replace_random_pods(driver: StateMachineDriver, rng: random.Random) -> None:
     """End some pods, and let the leader's lookup find replacements for an arbitrary subset of all pods."""
     for run in [run for run in driver.state.runs_of("t") if run.status is RunStatus.ACTIVE and rng.random() < 0.2]:
         driver.must(
-            RunFinished(str(run.id), run.node, 1, "interrupted", run_reasons.TARGET_REPLACED, [{"affected": 1}])
+            RunFinished(str(run.id), run.node, 1, "interrupted", early_end_reasons.TARGET_REPLACED, [{"affected": 1}])
         )
     task = driver.state.tasks["t"]
     progress = Progress(task, driver.state.runs_of("t"))

@@ -13,11 +13,13 @@ from raftchaos.core.fsm import commands
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.api.scans import ScanBody
 from raftchaos.model.loader import parse_submission
-from raftchaos.model.reasons.scan import ScanClientLost
+from raftchaos.model.reasons.scan_obstacles import ScanClientLost
 from raftchaos.model.reasons.steady_state import OtherTasksActive
 from raftchaos.model.scan.verdict import ScanCounts
 from raftchaos.model.spec.documents import API_VERSION
-from raftchaos.model.state.runs import AFFECTED_COUNTER, TRIAL_FAULTS_COUNTER, Effect, RunStatus
+from raftchaos.model.state.effects import AFFECTED_COUNTER, TRIAL_FAULTS_COUNTER
+from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.model.state.runs import Effect
 from raftchaos.model.state.schedules import Freeze
 from raftchaos.model.state.statuses import TaskStatus, Verdict
 from raftchaos.records.record import pack

@@ -27,7 +27,7 @@ from raftchaos.model.reasons.observations import (
     TooManyErrors,
 )
 from raftchaos.model.state.probe_failures import ResponseTimeout
-from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedProbe
 from tests.support.probe_results import STATUS_503
 from tests.support.reasons import about_seconds
 

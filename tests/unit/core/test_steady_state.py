@@ -37,15 +37,11 @@ from raftchaos.model.reasons.steady_state import (
     RecoveredLate,
 )
 from raftchaos.model.state.evaluation import BreachLocation
-from raftchaos.model.state.resolved import (
-    AssertionKind,
-    ProbePhase,
-    ResolvedAssertion,
-    ResolvedFault,
-    ResolvedProbe,
-    TargetRule,
-)
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.node_selection import TargetRule
+from raftchaos.model.state.resolved import AssertionKind, ResolvedAssertion
+from raftchaos.model.state.resolved_probes import ProbePhase, ResolvedProbe
+from raftchaos.model.state.resolved_steps import ResolvedFault
+from raftchaos.model.state.run_ids import RunStatus
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus
 from tests.support.core.state_machine_driver import (
     PROBE_FAILED,

@@ -16,7 +16,7 @@ from raftchaos.core.stats.traffic_bucket import (
     decode_totals,
 )
 from raftchaos.model.reasons.steady_state import ClientRequestCount, ClientsAllFailed, ClientsUnanswered
-from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedProbe
 
 START_MS = 1_700_000_000_000  # 22:13:20 UTC
 ERRORS = {"maxErrorRate": 0.01}

@@ -23,7 +23,7 @@ from raftchaos.model.reasons.observations import (
     StatusesMayHaveChanged,
 )
 from raftchaos.model.reasons.steady_state import ClientsAllFailed, DuringFaults, FaultsSurvived
-from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedLoad, ResolvedProbe
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 from tests.support.reasons import assert_reason, slowed

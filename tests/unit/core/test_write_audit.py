@@ -15,7 +15,8 @@ from raftchaos.model.reasons.explanation import AnyReason
 from raftchaos.model.reasons.observations import NoWriteConfirmed
 from raftchaos.model.spec.write_audit import WriteAuditSpec
 from raftchaos.model.state.probe_failures import LoginFailed, StoreRequestFailed, UnexpectedStatus
-from raftchaos.model.state.resolved import AssertionKind, ResolvedAssertion, ResolvedLoad
+from raftchaos.model.state.resolved import AssertionKind, ResolvedAssertion
+from raftchaos.model.state.resolved_probes import ResolvedLoad
 from raftchaos.records.record import MAX_INT64
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration
 

@@ -36,16 +36,11 @@ from raftchaos.model.schema.base import SpecModel, document_fields
 from raftchaos.model.schema.secrets import SECRET_URL
 from raftchaos.model.spec.write_audit import WriteAuditSpec
 from raftchaos.model.state.impersonation import Impersonation
-from raftchaos.model.state.resolved import (
-    HookAt,
-    Pod,
-    ResolvedFault,
-    ResolvedHook,
-    ResolvedLoad,
-    ResolvedProbe,
-    ResolvedStep,
-)
+from raftchaos.model.state.resolved import HookAt, ResolvedHook
+from raftchaos.model.state.resolved_probes import ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.resolved_steps import Pod, ResolvedFault, ResolvedStep
 from raftchaos.network.kubernetes import ACCESS_REVIEWS_PATH, CONSENT_ANNOTATION, Json, Kubernetes
+from raftchaos.peer.request_authorization import authorize_requests
 from tests.support.core.state_machine_driver import orchestration
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
@@ -362,15 +357,13 @@ def test_the_user_needs_permission_for_the_destinations_of_loads_hooks_and_probe
 ) -> None:
     experiment = orchestration(**asks)
     # Without impersonation, the submitter is responsible.
-    authorization.authorize_requests(Kubernetes(""), experiment)
+    authorize_requests(Kubernetes(""), experiment)
     with pytest.raises(Refused, match="bob may not create ChaosOrchestrations in the namespace bank"):
-        authorization.authorize_requests(Kubernetes(""), replace(experiment, impersonation=Impersonation("bob")))
+        authorize_requests(Kubernetes(""), replace(experiment, impersonation=Impersonation("bob")))
     with pytest.raises(Refused, match="confined to the namespace shop"):
-        authorization.authorize_requests(
-            Kubernetes(""), replace(experiment, impersonation=Impersonation(allowed_namespace="shop"))
-        )
+        authorize_requests(Kubernetes(""), replace(experiment, impersonation=Impersonation(allowed_namespace="shop")))
     server.allowed_namespaces.add("bank")
-    authorization.authorize_requests(Kubernetes(""), replace(experiment, impersonation=Impersonation("bob")))
+    authorize_requests(Kubernetes(""), replace(experiment, impersonation=Impersonation("bob")))
 
 
 def test_every_url_of_a_probe_or_a_load_is_marked_as_a_destination() -> None:
@@ -390,7 +383,7 @@ def test_every_url_of_a_probe_or_a_load_is_marked_as_a_destination() -> None:
 def test_a_probe_without_a_destination_needs_permission_for_the_node(server: FakeApiServer) -> None:
     def authorize_as_bob(name: str) -> None:
         experiment = orchestration(steady_state=(ResolvedProbe("a", name, {}, {}),))
-        authorization.authorize_requests(Kubernetes(""), replace(experiment, impersonation=Impersonation("bob")))
+        authorize_requests(Kubernetes(""), replace(experiment, impersonation=Impersonation("bob")))
 
     for name in ("command", "file", "process", "a new one"):
         with pytest.raises(Refused, match="bob may not create ChaosOrchestrations in all namespaces"):
@@ -402,7 +395,7 @@ def test_a_probe_without_a_destination_needs_permission_for_the_node(server: Fak
 def test_a_name_that_does_not_resolve_yet_is_refused_for_a_user(server: FakeApiServer) -> None:
     probe = ResolvedProbe("later", "http", {"url": "http://later.invalid/"}, {})
     with pytest.raises(NotFound, match=r"later\.invalid"):
-        authorization.authorize_requests(
+        authorize_requests(
             Kubernetes(""), replace(orchestration(steady_state=(probe,)), impersonation=Impersonation("bob"))
         )
 

@@ -19,7 +19,7 @@ from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.runtime.capabilities import REQUIREMENTS, Requirement
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.model.state.resolved import ResolvedFault, ResolvedStep
+from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
 from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.faults.executor_driver import undo_open_records

@@ -11,7 +11,7 @@ import pytest
 from raftchaos.errors import Refused
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.stress import cgroups, cpu_load, disk_fill, headroom
-from raftchaos.model.spec.safety import SELF_HARM
+from raftchaos.model.spec.safeguards import SELF_HARM
 from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 

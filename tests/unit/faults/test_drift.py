@@ -11,7 +11,7 @@ from raftchaos.errors import ProxyUnavailable
 from raftchaos.faults.journal.records import UndoRecord
 from raftchaos.faults.runtime.drift import take_inventory
 from raftchaos.faults.runtime.injection import Injection
-from raftchaos.model.api.faults import ObservedFault
+from raftchaos.model.api.observed_faults import ObservedFault
 from raftchaos.model.faults.base import Parameters
 
 RUN = "t/1/0/a/1"

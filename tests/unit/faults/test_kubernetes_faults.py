@@ -18,7 +18,7 @@ from raftchaos.faults.journal.records import UndoRecord
 from raftchaos.faults.kubernetes import node_cordon, node_drain, pod_failure, pod_kill, remote_journal
 from raftchaos.faults.kubernetes.pod_watcher import fetch_pod_health
 from raftchaos.model.state.coverage import Coverage, Miss, MissCause
-from raftchaos.model.state.resolved import Pod
+from raftchaos.model.state.resolved_steps import Pod
 from raftchaos.network.kubernetes import Json, Kubernetes, error_from_response
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.system.clock import SystemClock

@@ -22,7 +22,7 @@ from raftchaos.faults.network.netns import CommandError, NetNamespace
 from raftchaos.faults.proxy.managed import build_proxy_fault
 from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFEGUARD, KubeletProbe
 from raftchaos.model.state.coverage import MissCause
-from raftchaos.model.state.resolved import Pod
+from raftchaos.model.state.resolved_steps import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.system.clock import SystemClock
 from tests.support.waiting import until

@@ -14,7 +14,7 @@ from raftchaos.faults.kubernetes.pod_kill import make as pod_kill
 from raftchaos.faults.kubernetes.pod_watcher import PodWatcher, fetch_pod_health
 from raftchaos.faults.runtime.injection import Injection
 from raftchaos.model.faults.base import Parameters
-from raftchaos.model.state.resolved import Pod
+from raftchaos.model.state.resolved_steps import Pod
 from raftchaos.network.kubernetes import HTTP_NOT_FOUND, Json, Kubernetes
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane

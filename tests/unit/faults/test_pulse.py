@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm import early_end_reasons
 from raftchaos.errors import InjectionFailed, Refused
 from raftchaos.faults.base import EndedInjections, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep
@@ -26,8 +26,8 @@ from raftchaos.faults.runtime.pulse import beats
 from raftchaos.model.faults.base import Every, FaultParameters, OneShotParameters, Parameters, Pulse
 from raftchaos.model.faults.host.custom import CustomParameters
 from raftchaos.model.schema.validator import parse_model_or_raise
-from raftchaos.model.state.resolved import ResolvedFault, ResolvedStep
-from raftchaos.model.state.runs import AWAY_MS_COUNTER
+from raftchaos.model.state.effects import AWAY_MS_COUNTER
+from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
 from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.faults.executor_driver import undo_open_records
@@ -312,7 +312,7 @@ async def test_a_one_shot_run_is_over_once_its_target_serves_again(bench: PulseD
     async with asyncio.timeout(WAIT_SECONDS):
         await bench.wait_for_early_end()
     elapsed_ms = 1000 * (CLOCK.boot() - began)
-    assert bench.executor.early_end_reasons() == {RUN: run_reasons.TARGET_RECOVERED}
+    assert bench.executor.early_end_reasons() == {RUN: early_end_reasons.TARGET_RECOVERED}
     (effect,) = (await bench.executor.revert(RUN)).effects
     assert 100 <= effect.pop(AWAY_MS_COUNTER) <= elapsed_ms
     assert effect == {"affected": 2}

@@ -25,7 +25,7 @@ from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.schema.validator import parse_model_or_raise
 from raftchaos.model.state.coverage import Coverage, Miss, MissCause
-from raftchaos.model.state.resolved import ResolvedFault, ResolvedStep
+from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
 from raftchaos.network.address import parse_address
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.system.clock import SystemClock

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm import early_end_reasons
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.runtime import executor as executor_module
@@ -18,7 +18,7 @@ from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.faults.runtime.injection import Injection
 from raftchaos.faults.runtime.monitor import TrackedTargets, track_targets
 from raftchaos.model.faults.base import Parameters
-from raftchaos.model.state.resolved import Pod, ResolvedFault, ResolvedStep
+from raftchaos.model.state.resolved_steps import Pod, ResolvedFault, ResolvedStep
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.faults.executor_driver import SettableReaper
@@ -87,7 +87,7 @@ async def test_a_run_may_be_forgotten_while_another_one_is_checked(
     running = asyncio.create_task(executor.run())
     await until(lambda: running.done() or bool(executor.early_end_reasons()))
     assert running.cancel(), running.result()
-    assert executor.early_end_reasons() == {FIRST: run_reasons.TARGET_REPLACED}
+    assert executor.early_end_reasons() == {FIRST: early_end_reasons.TARGET_REPLACED}
     await executor.revert(FIRST)
     executor.close()
 
@@ -113,5 +113,5 @@ async def test_a_fault_that_ended_with_its_pod_moves_to_the_replacement(
     running = asyncio.create_task(executor.run())
     await until(lambda: running.done() or bool(executor.early_end_reasons()))
     assert running.cancel(), running.result()
-    assert executor.early_end_reasons() == {FIRST: run_reasons.TARGET_REPLACED}
+    assert executor.early_end_reasons() == {FIRST: early_end_reasons.TARGET_REPLACED}
     executor.close()

@@ -14,6 +14,7 @@ import pytest
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.identity import private_files, unix_socket
 from raftchaos.identity.usage_lock import UsageLock
+from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE, runtime_directory
 
 
 @pytest.fixture(autouse=True)
@@ -21,7 +22,8 @@ def folders(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Path]]:
     """Socket folders with short paths. A socket's path has at most 107 bytes, and `tmp_path` is too long."""
     with tempfile.TemporaryDirectory() as folder:
         candidates = [Path(folder, "run", "none", "raftchaos"), Path(folder, "raftchaos-1")]
-        monkeypatch.setattr(unix_socket, "_candidate_directories", lambda: candidates)
+        monkeypatch.setattr(unix_socket, "candidate_directories", lambda: candidates)
+        monkeypatch.setattr("raftchaos.system.runtime_directory.candidate_directories", lambda: candidates)
         yield candidates
 
 
@@ -87,14 +89,14 @@ def test_a_long_host_has_a_short_name() -> None:
 
 def test_only_root_finds_the_socket_of_a_service_user(folders: list[Path], monkeypatch: pytest.MonkeyPatch) -> None:
     path = unix_socket.server_socket_path("127.0.0.1:7480")
-    monkeypatch.setattr(unix_socket, "_SERVICE_DIRECTORY", folders[1])
+    monkeypatch.setattr("raftchaos.system.runtime_directory._SERVICE_DIRECTORY", folders[1])
     with listening(path):
         owner = folders[1].stat().st_uid
         for user in (owner + 1, 0):
             monkeypatch.setattr(unix_socket.os, "geteuid", lambda user=user: user)
             socket_path = unix_socket.find_socket("127.0.0.1:7480")
             assert (socket_path == path) is (user == 0)
-        monkeypatch.setattr(unix_socket, "_SERVICE_DIRECTORY", folders[0])
+        monkeypatch.setattr("raftchaos.system.runtime_directory._SERVICE_DIRECTORY", folders[0])
         assert (unix_socket.find_socket("127.0.0.1:7480") == path) is (owner == 0)
 
 
@@ -190,14 +192,14 @@ def test_a_group_may_not_read_ones_own_secret(tmp_path: Path) -> None:
 
 def test_a_chosen_runtime_directory_must_be_private(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.undo()
-    monkeypatch.setenv(unix_socket.RUNTIME_DIR_VARIABLE, str(tmp_path / "run"))
-    assert unix_socket.runtime_directory() == tmp_path / "run"
+    monkeypatch.setenv(RUNTIME_DIR_VARIABLE, str(tmp_path / "run"))
+    assert runtime_directory() == tmp_path / "run"
     (tmp_path / "run").chmod(0o777)
     with pytest.raises(HostEnvironmentError, match="other users can access it"):
-        unix_socket.runtime_directory()
-    monkeypatch.setenv(unix_socket.RUNTIME_DIR_VARIABLE, "run")
+        runtime_directory()
+    monkeypatch.setenv(RUNTIME_DIR_VARIABLE, "run")
     with pytest.raises(HostEnvironmentError, match="expected an absolute path"):
-        unix_socket.runtime_directory()
+        runtime_directory()
 
 
 def test_a_start_removes_the_files_of_temporary_peers_and_of_ended_namespaces() -> None:

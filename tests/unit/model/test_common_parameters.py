@@ -10,7 +10,7 @@ from raftchaos.model.faults.base import Every, Pulse
 from raftchaos.model.faults.common import CommonParameters
 from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
 from raftchaos.model.schema.validator import parse_model_or_raise
-from raftchaos.model.state.resolved import ResolvedFault
+from raftchaos.model.state.resolved_steps import ResolvedFault
 from raftchaos.records.record import pack, unpack
 
 

@@ -17,7 +17,8 @@ from raftchaos.model.loader import load_documents, load_files, parse_submission,
 from raftchaos.model.schema import yaml_loader
 from raftchaos.model.schema.errors import Problems
 from raftchaos.model.spec.documents import ChaosOrchestration, ChaosScenario
-from raftchaos.model.state.resolved import OnNoTargets, ResolvedOrchestration, SafetyLimits, TargetRule, seed_of_name
+from raftchaos.model.state.node_selection import TargetRule
+from raftchaos.model.state.resolved import OnNoTargets, ResolvedOrchestration, SafetyLimits, seed_of_name
 from raftchaos.model.state.statuses import CoordinationMode
 from raftchaos.model.validation.document import referenced_documents
 from raftchaos.records.record import from_plain, pack, to_plain, unpack

@@ -14,7 +14,9 @@ from raftchaos.model.probes import PROBES, probe_type
 from raftchaos.model.redaction import redact_experiment
 from raftchaos.model.schema.json_schema import schema_of
 from raftchaos.model.spec.steady_state import Probe
-from raftchaos.model.state.resolved import ProbePhase, ResolvedOrchestration, ResolvedProbe, SourcePolicy, TargetRule
+from raftchaos.model.state.node_selection import TargetRule
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved_probes import ProbePhase, ResolvedProbe, SourcePolicy
 
 URL = {"url": "http://shop"}
 

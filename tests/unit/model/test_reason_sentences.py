@@ -10,6 +10,7 @@ from raftchaos.model.reasons import assertions, execution, observations, scan, s
 from raftchaos.model.reasons.base import Abridged, NameSample
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
 from raftchaos.model.reasons.probe_failure_text import describe_failure
+from raftchaos.model.reasons.scan_obstacles import ScanClientLost, ScanDisturbed, ScanTraceLost
 from raftchaos.model.reasons.sentences import describe, describe_explanation
 from raftchaos.model.state.coverage import Miss, MissCause
 from raftchaos.model.state.probe_failures import JobRefused
@@ -398,9 +399,9 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (scan.ScanIncomplete(), "the scan could not try all faults"),
     (scan.ScanTestedNothing(), "the scan could not complete any check"),
     (scan.ScanInterrupted("peerRestarted"), "the scan was interrupted: peerRestarted"),
-    (scan.ScanClientLost(), "the program that was running the scan stopped responding"),
-    (scan.ScanTraceLost(), "the proxy process restarted during the scan, so the recorded calls are incomplete"),
-    (scan.ScanDisturbed("db"), "another fault was active on the proxy 'db' during the scan"),
+    (ScanClientLost(), "the program that was running the scan stopped responding"),
+    (ScanTraceLost(), "the proxy process restarted during the scan, so the recorded calls are incomplete"),
+    (ScanDisturbed("db"), "another fault was active on the proxy 'db' during the scan"),
 ]
 
 

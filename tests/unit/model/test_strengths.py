@@ -9,7 +9,8 @@ import pytest
 
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.loader import load_documents, resolve
-from raftchaos.model.state.resolved import ResolvedOrchestration, StepStage
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved_steps import StepStage
 from raftchaos.records.record import unpack
 
 DOCUMENT = """

@@ -18,7 +18,7 @@ from raftchaos.model.loader import load_documents, load_files, parse_schedule, p
 from raftchaos.model.schema.errors import ExpressionError
 from raftchaos.model.schema.expressions import evaluate
 from raftchaos.model.spec.variables import VariableOverrides
-from raftchaos.model.state.resolved import Condition
+from raftchaos.model.state.resolved_steps import Condition
 from tests.support.documents import MINIMAL_DOCUMENT, resolve_experiment
 
 HEAD = """\

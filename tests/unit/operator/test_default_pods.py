@@ -8,7 +8,8 @@ import pytest
 
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.loader import parse_submission
-from raftchaos.model.state.resolved import PodRule, ResolvedOrchestration
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved_steps import PodRule
 from raftchaos.network.kubernetes import Json
 from raftchaos.operator.documents import to_document
 from raftchaos.operator.policy import risk_warnings

@@ -14,7 +14,8 @@ from raftchaos import limits
 from raftchaos.errors import Refused
 from raftchaos.model.loader import parse_submission
 from raftchaos.model.state.nodes import Node
-from raftchaos.model.state.resolved import Pod, ResolvedOrchestration
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved_steps import Pod
 from raftchaos.network.kubernetes import CONSENT_ANNOTATION, NODE_LABEL, Json
 from raftchaos.operator.documents import format_refusal, to_document
 from raftchaos.peer.pod_lookup import Workloads, choose_default_pods, resolve_pods

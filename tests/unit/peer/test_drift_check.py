@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from raftchaos import limits
-from raftchaos.model.api.faults import ObservedFault
+from raftchaos.model.api.observed_faults import ObservedFault
 from raftchaos.peer.drift_check import DriftChecker
 
 

@@ -13,7 +13,7 @@ from raftchaos.core.stats.health import MIN_HEALTHY_SCORE
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.model.state.events import Event, EventType
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.run_ids import RunStatus
 from raftchaos.peer.health import NodeHealth
 from tests.support.fakes.fake_clock import FakeClock
 

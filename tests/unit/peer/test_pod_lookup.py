@@ -10,7 +10,8 @@ from raftchaos.errors import Refused
 from raftchaos.model.kubelet_probes import GRPC_HEALTH_PATH, KubeletProbe
 from raftchaos.model.loader import parse_submission
 from raftchaos.model.state.nodes import Node
-from raftchaos.model.state.resolved import PodRule, ResolvedOrchestration
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved_steps import PodRule
 from raftchaos.network.kubernetes import NODE_LABEL, Kubernetes
 from raftchaos.peer.pod_lookup import CONSENT_ANNOTATION, choose_pods, resolve_pods
 

@@ -15,7 +15,7 @@ from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import LOAD, REQUEST, PendingRequests, RequestTotals, TrafficBucket
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.state.call_units import CallUnit
-from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedLoad, ResolvedProbe
 from raftchaos.peer import report_store
 from raftchaos.peer.report_store import ReportStore
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, probe

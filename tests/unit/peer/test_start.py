@@ -37,7 +37,7 @@ def run(settings, directory, offered, usage_lock, eager):
 folder = Path(sys.argv[1])
 journal = UndoJournal(folder)
 sys.modules["raftchaos.peer.main"] = types.SimpleNamespace(run=run)
-from raftchaos.peer import run_peer
+from raftchaos.peer.start import run_peer
 run_peer(peer_settings({"name": "a", "data-dir": str(folder)}, None))
 """
 """A script that runs only the first steps of a peer's startup, and then waits for them to finish."""

@@ -25,7 +25,7 @@ from raftchaos.model.state.probe_failures import (
     SequenceFailed,
     UnexpectedStatus,
 )
-from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedLoad, ResolvedProbe
 from raftchaos.model.state.response_shapes import ResponseBaseline
 from raftchaos.probes.access import DirectAccess
 from raftchaos.probes.base import ProbePolicy

@@ -29,7 +29,7 @@ from raftchaos.model.state.probe_failures import (
     UnexpectedStatus,
     is_rate_limited_login,
 )
-from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedLoad, ResolvedProbe
 from raftchaos.probes.access import DirectAccess
 from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.http import session as http_session

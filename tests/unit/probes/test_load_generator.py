@@ -29,7 +29,7 @@ from raftchaos.model.state.probe_failures import (
     TooManyOpenRequests,
     UnexpectedStatus,
 )
-from raftchaos.model.state.resolved import ResolvedLoad
+from raftchaos.model.state.resolved_probes import ResolvedLoad
 from raftchaos.probes.access import DirectAccess
 from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.ipc import LoadAssignment

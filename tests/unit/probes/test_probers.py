@@ -52,7 +52,7 @@ from raftchaos.model.state.probe_failures import (
     UnexpectedStatus,
     UnsupportedProbe,
 )
-from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedProbe
 from raftchaos.probes import local, privileged_ops, service_client
 from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.ipc import ProbeResult

@@ -16,7 +16,7 @@ from aiohttp.test_utils import RawTestServer
 
 from raftchaos import limits
 from raftchaos.model.state.probe_failures import FileUnreadable, HelperFailed, SecretUnavailable
-from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedProbe
 from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.ipc import ProbeResult
 from raftchaos.probes.supervisor import ProbeProcess

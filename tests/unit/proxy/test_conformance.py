@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.core.ports.components import ProxyControl
+from raftchaos.core.ports.proxy_control import ProxyControl
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.errors import RaftchaosError
 from raftchaos.proxy.control.supervisor import ProxySupervisor

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.core.ports.scan import ScanCommand, ScanReply
+from raftchaos.core.ports.scan_messages import ScanCommand, ScanReply
 from raftchaos.errors import FaultRefused, UsageError
 from raftchaos.model.calls import Call, CallKind
 from raftchaos.model.faults.proxy.scan import proxy_group
-from raftchaos.model.reasons.scan import ScanClientLost, ScanDisturbed, ScanTraceLost
+from raftchaos.model.reasons.scan_obstacles import ScanClientLost, ScanDisturbed, ScanTraceLost
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from tests.support.fakes.fake_clock import FakeClock

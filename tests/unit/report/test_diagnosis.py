@@ -17,7 +17,7 @@ from raftchaos.model.api.report import TaskReport
 from raftchaos.model.state import probe_failures as failures
 from raftchaos.model.state.call_units import CallUnit
 from raftchaos.model.state.dependency_calls import DependencyUse
-from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedProbe
 from raftchaos.report import FORMATS, render_reports
 from raftchaos.report.diagnosis import diagnose
 from raftchaos.report.tables import clients_table, dependencies_table

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from raftchaos.errors import UsageError
 from raftchaos.model.api.report import TaskReport
-from raftchaos.model.state.resolved import StepStage
+from raftchaos.model.state.resolved_steps import StepStage
 from raftchaos.model.state.statuses import ReasonCategory
 from raftchaos.report import FORMATS, charts, format_for_path, render_reports
 from raftchaos.report.advice import advice_for

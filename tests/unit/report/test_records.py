@@ -17,7 +17,7 @@ from raftchaos.core.stats.traffic_bucket import REQUEST, PendingRequests, Traffi
 from raftchaos.model.api.report import ProbeState, ReportedTraffic
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.state.probe_failures import UnexpectedStatus
-from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedLoad, ResolvedProbe
 from tests.support.probe_results import RESOLVER_DOWN
 from tests.support.report import experiment_reports
 from tests.support.report.experiment_reports import START_MS

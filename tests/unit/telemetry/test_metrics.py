@@ -16,14 +16,15 @@ from raftchaos.core.fsm import commands
 from raftchaos.core.fsm.state import HaltRecord
 from raftchaos.core.leases.node_lease import NodeLease
 from raftchaos.core.ports.analyst_report import AnalystReport, LatestComponents
-from raftchaos.core.ports.api_backend import DriftReport
+from raftchaos.core.ports.peer_health import DriftReport
 from raftchaos.core.stats.counters import Meter
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.operations import Operation
 from raftchaos.core.stats.traffic_totals import TrafficTotals
-from raftchaos.model.api.faults import ActiveFault, ObservedFault
+from raftchaos.model.api.faults import ActiveFault
+from raftchaos.model.api.observed_faults import ObservedFault
 from raftchaos.model.state.events import Event, EventType
-from raftchaos.model.state.runs import RunId
+from raftchaos.model.state.run_ids import RunId
 from raftchaos.telemetry.catalog import METRICS, max_series
 from raftchaos.telemetry.catalog.metric import DynamicLabel
 from raftchaos.telemetry.counts import PeerCounters

@@ -20,7 +20,8 @@ from raftchaos.core.evaluation.samples import LoadSource, ProbeSample, ProbeSour
 from raftchaos.core.evaluation.slo import SloStatus
 from raftchaos.model.reasons.observations import NoResponseBaseline, NotProbedYet
 from raftchaos.model.state.probe_failures import ProbeFailure, is_rate_limited_login
-from raftchaos.model.state.resolved import ProbePhase, ResolvedLoad, ResolvedOrchestration, ResolvedProbe
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved_probes import ProbePhase, ResolvedLoad, ResolvedProbe
 from raftchaos.model.state.response_shapes import (
     MAX_DERIVED_TIMEOUT_SECONDS,
     ResponseBaseline,

@@ -23,7 +23,6 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.core.evaluation.causes.confinement import confining_namespaces, could_reach
 from raftchaos.core.fsm import run_reasons
-from raftchaos.core.fsm.state import ClusterState
 from raftchaos.model.faults.proxy import ALL_PROXY_FAULTS, PROXY_FAULTS, SCAN
 from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFEGUARD
 from raftchaos.model.reasons.base import NameSample
@@ -34,16 +33,11 @@ from raftchaos.model.reasons.steady_state import (
     NodeUnhealthy,
     OtherTasksActive,
 )
+from raftchaos.model.state.effects import AFFECTED_COUNTER, NOT_READY_MS_COUNTER, RESTARTS_COUNTER, TRIAL_FAULTS_COUNTER
+from raftchaos.model.state.execution import ExecutionState
 from raftchaos.model.state.nodes import NodeIncident
-from raftchaos.model.state.runs import (
-    AFFECTED_COUNTER,
-    NOT_READY_MS_COUNTER,
-    RESTARTS_COUNTER,
-    TRIAL_FAULTS_COUNTER,
-    Effect,
-    Run,
-    RunStatus,
-)
+from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.model.state.runs import Effect, Run
 from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import Count, unpack
@@ -70,7 +64,7 @@ _AFTEREFFECT_MS: Final = 10_000
 
 
 def find_confounder(
-    state: ClusterState, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int
+    state: ExecutionState, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int
 ) -> Confounder | None:
     """Return the first confounder between `since_ms` and `until_ms`, or None if none is known.
 
@@ -130,7 +124,7 @@ def _interrupted_runs(runs: Iterable[Run], since_ms: int, until_ms: int) -> Iter
 
 
 def _node_problems(
-    state: ClusterState, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int
+    state: ExecutionState, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int
 ) -> Iterator[Confounder]:
     """Yield a confounder for each incident of a node that could explain a breach in the given period.
 
@@ -208,7 +202,7 @@ class _FinishedTaskFields(Struct, rename="camel"):
         return self.status is TaskStatus.COMPLETED and any(SCAN in step.faults for step in self.steps)
 
 
-def _other_tasks(state: ClusterState, task: Task, since_ms: int, until_ms: int) -> Iterator[Confounder]:
+def _other_tasks(state: ExecutionState, task: Task, since_ms: int, until_ms: int) -> Iterator[Confounder]:
     """Yield a confounder if faults that could reach the task's service were active in the period or shortly before."""
     period_start_ms = since_ms
     since_ms -= _AFTEREFFECT_MS
@@ -242,7 +236,7 @@ def _other_tasks(state: ClusterState, task: Task, since_ms: int, until_ms: int) 
         yield OtherTasksActive(replace(NameSample.from_names(visible_ids), total=len(namespace_by_task)))
 
 
-def _namespaces_of(state: ClusterState, task_id: str) -> tuple[str, tuple[str, ...]]:
+def _namespaces_of(state: ExecutionState, task_id: str) -> tuple[str, tuple[str, ...]]:
     """Return a task's own namespace and those that confine its faults. Both are empty if the task is forgotten."""
     if task := state.tasks.get(task_id):
         return task.orchestration.namespace, confining_namespaces(task.orchestration)

@@ -37,7 +37,8 @@ from raftchaos.model.faults.host import HOST_FAULTS
 from raftchaos.model.probes import traffic
 from raftchaos.model.reasons.steady_state import MachineOverloaded, SlowBeforeFaults
 from raftchaos.model.state.probe_failures import is_slowness
-from raftchaos.model.state.resolved import ResolvedFault, ResolvedProbe
+from raftchaos.model.state.resolved_probes import ResolvedProbe
+from raftchaos.model.state.resolved_steps import ResolvedFault
 from raftchaos.model.state.runs import Run
 from raftchaos.model.state.tasks import Task
 

@@ -24,10 +24,10 @@ from raftchaos.capture.session import Capture
 from raftchaos.client import Client
 from raftchaos.errors import Refused, UsageError
 from raftchaos.identity.certificates import create_server_certificate
-from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
 from raftchaos.model.untouched import UntouchedReason
 from raftchaos.network.address import parse_address
 from raftchaos.subprocesses.trust_stores import TrustStores, system_ca_bundles
+from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from raftchaos.testing.chaos import Chaos
 from raftchaos.testing.shared_peer import join_shared_peer
 from tests.support.requirements import require

@@ -31,7 +31,7 @@ from raftchaos.faults.kubernetes import outbound_redirect
 from raftchaos.faults.network import host_resolver, netns, nftables, target_resolver
 from raftchaos.identity.certificates import create_server_certificate
 from raftchaos.model.state.coverage import Coverage, Miss, MissCause
-from raftchaos.model.state.resolved import Pod
+from raftchaos.model.state.resolved_steps import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.system.clock import SystemClock
 from tests.support.host.fault_driver import FaultDriver

@@ -15,7 +15,7 @@ import pytest
 from raftchaos.errors import Refused
 from raftchaos.faults.base import NodeContext
 from raftchaos.faults.stress import filesystems, progress_file
-from raftchaos.model.spec.safety import SELF_HARM
+from raftchaos.model.spec.safeguards import SELF_HARM
 from tests.support.disk_space import free_bytes
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.stressor_processes import MEBIBYTE, StressorFaultFactory

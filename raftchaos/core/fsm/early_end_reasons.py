@@ -1,0 +1,10 @@
+"""The reasons for which a node ends a run early although it has not failed. They are stored, and shown to users."""
+
+from __future__ import annotations
+
+from typing import Final
+
+TARGET_REPLACED: Final = "something has taken the place of its target"
+"""The target process was restarted or the target pod was replaced. The run continues on the new target."""
+TARGET_RECOVERED: Final = "the target is serving again"
+"""The target of a one-shot fault, such as a killed process, is serving again, which completes the run."""

@@ -1,0 +1,26 @@
+"""The interface through which the components of a peer read its lease."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+
+class Lease(Protocol):
+    """A read-only view of this peer's lease (see "Leases" in `docs/explanations/architecture.md`)."""
+
+    @property
+    def end(self) -> float:
+        """The expiry time, in seconds on `Clock.boot()`. It can be in the past, and is 0.0 before the first lease."""
+        ...
+
+    @property
+    def epoch(self) -> int:
+        """The lease's sequence number, or 0 before the first lease.
+
+        An expired lease is never extended. It is replaced by a lease with a new epoch.
+        """
+        ...
+
+    def is_valid(self, now: float) -> bool:
+        """Return whether a fault may be injected at `now`, a reading of `Clock.boot()`."""
+        ...

@@ -1,0 +1,18 @@
+"""The names of the targets and effect counters that are also read outside a fault's own code."""
+
+from __future__ import annotations
+
+from typing import Final
+
+PROXY_TARGET_PREFIX = "proxy:"
+"""The prefix of a target that is a proxy, as in `proxy:payments`."""
+AFFECTED_COUNTER: Final = "affected"
+"""The counter of the requests, processes or resources that a fault affected. Zero means the fault had no effect."""
+TRIAL_FAULTS_COUNTER: Final = "faults_total"
+"""The number of faults that a scan has injected. It is absent if there were none."""
+AWAY_MS_COUNTER: Final = "away_ms"
+"""The time for which a one-shot fault made its target unavailable, or the longest such time among several targets."""
+NOT_READY_MS_COUNTER: Final = "not_ready_ms"
+"""The total time for which a run's pods were not ready. It is stored in the `Effect` of the run's first fault."""
+RESTARTS_COUNTER: Final = "restarts"
+"""The number of container restarts in a run's pods. It is stored in the `Effect` of the run's first fault."""

@@ -1,0 +1,26 @@
+"""Bounds on the length of texts and of lists of names."""
+
+from __future__ import annotations
+
+from typing import Final
+
+_ELLIPSIS: Final = "…"
+
+
+def clip(text: str, max_bytes: int) -> str:
+    """Truncate text to `max_bytes` of UTF-8, ending it with an ellipsis if anything was removed.
+
+    Characters that UTF-8 cannot encode (lone surrogates) are replaced by "?".
+    """
+    encoded = text.encode("utf-8", "replace")
+    if len(encoded) <= max_bytes:
+        is_ascii = len(encoded) == len(text)
+        return text if is_ascii else encoded.decode()
+    kept_bytes = max(max_bytes - len(_ELLIPSIS.encode()), 0)
+    return encoded[:kept_bytes].decode("utf-8", "ignore") + _ELLIPSIS
+
+
+def join_names(names: list[str], limit: int = 10) -> str:
+    """Join the first `limit` names for a message, and say how many were left out."""
+    joined = ", ".join(names[:limit])
+    return joined if len(names) <= limit else f"{joined} and {len(names) - limit} more"
