@@ -81,7 +81,7 @@ test-simulations: $(READY)
 	$(PYTEST) -q -n auto --dist worksteal -m simulation $(UNIT_TESTS)
 
 test-documents: $(READY)
-	RAFTCHAOS_DOCUMENTS=2000 $(PYTEST) -q tests/unit/model/test_generated_documents.py
+	RAFTCHAOS_DOCUMENTS=2000 $(PYTEST) -q tests/unit/experiments/validation/test_generated_documents.py
 
 coverage: $(READY)
 	PYTEST_ADDOPTS="$$PYTEST_ADDOPTS --cov=raftchaos --cov-report=term:skip-covered --cov-report=html:build/coverage" $(MAKE) test
@@ -153,8 +153,8 @@ test-vm: $(READY)
 	$(PYTEST) -v -p no:cacheprovider tests/system/debian
 
 soak: $(READY)
-	RAFTCHAOS_DOCUMENTS=100000 $(PYTEST) -q -p no:cacheprovider --timeout 0 tests/unit/model/test_generated_documents.py
-	$(BIN)/python -m tests.unit.consensus.random_faults --seeds 10000
+	RAFTCHAOS_DOCUMENTS=100000 $(PYTEST) -q -p no:cacheprovider --timeout 0 tests/unit/experiments/validation/test_generated_documents.py
+	$(BIN)/python -m tests.unit.cluster.consensus.random_faults --seeds 10000
 	$(BIN)/python -m tests.simulation --seeds 10000 --seconds 8 --again 10
 	RAFTCHAOS_SOAK=1 $(PYTEST) -v -p no:cacheprovider --timeout 3600 tests/system
 
@@ -223,9 +223,9 @@ pages: $(READY)
 demo-svg: $(READY)
 	$(BIN)/python docs/demo_picture.py
 
-# Peers serve raftchaos/console/static, which is committed, so you need npm only to change the console.
+# Peers serve raftchaos/peer/console/static, which is committed, so you need npm only to change the console.
 console:
-	cd raftchaos/console/source && npm ci --no-audit --no-fund --loglevel=error && npm run --silent build
+	cd raftchaos/peer/console/source && npm ci --no-audit --no-fund --loglevel=error && npm run --silent build
 
 console-png: $(READY)
 	$(INSTALL) pillow

@@ -12,11 +12,11 @@ import threading
 from pathlib import Path
 from typing import Final
 
-from raftchaos.capture.process import ProcessOptions, start_process
-from raftchaos.capture.session import Capture
-from raftchaos.client import Client
-from raftchaos.subprocesses.local_peer import PeerProcess
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.cluster.client import Client
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.peer.local_peer import PeerProcess
+from raftchaos.scan.capture.process import ProcessOptions, start_process
+from raftchaos.scan.capture.session import Capture
 
 _CLIENT: Final = """
 import socket, statistics, sys, time

@@ -20,8 +20,8 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
+from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.scan.results import ScanResult
-from raftchaos.subprocesses.ports import free_port
 from tests.applications.application import PASSWORD, SECRETS_FOLDER, Application, Deployment
 from tests.applications.catalog import gitea, kinto
 from tests.applications.client import Client

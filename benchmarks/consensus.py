@@ -27,7 +27,7 @@ THIS_CHECKOUT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(THIS_CHECKOUT))
 
 from benchmarks.report import cell, machine, show, table  # noqa: E402
-from raftchaos.subprocesses.ports import free_port  # noqa: E402
+from raftchaos.common.subprocesses.ports import free_port  # noqa: E402
 
 LEADER = "a"
 FOLLOWERS = ("b", "c")

@@ -32,8 +32,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.report import machine as machine_facts
 from benchmarks.report import quantiles, show, table
-from raftchaos.identity.tls import client_context
-from raftchaos.network.http_client import http_session
+from raftchaos.common.identity.tls import client_context
+from raftchaos.common.network.http_client import http_session
 from tests.system.torture.api_client import API_PORT, Login
 from tests.system.torture.machines import Machine, build_wall_clock
 from tests.system.torture.network import Network, inside

@@ -29,10 +29,10 @@ from benchmarks.processes import set_niceness
 from benchmarks.proxies import listening_process
 from benchmarks.report import cell, machine, quantiles, show, spread, table
 from benchmarks.traffic import REDIS_SET, REQUEST, RESPONSE, close, open_clients
-from raftchaos.agent.proxy_config import listen_on
-from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.peer.agent.proxy_config import listen_on
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.system.clock import SystemClock
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 
 _PAUSE_SECONDS = 0.001
 _TIMEOUT_SECONDS = 120

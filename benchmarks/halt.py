@@ -29,11 +29,11 @@ import psutil
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.report import machine, show, table
-from raftchaos.errors import RaftchaosError
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.faults.network import nftables
 from raftchaos.faults.network.ruleset import TABLE_PREFIX
 from raftchaos.proxy.control.protocol import call_all
-from raftchaos.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
 
 CLONE_NEWNET = 0x4000_0000

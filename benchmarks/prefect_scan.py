@@ -14,9 +14,9 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from raftchaos.peer.local_peer import responds_ok
 from raftchaos.scan.workloads.http import openapi
 from raftchaos.scan.workloads.http.requests import create_http_requests
-from raftchaos.subprocesses.local_peer import responds_ok
 from tests.applications.installation import install_from_pypi
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.services.real_servers import postgres

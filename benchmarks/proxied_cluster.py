@@ -12,8 +12,8 @@ import aiohttp
 
 from benchmarks.report import quantiles
 from benchmarks.traffic import REQUEST, RESPONSE, close, open_clients
-from raftchaos.network.http_client import http_session
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.network.http_client import http_session
+from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import Cluster
 
 PEERS = 3

@@ -20,14 +20,14 @@ from urllib.parse import urlsplit
 import aiohttp
 import psutil
 
-from raftchaos.agent.proxy_config import listen_on
-from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.identity.certificates import create_server_certificate
-from raftchaos.network.http_client import http_session
+from raftchaos.common.identity.certificates import create_server_certificate
+from raftchaos.common.network.http_client import http_session
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.common.system.files import write_atomically
+from raftchaos.peer.agent.proxy_config import listen_on
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.subprocesses.ports import free_port
-from raftchaos.system.clock import SystemClock
-from raftchaos.system.files import write_atomically
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 
 LATENCY = "latency"
 BANDWIDTH = "bandwidth"

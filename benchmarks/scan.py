@@ -28,7 +28,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from benchmarks.memory import REPOSITORY, check_out
 from benchmarks.prefect_scan import choose_operations, scan_prefect
 from benchmarks.report import cell, machine, show, spread, table
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from tests.support.services.sample_shops.catalog import SHOPS
 from tests.support.services.sample_shops.deployment import running_dependencies, shop_command
 from tests.support.services.sample_shops.scans import run_scan, running_peer

@@ -29,7 +29,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.memory import REPOSITORY, check_out
 from benchmarks.report import machine, show, table
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from tests.support.services.real_servers import redis
 
 TEST_COUNT = 20

@@ -13,8 +13,8 @@ from typing import Any
 import aiohttp
 from aiohttp import web
 
-from raftchaos.network.http_client import http_session
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.network.http_client import http_session
+from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import orchestration
 
 SEASON_SECONDS = 300

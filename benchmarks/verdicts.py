@@ -2,7 +2,7 @@
 
     python benchmarks/verdicts.py [--runs 2000] [--only false|delays|hiccups|well]
 
-It runs `core/evaluation/slo.py` on simulated traffic, with the objective that at most 1 % of requests fail.
+It runs `experiments/evaluation/slo.py` on simulated traffic, with the objective that at most 1 % of requests fail.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from numpy.typing import NDArray
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.report import machine, show, table
-from raftchaos.core.evaluation.sequential_test import ALPHA, DEFAULT_MAX_OUTAGE_SECONDS
-from raftchaos.core.evaluation.slo import objectives_for
-from raftchaos.core.evaluation.window_stats import Measurement
-from raftchaos.model.state.resolved_probes import ResolvedProbe
+from raftchaos.experiments.evaluation.sequential_test import ALPHA, DEFAULT_MAX_OUTAGE_SECONDS
+from raftchaos.experiments.evaluation.slo import objectives_for
+from raftchaos.experiments.evaluation.window_stats import Measurement
+from raftchaos.probes.spec.resolved import ResolvedProbe
 
 Array = NDArray[np.float64]
 ALLOWED_ERROR_SHARE = 0.01
@@ -36,7 +36,7 @@ RNG = np.random.default_rng(7)
 
 
 class ObjectiveMonitor:
-    """The leader's evaluation of an error-share objective during a step (`core/evaluation/slo.py`)."""
+    """The leader's evaluation of an error-share objective during a step (`experiments/evaluation/slo.py`)."""
 
     def __init__(self, hiccup: int = DEFAULT_MAX_OUTAGE_SECONDS) -> None:
         probe = ResolvedProbe("shop", "traffic", {}, {"maxErrorRate": ALLOWED_ERROR_SHARE}, max_outage_seconds=hiccup)

@@ -11,14 +11,14 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from raftchaos.capture.process import ProcessOptions, SupervisedProcess
-from raftchaos.capture.router import CapturedDependency, CaptureEvent
-from raftchaos.capture.session import Capture
-from raftchaos.capture.supervisor import FORWARDED_SIGNALS, become_subreaper
 from raftchaos.cli.compose_options import STEP_DESCRIPTIONS
-from raftchaos.client import Client
-from raftchaos.compose.options import ComposeOptions, ComposeStep
-from raftchaos.model.untouched import OVERRIDABLE_REASONS, UntouchedReason, describe_untouched
+from raftchaos.cluster.client import Client
+from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess
+from raftchaos.scan.capture.router import CapturedDependency, CaptureEvent
+from raftchaos.scan.capture.session import Capture
+from raftchaos.scan.capture.supervisor import FORWARDED_SIGNALS, become_subreaper
+from raftchaos.scan.capture.untouched import OVERRIDABLE_REASONS, UntouchedReason, describe_untouched
+from raftchaos.scan.compose.options import ComposeOptions, ComposeStep
 
 _SIGNAL_EXIT_BASE: Final = 128
 """Shells report a fatal signal as this plus the signal's number."""
@@ -51,9 +51,9 @@ async def run_compose_service(
 ) -> int:
     """Run a Compose service under capture until a signal arrives or it exits for good, and return its exit code."""
     from raftchaos.cli.runner import cancel_on_signal
-    from raftchaos.compose.project import Project
-    from raftchaos.compose.session import ComposeCapture
-    from raftchaos.compose.volumes import VolumePolicy
+    from raftchaos.scan.compose.project import Project
+    from raftchaos.scan.compose.session import ComposeCapture
+    from raftchaos.scan.compose.volumes import VolumePolicy
 
     async def run() -> int:
         capture = ComposeCapture(client, await Project.load(options), hosts, ca_files, _print_event, VolumePolicy.KEEP)

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
-from raftchaos import limits
 from raftchaos.cli import AUTO_PEER
-from raftchaos.errors import NotFound, RaftchaosError, UsageError
+from raftchaos.common import limits
+from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
 
 if TYPE_CHECKING:
-    from raftchaos.client import Client
+    from raftchaos.cluster.client import Client
 
 T = TypeVar("T")
 _COMPLETION_TIMEOUT_SECONDS: Final = 1.5
@@ -98,7 +98,7 @@ async def _proxy_names(client: Client) -> list[str]:
 
 def complete_fault_type(_: click.Context, __: click.Parameter, incomplete: str) -> list[str]:
     """Complete the name of a fault type, without calling a peer."""
-    from raftchaos.model.faults.catalog import FAULTS
+    from raftchaos.faults.spec.registry import FAULTS
 
     return [name for name in FAULTS if name.startswith(incomplete)]
 

@@ -18,12 +18,12 @@ import click
 
 from raftchaos.cli import AUTO_PEER, PEER_VARIABLE
 from raftchaos.cli.views.output import PEERS_META_KEY, add_peer_option, command_with_peer, typed_command
-from raftchaos.errors import START_A_PEER, RaftchaosError
-from raftchaos.hints import Hint, InspectWith, RunCommand
-from raftchaos.network.address import DEFAULT_API
+from raftchaos.common.errors import START_A_PEER, RaftchaosError
+from raftchaos.common.hints import Hint, InspectWith, RunCommand
+from raftchaos.common.network.address import DEFAULT_API
 
 if TYPE_CHECKING:
-    from raftchaos.client import Client
+    from raftchaos.cluster.client import Client
 
 _DEFAULT_PEER_CONFIG = "chaos/peer.yaml"
 """The peer configuration that `raftchaos init` writes by default."""
@@ -50,8 +50,8 @@ def call_peer(
     import asyncio
 
     from raftchaos.cli.contexts import credentials_for
-    from raftchaos.client import Client
-    from raftchaos.limits import VALIDATION_TIMEOUT
+    from raftchaos.cluster.client import Client
+    from raftchaos.common.limits import VALIDATION_TIMEOUT
 
     peer_addresses, credentials = credentials_for(peers, allow_fallback=allow_fallback)
     context = click.get_current_context(silent=True)

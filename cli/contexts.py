@@ -15,12 +15,12 @@ from msgspec.structs import asdict
 
 from raftchaos.cli import AUTO_PEER, PEER_VARIABLE
 from raftchaos.cli.options import is_peer_named
-from raftchaos.errors import DataCorrupt, HostEnvironmentError, Unreachable, UsageError
-from raftchaos.network.address import HTTP_PREFIX, parse_peers
-from raftchaos.system.files import absolute_path, write_atomically
+from raftchaos.common.errors import DataCorrupt, HostEnvironmentError, Unreachable, UsageError
+from raftchaos.common.network.address import HTTP_PREFIX, parse_peers
+from raftchaos.common.system.files import absolute_path, write_atomically
 
 if TYPE_CHECKING:
-    from raftchaos.client import Credentials
+    from raftchaos.cluster.client import Credentials
 
 TOKEN_VARIABLE = "RAFTCHAOS_TOKEN"
 
@@ -51,7 +51,7 @@ def read_contexts() -> dict[str, Login]:
         HostEnvironmentError: Other users can read the file.
         DataCorrupt: The file cannot be parsed.
     """
-    from raftchaos.identity.private_files import check_private_file
+    from raftchaos.common.identity.private_files import check_private_file
 
     try:
         file = contexts_file()
@@ -86,7 +86,7 @@ def require_addresses(peers: str) -> list[str]:
 
 def local_address() -> str:
     """Return the address of the user's running peer. Among several, that of the current project is preferred."""
-    from raftchaos.identity.unix_socket import choose_peer, local_peers
+    from raftchaos.common.identity.unix_socket import choose_peer, local_peers
 
     peers = local_peers()
     if len(peers) > 1:
@@ -116,9 +116,9 @@ def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[l
         Unreachable: Case 4 applies, but the peer on this machine was killed. Falling back would be unsafe: the user may
             mean the local cluster, and the login may be for another one.
     """
-    from raftchaos.client import Credentials
-    from raftchaos.identity.private_files import check_private_file
-    from raftchaos.identity.unix_socket import find_socket, killed_machine_peer
+    from raftchaos.cluster.client import Credentials
+    from raftchaos.common.identity.private_files import check_private_file
+    from raftchaos.common.identity.unix_socket import find_socket, killed_machine_peer
 
     may_fall_back = allow_fallback and peer_option == AUTO_PEER
     token = os.environ.get(TOKEN_VARIABLE, "")

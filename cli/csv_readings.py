@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import BinaryIO, NamedTuple
 
 from raftchaos.cli.timeparse import parse_timestamp
-from raftchaos.errors import UsageError
+from raftchaos.common.errors import UsageError
 
 HEADER = "timestamp,value"
 _MAX_LINE_BYTES = 4096  # A longer line is not a valid row, and a file without line breaks must not exhaust the memory.

@@ -8,8 +8,8 @@ from dataclasses import replace
 
 import click
 
-from raftchaos.errors import NotFound, RaftchaosError, UsageError
-from raftchaos.hints import DidYouMean, Hint, InspectWith, ValidChoices
+from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
+from raftchaos.common.hints import DidYouMean, Hint, InspectWith, ValidChoices
 
 
 def usage_error(error: click.ClickException) -> UsageError:

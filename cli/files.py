@@ -17,18 +17,18 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
-from raftchaos import limits
 from raftchaos.cli.views.output import add_peer_option, print_note, sanitize, typed_arguments, typed_command
-from raftchaos.errors import InvalidDocument, RaftchaosError, UsageError
-from raftchaos.hints import DidYouMean, Hint, RunCommand
-from raftchaos.report import format_for_path, render_reports
-from raftchaos.system.files import read_bytes, read_regular_file
+from raftchaos.common import limits
+from raftchaos.common.errors import InvalidDocument, RaftchaosError, UsageError
+from raftchaos.common.hints import DidYouMean, Hint, RunCommand
+from raftchaos.common.system.files import read_bytes, read_regular_file
+from raftchaos.experiments.report import format_for_path, render_reports
 
 if TYPE_CHECKING:
-    from raftchaos.model.api.report import TaskReport
-    from raftchaos.model.api.scan_report import ScanReport
-    from raftchaos.model.loader import Document
-    from raftchaos.report.junit import MissingReport
+    from raftchaos.experiments.report.junit import MissingReport
+    from raftchaos.experiments.results.report import TaskReport
+    from raftchaos.experiments.results.scan_report import ScanReport
+    from raftchaos.experiments.validation.loader import Document
 
 DOCUMENT_SUFFIXES = (".yaml", ".yml", ".json")
 _API_GROUP_MARKER = b"raftchaos.io/"
@@ -73,8 +73,8 @@ def read_documents(
         UsageError: Some files cannot be read, or a setting matches no variable. The message lists all unreadable files.
         InvalidDocument: The documents are invalid. The error lists the problems of all files.
     """
-    from raftchaos.model.loader import ApplicationFiles, load_files
-    from raftchaos.model.spec.variables import VariableOverrides
+    from raftchaos.experiments.spec.variables import VariableOverrides
+    from raftchaos.experiments.validation.loader import ApplicationFiles, load_files
 
     readable_names = [name for name in os.environ if environment and not name.startswith("RAFTCHAOS_")]
     overrides = VariableOverrides(_parse_settings(settings), {name: os.environ[name] for name in readable_names})
@@ -92,7 +92,7 @@ def read_documents(
         documents = load_files(texts, overrides, application_files)
     variable_names = {name for document in documents for name in document.data["spec"].get("variables", ())}
     for name in overrides.settings.keys() - variable_names:
-        from raftchaos.model.schema.errors import spelling_hint
+        from raftchaos.common.schema.errors import spelling_hint
 
         raise UsageError(
             f"cannot apply --set {name}: the files define no such variable", hint=spelling_hint(name, variable_names)
@@ -121,7 +121,7 @@ def _warn_about_weak_probes(documents: Iterable[Document]) -> None:
     for document in documents:
         for probe in document.data.get("spec", {}).get("steadyState") or ():
             if probe["type"] == "command":
-                from raftchaos.model.probes.command import weak_check_warning
+                from raftchaos.probes.catalog.command import weak_check_warning
 
                 if warning := weak_check_warning(
                     probe["parameters"]["command"], reads_output="output" in (probe.get("expect") or {})
@@ -131,7 +131,7 @@ def _warn_about_weak_probes(documents: Iterable[Document]) -> None:
 
 def _reject_peer_config(texts: Iterable[tuple[str, bytes]]) -> None:
     """Raise `UsageError` if a file is a peer's configuration, which `raftchaos init` writes beside the experiments."""
-    from raftchaos.config import read_config
+    from raftchaos.peer.config import read_config
 
     for file in (Path(name) for name, text in texts if _API_GROUP_MARKER not in text):
         try:
@@ -158,14 +158,14 @@ def _parse_settings(settings: Sequence[str]) -> dict[str, str]:
 
 def scenarios_of(orchestration: Document, documents: Sequence[Document]) -> list[dict[str, Any]]:
     """Return the scenarios and experiments in `documents` that are used as steps by the experiment `orchestration`."""
-    from raftchaos.model.validation.document import referenced_documents
+    from raftchaos.experiments.validation.document import referenced_documents
 
     return [dict(document.data) for document in referenced_documents(orchestration, documents)]
 
 
 def experiments_of(documents: Sequence[Document]) -> list[Document]:
     """Return the experiments to run, which are those that no other experiment uses as a step."""
-    from raftchaos.model.validation.document import top_level_experiments
+    from raftchaos.experiments.validation.document import top_level_experiments
 
     return top_level_experiments(documents)
 

@@ -16,15 +16,15 @@ from collections.abc import Awaitable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from raftchaos.cli.views.output import print_note, sanitize
-from raftchaos.errors import RaftchaosError
-from raftchaos.model.faults.proxy import PROXY_FAULTS
-from raftchaos.model.state.effects import AFFECTED_COUNTER
-from raftchaos.model.state.statuses import ReasonCategory, Verdict
-from raftchaos.network.address import describe_address_change
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.network.address import describe_address_change
+from raftchaos.experiments.state.statuses import ReasonCategory, Verdict
+from raftchaos.proxy.catalog import PROXY_FAULTS
+from raftchaos.proxy.results.effects import AFFECTED_COUNTER
 
 if TYPE_CHECKING:
-    from raftchaos.client import Client
-    from raftchaos.model.api.tasks import FaultView, PreviewResponse, TaskView
+    from raftchaos.cluster.client import Client
+    from raftchaos.experiments.results.tasks import FaultView, PreviewResponse, TaskView
 
 _FIRST_CALL_TIMEOUT_SECONDS: Final = 4.0
 """How long to wait before warning about an unused proxy. This gives all nodes time to learn of a proxy's first use.

@@ -14,15 +14,15 @@ from urllib.parse import urljoin, urlsplit
 import click
 
 from raftchaos.cli.files import open_input
+from raftchaos.cli.onboarding.application import ApplicationDraft, ApplicationInput, RequestAttempt
+from raftchaos.cli.onboarding.credentials import suspicious_parameters
+from raftchaos.cli.onboarding.curl import parse_curl
+from raftchaos.cli.onboarding.har import MAX_RECORDING_BYTES, parse_har
+from raftchaos.cli.onboarding.login import FormCredentials
+from raftchaos.cli.onboarding.recorded import RecordedRequest, is_login, parse_header
+from raftchaos.cli.onboarding.selection import MAX_SELECTED_REQUESTS, Selection, select_requests
 from raftchaos.cli.views.output import print_note, sanitize, typed_command
-from raftchaos.errors import UsageError
-from raftchaos.onboarding.application import ApplicationDraft, ApplicationInput, RequestAttempt
-from raftchaos.onboarding.credentials import suspicious_parameters
-from raftchaos.onboarding.curl import parse_curl
-from raftchaos.onboarding.har import MAX_RECORDING_BYTES, parse_har
-from raftchaos.onboarding.login import FormCredentials
-from raftchaos.onboarding.recorded import RecordedRequest, is_login, parse_header
-from raftchaos.onboarding.selection import MAX_SELECTED_REQUESTS, Selection, select_requests
+from raftchaos.common.errors import UsageError
 from raftchaos.scan.workloads.http.sources import parse_url_options
 
 PASSWORD_VARIABLE: Final = "RAFTCHAOS_LOGIN_PASSWORD"

@@ -11,15 +11,15 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import click
 
 from raftchaos.cli.init_application import read_password
+from raftchaos.cli.onboarding.experiments import MAX_LATENCY_LIMIT_MS, HealthCriteria, parse_dependency, parse_status
+from raftchaos.cli.onboarding.login import FormCredentials
+from raftchaos.cli.onboarding.service import observe_service, parse_service_location
 from raftchaos.cli.options import Milliseconds
-from raftchaos.errors import UsageError
-from raftchaos.network.address import format_address
-from raftchaos.onboarding.experiments import MAX_LATENCY_LIMIT_MS, HealthCriteria, parse_dependency, parse_status
-from raftchaos.onboarding.login import FormCredentials
-from raftchaos.onboarding.service import observe_service, parse_service_location
+from raftchaos.common.errors import UsageError
+from raftchaos.common.network.address import format_address
 
 if TYPE_CHECKING:
-    from raftchaos.onboarding.service import Service
+    from raftchaos.cli.onboarding.service import Service
 
 T = TypeVar("T")
 

@@ -16,12 +16,12 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import click
 
 from raftchaos.cli.compose_options import compose_settings
+from raftchaos.cli.onboarding.credentials import command_has_credential
 from raftchaos.cli.scan_config import COMMAND_KEY, DEFAULT_CONFIG, read_settings
 from raftchaos.cli.scan_run import print_scan_notes, run_scan
 from raftchaos.cli.views.output import as_yaml, print_note, sanitize, show
-from raftchaos.compose.options import ComposeOptions
-from raftchaos.model.api.scan_report import Criticality
-from raftchaos.onboarding.credentials import command_has_credential
+from raftchaos.experiments.results.scan_report import Criticality
+from raftchaos.scan.compose.options import ComposeOptions
 from raftchaos.scan.results import ReportWithResult, ScanResult
 
 if TYPE_CHECKING:
@@ -113,7 +113,7 @@ def run_saved_scan(config_file: Path, options: ScanOptions, output: str) -> Repo
     """Run the scan with the saved settings, and return its report. Print the findings only if it is interrupted."""
     from raftchaos.cli.commands.scan import plan_from_arguments
     from raftchaos.cli.views.scan import scan_parts
-    from raftchaos.scan.report.summary import with_result
+    from raftchaos.scan.wording.summary import with_result
 
     def show_partial_result(scan: Scan, result: ScanResult) -> None:
         report = with_result(scan.report(), result)

@@ -1,7 +1,7 @@
 """The local peer that commands start in the background for a user who has no cluster.
 
 The peer is started only if none is running and the user did not pass `--peer`. It begins as a *temporary* peer, which
-stops by itself when no command uses it (see `raftchaos.identity.usage_lock`). A scan leaves it at that. `run` and
+stops by itself when no command uses it (see `raftchaos.common.identity.usage_lock`). A scan leaves it at that. `run` and
 `exec` make a peer that they have started permanent, because the user's service stays connected to its proxies.
 
 A scan whose usual address is taken by someone else starts a *scratch* peer: a temporary one with free ports and a data
@@ -9,7 +9,7 @@ directory that is deleted afterward.
 
 The peer's settings may come from someone else's files, which the user may not have reviewed. As a precaution, the peer
 is started only if it listens on loopback addresses alone, has only settings that are known to be safe, and is not part
-of a cluster. Its data directory belongs to its project (see `raftchaos.config.peer_settings`).
+of a cluster. Its data directory belongs to its project (see `raftchaos.peer.config.peer_settings`).
 """
 
 from __future__ import annotations
@@ -32,10 +32,9 @@ import click
 
 from raftchaos.cli.options import is_peer_named
 from raftchaos.cli.project import find_config
-from raftchaos.errors import Conflict, Refused, Unreachable
-from raftchaos.hints import RunCommand
-from raftchaos.identity.temporary_peer import startup_lock, use_temporary_peer
-from raftchaos.identity.unix_socket import (
+from raftchaos.common.errors import Conflict, Refused, Unreachable
+from raftchaos.common.hints import RunCommand
+from raftchaos.common.identity.unix_socket import (
     choose_peer,
     find_peer_pid,
     find_socket,
@@ -45,13 +44,14 @@ from raftchaos.identity.unix_socket import (
     usage_lock_path,
     was_killed,
 )
-from raftchaos.identity.usage_lock import UsageLock
-from raftchaos.network.address import DEFAULT_API, is_loopback, parse_address, parse_port_range
-from raftchaos.subprocesses import spawn
-from raftchaos.system.runtime_directory import runtime_directory
+from raftchaos.common.identity.usage_lock import UsageLock
+from raftchaos.common.network.address import DEFAULT_API, is_loopback, parse_address, parse_port_range
+from raftchaos.common.subprocesses import spawn
+from raftchaos.common.system.runtime_directory import runtime_directory
+from raftchaos.peer.temporary_peer import startup_lock, use_temporary_peer
 
 if TYPE_CHECKING:
-    from raftchaos.config import PeerSettings
+    from raftchaos.peer.config import PeerSettings
 
 _SAFE_PEER_SETTINGS: Final = frozenset({"name", "label", "listen", "raft-listen", "proxies"})
 """The peer settings that are safe to apply without review, provided that any addresses in them are on loopback."""
@@ -146,14 +146,14 @@ class _PeerPlan:
 
     @classmethod
     def read(cls, files: Sequence[Path]) -> _PeerPlan:
-        from raftchaos.config import peer_settings, read_config
+        from raftchaos.peer.config import peer_settings, read_config
 
         config = find_config(files)
         config_values = read_config(config) if config is not None else {}
         return cls(peer_settings({}, config_values, config), config, config_values)
 
     def as_scratch(self) -> _PeerPlan:
-        from raftchaos.subprocesses.ports import free_ports
+        from raftchaos.common.subprocesses.ports import free_ports
 
         listen, raft_listen = (f"127.0.0.1:{port}" for port in free_ports(2))
         settings = dataclasses.replace(self.settings, listen=listen, raft_listen=raft_listen)
@@ -177,7 +177,7 @@ class _PeerPlan:
 
     def is_running(self) -> bool:
         """Return whether this very peer is running, which it shows by locking its data directory."""
-        from raftchaos.system.files import is_locked
+        from raftchaos.common.system.files import is_locked
 
         return is_locked(self.settings.data_dir / "lock")
 
@@ -291,8 +291,8 @@ def manual_start_reason(settings: PeerSettings, config_values: Mapping[str, Any]
         settings: The peer's effective settings.
         config_values: The contents of its configuration file.
     """
-    from raftchaos.peer.recovery import inspect_directory
-    from raftchaos.system.files import is_locked
+    from raftchaos.common.system.files import is_locked
+    from raftchaos.peer.lifecycle.recovery import inspect_directory
 
     unsafe_setting = next((key for key in config_values if key not in _SAFE_PEER_SETTINGS), None)
     if unsafe_setting is not None:
@@ -328,7 +328,7 @@ def _started_peer(plan: _PeerPlan, *, for_run: bool) -> Iterator[tuple[spawn.Pro
         HostEnvironmentError: The peer did not start. The message quotes its log.
     """
 
-    from raftchaos.subprocesses.local_peer import becomes_ready, peer_startup_error, start_temporary_peer
+    from raftchaos.peer.local_peer import becomes_ready, peer_startup_error, start_temporary_peer
 
     settings = plan.settings
     arguments = ["-m", "raftchaos.cli.main", *plan.arguments]
@@ -344,7 +344,7 @@ def _started_peer(plan: _PeerPlan, *, for_run: bool) -> Iterator[tuple[spawn.Pro
     try:
         # These imports are slow and are needed as soon as the peer is ready, so they overlap with its startup.
         importlib.import_module("raftchaos.cli.runner")
-        importlib.import_module("raftchaos.client" if for_run else "raftchaos.scan.workflow")
+        importlib.import_module("raftchaos.cluster.client" if for_run else "raftchaos.scan.workflow")
 
         if not becomes_ready(settings.listen, lambda: process.poll() is None):
             process.terminate()
@@ -356,8 +356,8 @@ def _started_peer(plan: _PeerPlan, *, for_run: bool) -> Iterator[tuple[spawn.Pro
 
 def _remove_killed_scratch_peers(folder: Path) -> None:
     """Remove the data of killed scratch peers, and their proxy processes, which hold ports and are never adopted."""
+    from raftchaos.common.system.files import is_locked
     from raftchaos.faults.reaper.supervisor import reaper_lock_path
-    from raftchaos.system.files import is_locked
 
     for raft_folder in list(folder.glob("*/raft")):  # A peer creates this folder only after it has taken its lock.
         data_dir = raft_folder.parent
@@ -372,7 +372,7 @@ def _remove_killed_scratch_peers(folder: Path) -> None:
 
 def _leave_peer(process: spawn.Process, usage_lock: UsageLock) -> None:
     """Release the lock. If that ends the peer, wait for its exit, so that its ports are free afterward."""
-    from raftchaos.subprocesses.local_peer import STOP_TIMEOUT
+    from raftchaos.peer.local_peer import STOP_TIMEOUT
 
     with contextlib.closing(usage_lock):
         is_last_user = not usage_lock.is_permanent and usage_lock.try_exclude()

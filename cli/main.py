@@ -34,8 +34,8 @@ import click
 from raftchaos._version import VERSION
 from raftchaos.cli import EXIT_INTERRUPTED
 from raftchaos.cli.error_text import complete_hint, format_error, usage_error
-from raftchaos.errors import HostEnvironmentError, InvalidDocument, RaftchaosError, UsageError
-from raftchaos.hints import DidYouMean, Hint, RunCommand
+from raftchaos.common.errors import HostEnvironmentError, InvalidDocument, RaftchaosError, UsageError
+from raftchaos.common.hints import DidYouMean, Hint, RunCommand
 
 EXIT_OUTPUT_CLOSED = 141  # Shells report 128 + SIGPIPE when the reader of a program's output has exited.
 
@@ -128,7 +128,7 @@ class LazyGroup(click.Group):
 
 def _unknown_command_hint(word: str) -> Hint:
     """Suggest a command for `word`: a synonym, a subcommand typed without its group, or a similar spelling."""
-    from raftchaos.model.schema.errors import spelling_hint
+    from raftchaos.common.schema.errors import spelling_hint
 
     if word in COMMAND_SYNONYMS:
         return COMMAND_SYNONYMS[word]

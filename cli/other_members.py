@@ -1,6 +1,6 @@
 """The way into the cluster for `halt` and `status` while the peer of this machine is down or frozen.
 
-These commands then call the other members in the peer's address book (see `raftchaos.identity.address_book`).
+These commands then call the other members in the peer's address book (see `raftchaos.common.identity.address_book`).
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from typing import Any, Final, NamedTuple, TypeVar
 from raftchaos.cli.contexts import Login, credentials_for, read_contexts
 from raftchaos.cli.options import is_peer_named
 from raftchaos.cli.views.output import print_note
-from raftchaos.client import Client, Credentials
-from raftchaos.errors import HostEnvironmentError, OutcomeUnknown, RaftchaosError, Unauthenticated, Unreachable
-from raftchaos.identity import unix_socket
-from raftchaos.identity.address_book import AddressBook, read_address_book
-from raftchaos.network.blocking_http import BlockingConnection, HttpEndpoint
-from raftchaos.system.files import state_home
+from raftchaos.cluster.client import Client, Credentials
+from raftchaos.common.errors import HostEnvironmentError, OutcomeUnknown, RaftchaosError, Unauthenticated, Unreachable
+from raftchaos.common.identity import unix_socket
+from raftchaos.common.identity.address_book import AddressBook, read_address_book
+from raftchaos.common.network.blocking_http import BlockingConnection, HttpEndpoint
+from raftchaos.common.system.files import state_home
 
 T = TypeVar("T")
 
@@ -106,7 +106,7 @@ def _absent_peer_of_called_cluster(peers: str) -> AbsentPeer | None:
 
 def _is_same_cluster(login: Login, book: AddressBook) -> bool:
     """Return whether a login and a peer trust a common authority. Their addresses may be spelled differently."""
-    from raftchaos.identity.certificates import load_certificates
+    from raftchaos.common.identity.certificates import load_certificates
 
     if book.tls is None:
         return False
@@ -177,7 +177,7 @@ def _call_members(peer: AbsentPeer, request: Callable[[Client], Coroutine[Any, A
 
 
 def _credentials(book: AddressBook) -> Credentials:
-    from raftchaos.identity.tls import client_context
+    from raftchaos.common.identity.tls import client_context
 
     if book.tls is None:
         return Credentials(insecure=True)

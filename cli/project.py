@@ -9,8 +9,8 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from raftchaos.errors import RaftchaosError
-from raftchaos.subprocesses import spawn
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.subprocesses import spawn
 
 
 def is_trusted(file: Path) -> bool:
@@ -50,9 +50,9 @@ def find_config(files: Sequence[Path]) -> Path | None:
 
 def running_project_peer() -> str | None:
     """Return the API address of the peer of `./chaos/peer.yaml`, or None if it is not running."""
-    from raftchaos.config import load_settings
-    from raftchaos.identity.unix_socket import find_socket
-    from raftchaos.system.files import is_locked
+    from raftchaos.common.identity.unix_socket import find_socket
+    from raftchaos.common.system.files import is_locked
+    from raftchaos.peer.config import load_settings
 
     try:
         if (config := find_config(())) is None:

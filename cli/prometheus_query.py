@@ -10,8 +10,8 @@ from urllib.parse import unquote, urlencode, urlsplit
 
 import msgspec
 
-from raftchaos.errors import UsageError
-from raftchaos.network.blocking_http import HttpEndpoint, ResponseTooLargeError, fetch
+from raftchaos.common.errors import UsageError
+from raftchaos.common.network.blocking_http import HttpEndpoint, ResponseTooLargeError, fetch
 
 TOKEN_VARIABLE: Final = "RAFTCHAOS_PROMETHEUS_TOKEN"
 _MAX_POINTS: Final = 11_000  # Prometheus refuses a range with more steps.

@@ -20,17 +20,17 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from raftchaos.cli.files import check_report, scenarios_of, write_reports
 from raftchaos.cli.views.output import colorize, escape, print_note, quoted_command, table
-from raftchaos.errors import ErrorSpec, RaftchaosError, RevertFailed, Unreachable, UsageError
-from raftchaos.hints import RunCommand
-from raftchaos.model.explanations import explain_verdict
+from raftchaos.common.errors import ErrorSpec, RaftchaosError, RevertFailed, Unreachable, UsageError
+from raftchaos.common.hints import RunCommand
+from raftchaos.experiments.results.explanations import explain_verdict
 
 if TYPE_CHECKING:
     from raftchaos.cli.views.output import TableContent
-    from raftchaos.client import Client
-    from raftchaos.model.api.report import TaskReport
-    from raftchaos.model.api.tasks import TaskView
-    from raftchaos.model.loader import Document
-    from raftchaos.report.junit import MissingReport
+    from raftchaos.cluster.client import Client
+    from raftchaos.experiments.report.junit import MissingReport
+    from raftchaos.experiments.results.report import TaskReport
+    from raftchaos.experiments.results.tasks import TaskView
+    from raftchaos.experiments.validation.loader import Document
 
     TaskSubmission = Coroutine[Any, Any, list[TaskView]]
 
@@ -225,8 +225,8 @@ async def cancel_tasks(client: Client, tasks: Sequence[str], cause: str, *, succ
     Raises:
         RevertFailed: A node has not confirmed its reverts, or the tasks could not be cancelled.
     """
-    from raftchaos.model.revert_confirmation import combine_tasks
-    from raftchaos.model.revert_text import unconfirmed_error
+    from raftchaos.cluster.reverts.confirmation import combine_tasks
+    from raftchaos.cluster.reverts.wording import unconfirmed_error
 
     if not tasks:
         return
@@ -301,7 +301,7 @@ async def run_experiments(
     The reports are written even if the wait is interrupted, so that CI can show partial results. A JUnit report then
     also lists the experiments that were refused or never submitted.
     """
-    from raftchaos.report.junit import MissingReport
+    from raftchaos.experiments.report.junit import MissingReport
 
     reports: dict[str, TaskReport | MissingReport] = {
         experiment.name: MissingReport(experiment.name) for experiment in experiments
@@ -337,7 +337,7 @@ async def _run_group(
     The tasks are appended to `finished`. If `options` asks for reports, they are stored in `reports` by experiment.
     """
     from raftchaos.cli.hints import warn_about_unused_proxies
-    from raftchaos.report.junit import MissingReport
+    from raftchaos.experiments.report.junit import MissingReport
 
     proxy_checks: list[asyncio.Task[None]] = []
     submitted: list[TaskView] = []

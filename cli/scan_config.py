@@ -11,7 +11,7 @@ from typing import Final
 
 import click
 
-from raftchaos.errors import UsageError
+from raftchaos.common.errors import UsageError
 
 DEFAULT_CONFIG: Final = Path("chaos/scan.yaml")
 COMMAND_KEY: Final = "command"
@@ -51,9 +51,9 @@ def _project_config() -> Path | None:
 
 def read_settings(file: Path) -> dict[str, object]:
     """Return the contents of a file of settings, unchecked. Raises `UsageError` or `InvalidDocument`."""
-    from raftchaos.model.schema.errors import Problems
-    from raftchaos.model.schema.yaml_loader import read_yaml
-    from raftchaos.system.files import read_text
+    from raftchaos.common.schema.errors import Problems
+    from raftchaos.common.schema.yaml_loader import read_yaml
+    from raftchaos.common.system.files import read_text
 
     problems = Problems()
     documents = read_yaml(read_text(file), str(file), problems, known_fields=[COMMAND_KEY])
@@ -66,7 +66,7 @@ def read_settings(file: Path) -> dict[str, object]:
 
 def _read_defaults(file: Path, context: click.Context) -> dict[str, str | list[str]]:
     """Check the file's values, and return them by the names of their parameters."""
-    from raftchaos.model.schema.errors import spelling_hint
+    from raftchaos.common.schema.errors import spelling_hint
 
     parameters = {_key_of(parameter): parameter for parameter in context.command.params}
     defaults = {}

@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.cli.views.output import as_yaml
-from raftchaos.errors import UsageError
-from raftchaos.model.api.scan_report import AcceptedFinding
-from raftchaos.scan.report.accepted import accepted_document, parse_accepted
-from raftchaos.scan.report.summary import build_scan_report
+from raftchaos.common.errors import UsageError
+from raftchaos.common.system.files import read_text
+from raftchaos.experiments.results.scan_report import AcceptedFinding
 from raftchaos.scan.results import ScanResult
-from raftchaos.system.files import read_text
+from raftchaos.scan.wording.accepted import accepted_document, parse_accepted
+from raftchaos.scan.wording.summary import build_scan_report
 
 _ACCEPTED_HEADER: Final = """\
 # The findings of `raftchaos scan` that are known, and do not fail the scan.

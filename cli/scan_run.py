@@ -13,8 +13,8 @@ from raftchaos.cli.compose_options import STEP_DESCRIPTIONS
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import duration_seconds
 from raftchaos.cli.views.output import print_note
-from raftchaos.compose.options import ComposeStep
-from raftchaos.errors import RaftchaosError, RevertFailed
+from raftchaos.common.errors import RaftchaosError, RevertFailed
+from raftchaos.scan.compose.options import ComposeStep
 
 if TYPE_CHECKING:
     from raftchaos.scan.plan import ScanNotice, ScanPlan
@@ -93,7 +93,7 @@ def _confirm_reverts(task: str, peers: str) -> None:
 
     An error would add a second document to the JSON of the partial result.
     """
-    from raftchaos.model.revert_text import advise, describe_unconfirmed
+    from raftchaos.cluster.reverts.wording import advise, describe_unconfirmed
 
     try:
         confirmation = call_peer(peers, lambda client: client.confirm_reverts(task), allow_fallback=False)

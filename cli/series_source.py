@@ -17,13 +17,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from raftchaos.analytics.results.views import MONTH_SECONDS
 from raftchaos.cli.completion import complete_node
 from raftchaos.cli.csv_readings import parse_readings
 from raftchaos.cli.files import open_input
 from raftchaos.cli.options import duration_seconds
 from raftchaos.cli.timeparse import parse_time_option
-from raftchaos.errors import UsageError
-from raftchaos.model.api.analytics import MONTH_SECONDS
+from raftchaos.common.errors import UsageError
 
 if TYPE_CHECKING:
     from raftchaos.analytics.external import ExternalSeries

@@ -10,12 +10,12 @@ from raftchaos.cli.completion import with_task_id
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.views.output import show, to_builtins
 from raftchaos.cli.views.reverts import revert_exit_code, revert_parts
-from raftchaos.errors import Unreachable
+from raftchaos.common.errors import Unreachable
 
 if TYPE_CHECKING:
-    from raftchaos.client import Client
-    from raftchaos.model.api.reverts import RevertConfirmation
-    from raftchaos.model.api.tasks import TaskView
+    from raftchaos.cluster.client import Client
+    from raftchaos.cluster.messages.reverts import RevertConfirmation
+    from raftchaos.experiments.results.tasks import TaskView
 
 
 def stop_task(peers: str, output: str, task: str, stop: Callable[[Client, str], Awaitable[TaskView]]) -> int:

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING
 
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.views.output import print_note
-from raftchaos.errors import RaftchaosError
-from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
 
 if TYPE_CHECKING:
-    from raftchaos.model.api.report import TaskReport
-    from raftchaos.model.api.tasks import TaskView
+    from raftchaos.experiments.results.report import TaskReport
+    from raftchaos.experiments.results.tasks import TaskView
 
 
 def report_to_show(peers: str, output: str, task: TaskView) -> TaskReport | None:

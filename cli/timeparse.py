@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from datetime import UTC, datetime
 
-from raftchaos.errors import UsageError
+from raftchaos.common.errors import UsageError
 
 _MAX_EPOCH_SECONDS = 1e11
 """The threshold above which a number is read as milliseconds instead of seconds.

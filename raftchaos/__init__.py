@@ -33,7 +33,7 @@ from raftchaos._version import VERSION as __version__
 if TYPE_CHECKING:
     from raftchaos.analytics.engine import AdvancedAnalyticsEngine
     from raftchaos.analytics.recording.store import ChaosAnalytics
-    from raftchaos.client import Client
+    from raftchaos.cluster.client import Client
     from raftchaos.coordinator import DistributedCoordinator, OrchestratedScenario, ScenarioStep
 
 __all__ = [
@@ -49,7 +49,7 @@ __all__ = [
 _LAZY_IMPORTS = {
     "AdvancedAnalyticsEngine": "raftchaos.analytics.engine",
     "ChaosAnalytics": "raftchaos.analytics.recording.store",
-    "Client": "raftchaos.client",
+    "Client": "raftchaos.cluster.client",
     "DistributedCoordinator": "raftchaos.coordinator",
     "OrchestratedScenario": "raftchaos.coordinator",
     "ScenarioStep": "raftchaos.coordinator",

@@ -18,11 +18,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Self
 
-from raftchaos.client import Client
-from raftchaos.errors import HostEnvironmentError, UsageError
-from raftchaos.model.api.cluster import NodeView
-from raftchaos.model.api.tasks import TaskView
-from raftchaos.subprocesses.local_peer import READY_TIMEOUT, PeerProcess
+from raftchaos.cluster.client import Client
+from raftchaos.cluster.messages.cluster import NodeView
+from raftchaos.common.errors import HostEnvironmentError, UsageError
+from raftchaos.experiments.results.tasks import TaskView
+from raftchaos.peer.local_peer import READY_TIMEOUT, PeerProcess
 
 Json = dict[str, Any]
 _POLL_INTERVAL_SECONDS = 0.1

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE
+from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from tests.support.requirements import MissingProgram
 from tests.support.waiting import connections_finish_closing
 

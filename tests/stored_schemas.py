@@ -21,27 +21,27 @@ import msgpack
 import msgspec
 from msgspec import inspect
 
-from raftchaos.agent.data_directory import StoredIdentity
-from raftchaos.agent.proxy_config import ProxyConfig
 from raftchaos.analytics.recording.store import ChaosAnalytics, KnownFault
-from raftchaos.consensus.entries import Call, MemberChange
-from raftchaos.consensus.storage.hard_state import HardState
-from raftchaos.consensus.storage.snapshot import Snapshot
-from raftchaos.consensus.storage.wal import Batch, LogHeader
-from raftchaos.core.fsm import commands, snapshot
-from raftchaos.core.fsm.backup import Backup
-from raftchaos.core.fsm.callers import Caller
-from raftchaos.core.fsm.state import HaltRecord
-from raftchaos.core.fsm.task_history import TaskRecord
-from raftchaos.core.fsm.task_summary import FinishedTask
-from raftchaos.core.ports.proxy_spec import AnnouncedServers
+from raftchaos.cluster.consensus.entries import Call, MemberChange
+from raftchaos.cluster.consensus.storage.hard_state import HardState
+from raftchaos.cluster.consensus.storage.snapshot import Snapshot
+from raftchaos.cluster.consensus.storage.wal import Batch, LogHeader
+from raftchaos.cluster.messages.access import AuditLine
+from raftchaos.cluster.state_machine import commands, snapshot
+from raftchaos.cluster.state_machine.backup import Backup
+from raftchaos.cluster.state_machine.state import HaltRecord
+from raftchaos.cluster.state_machine.task_history import TaskRecord
+from raftchaos.cluster.state_machine.task_summary import FinishedTask
+from raftchaos.common.identity.address_book import AddressBook
+from raftchaos.common.identity.callers import Caller
+from raftchaos.common.records import checksummed, formats
 from raftchaos.faults.journal import plan
 from raftchaos.faults.journal import records as journal_records
-from raftchaos.identity.address_book import AddressBook
-from raftchaos.model import probes
-from raftchaos.model.api.access import AuditLine
-from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.records import checksummed, formats
+from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.peer.agent.data_directory import StoredIdentity
+from raftchaos.peer.agent.proxy_config import ProxyConfig
+from raftchaos.probes import catalog
+from raftchaos.proxy.spec.proxy_spec import AnnouncedServers
 
 PINS = Path(__file__).parent / "data" / "schemas"
 
@@ -193,8 +193,8 @@ def _catalog() -> dict[str, str]:
     parts: dict[str, str] = {}
     for name, fault in FAULTS.items():
         parts |= _describe_parameters(f"fault:{name}", fault.parameters)
-    for name in probes.PROBES:
-        probe = probes.probe_type(name)
+    for name in catalog.PROBES:
+        probe = catalog.probe_type(name)
         parts |= _describe_parameters(f"probe:{name}", probe.parameters)
         parts |= _describe_parameters(f"probe:{name}.expect", probe.expect)
     return parts

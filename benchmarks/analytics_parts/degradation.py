@@ -33,8 +33,8 @@ from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
 from raftchaos.analytics.analyst.insight_updater import REFRESH_INTERVAL_SECONDS, is_fit_due
 from raftchaos.analytics.insights.models import fit_all
 from raftchaos.analytics.recording.faults import KnownFault
-from raftchaos.model.api.analytics import Insight
-from raftchaos.model.recorded_metrics import TRAFFIC_METRICS
+from raftchaos.analytics.results.recorded_metrics import TRAFFIC_METRICS
+from raftchaos.analytics.results.views import Insight
 from tests.support.analytics.traffic import START, Traffic, record_traffic
 
 METRICS: Final = ("latency_p95", "error_ratio")

@@ -26,7 +26,7 @@ from benchmarks.proxied_cluster import PEERS, poll_status
 from benchmarks.report import machine, show, table
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.network.http_client import http_session
+from raftchaos.common.network.http_client import http_session
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, command_line_of, wait_until
 
 MINUTES = 2 * 1_440

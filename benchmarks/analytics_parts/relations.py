@@ -10,8 +10,8 @@ import json
 
 import numpy as np
 
-from raftchaos.analytics.relations.impact import impact_by_time
-from raftchaos.analytics.relations.samples import RequestSample, quantile_change
+from raftchaos.analytics.impact.estimate import impact_by_time
+from raftchaos.analytics.impact.samples import RequestSample, quantile_change
 from raftchaos.analytics.series import Series
 
 EDGES = np.geomspace(0.1, 100_000.0, 700)

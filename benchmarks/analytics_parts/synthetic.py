@@ -30,8 +30,8 @@ from raftchaos.analytics.anomalies.latency import WARMUP_MINUTES as LATENCY_WARM
 from raftchaos.analytics.anomalies.latency import LatencyDetector
 from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.analytics.anomalies.warm_up import WarmUpDetector
+from raftchaos.analytics.results.views import Anomaly, AnomalyType
 from raftchaos.analytics.series import Floats
-from raftchaos.model.api.analytics import Anomaly, AnomalyType
 
 DAY = 1_440
 WEEK = 7 * DAY

@@ -22,6 +22,8 @@ from typing import TYPE_CHECKING, TextIO
 import click
 from msgspec.structs import replace
 
+from raftchaos.analytics.results.recorded_metrics import format_number, metric_label, unit_of
+from raftchaos.analytics.results.views import AnomalyType, InsightStatus, NoInsightReason
 from raftchaos.cli.completion import complete_task, with_task_id
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.csv_readings import HEADER, Reading, parse_readings
@@ -30,13 +32,18 @@ from raftchaos.cli.options import CommandGroup, client_options
 from raftchaos.cli.series_source import NODE_OPTION, SeriesSource, format_span, series_options, span_seconds
 from raftchaos.cli.views.output import checked_stdout, escape, format_utc, show, table
 from raftchaos.cli.views.warnings import group_warnings, insight_line, unchecked_lines
-from raftchaos.errors import UsageError
-from raftchaos.model.api.analytics import AnomalyType, InsightStatus, NoInsightReason
-from raftchaos.model.recorded_metrics import format_number, metric_label, unit_of
+from raftchaos.common.errors import UsageError
 
 if TYPE_CHECKING:
+    from raftchaos.analytics.results.views import (
+        AnalyticsResponse,
+        Anomalies,
+        Anomaly,
+        Decomposition,
+        HealthScore,
+        Impact,
+    )
     from raftchaos.cli.views.output import TableContent
-    from raftchaos.model.api.analytics import AnalyticsResponse, Anomalies, Anomaly, Decomposition, HealthScore, Impact
 
 _MISSING_DATA_LABELS = {"latency": "latency (needs requests older than 5 minutes)"}
 """Labels that explain why a component of the health score has no data. Other components are shown by name alone."""

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import click
 
-from raftchaos import limits
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options
 from raftchaos.cli.views.output import escape, format_utc, format_value, show, table
+from raftchaos.common import limits
 
 _MAX_COMMAND_CHARACTERS = 100
 

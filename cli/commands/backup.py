@@ -26,7 +26,7 @@ def command(file: Path, strong: bool, peers: str, output: str) -> None:
     """
     data = call_peer(peers, lambda client: client.backup(strong=strong))
 
-    from raftchaos.peer.recovery import write_backup
+    from raftchaos.peer.lifecycle.recovery import write_backup
 
     backup = write_backup(file, data)
     summary = {

@@ -15,11 +15,11 @@ import click
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import peer_option
 from raftchaos.cli.views.output import emit
-from raftchaos.errors import UsageError
-from raftchaos.network.address import is_loopback, parse_address
+from raftchaos.common.errors import UsageError
+from raftchaos.common.network.address import is_loopback, parse_address
 
 if TYPE_CHECKING:
-    from raftchaos.client import Client
+    from raftchaos.cluster.client import Client
 
 
 @click.command("console")
@@ -46,7 +46,7 @@ def command(listen: str, no_browser: bool, peers: str) -> None:
         )
 
     async def serve(client: Client) -> None:
-        from raftchaos.console.server import ConsoleServer
+        from raftchaos.peer.console.server import ConsoleServer
 
         session = await client.session()
         server = ConsoleServer(client)
@@ -67,7 +67,7 @@ def _open_in_browser(link: str) -> Iterator[None]:
     a temporary file that redirects to the link. Only the current user can read the file, which is deleted when the
     `with` block ends.
     """
-    from raftchaos.subprocesses.spawn import start
+    from raftchaos.common.subprocesses.spawn import start
 
     if not (os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")):
         yield  # Open nothing without a desktop, because a text-mode browser would take over this terminal.

@@ -26,7 +26,7 @@ def export_command(folder: Path, runbooks: str | None, output: str) -> None:
     Example:
       raftchaos dashboards export /etc/raftchaos/monitoring
     """
-    from raftchaos.dashboards.export import DEFAULT_RUNBOOKS_URL, export
+    from raftchaos.monitoring.dashboards.export import DEFAULT_RUNBOOKS_URL, export
 
     paths = [str(file) for file in export(folder, DEFAULT_RUNBOOKS_URL if runbooks is None else runbooks)]
     show(output, {"files": paths}, "\n".join(map(escape, paths)))

@@ -19,9 +19,9 @@ from raftchaos.cli.views.task import latency_part
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from raftchaos.demo.demonstration import DemoOutcome
-    from raftchaos.model.api.scan_report import ScanReport
-    from raftchaos.model.api.tasks import TaskView
+    from raftchaos.cli.demo.demonstration import DemoOutcome
+    from raftchaos.experiments.results.scan_report import ScanReport
+    from raftchaos.experiments.results.tasks import TaskView
 
 
 @click.command("demo")
@@ -49,8 +49,8 @@ def run_demo() -> DemoOutcome:
     """Run the demonstration, print its progress on stderr, and always stop its child processes afterward."""
     import asyncio
 
-    from raftchaos.demo.demonstration import Demonstration
-    from raftchaos.subprocesses.local_peer import kill_marked
+    from raftchaos.cli.demo.demonstration import Demonstration
+    from raftchaos.peer.local_peer import kill_marked
 
     started_at = time.monotonic()
     with task_display() as display:
@@ -122,6 +122,6 @@ def outcome_parts(outcome: DemoOutcome) -> list[RenderableType]:
 
 
 def _format_verdict(shop: str, task: TaskView) -> str:
-    from raftchaos.model.explanations import explain_verdict
+    from raftchaos.experiments.results.explanations import explain_verdict
 
     return f"\n[bold]{shop}[/]\n{colorize(task.verdict)}: {escape(explain_verdict(task))}\n"

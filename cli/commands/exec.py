@@ -16,8 +16,8 @@ import click
 from raftchaos.cli.compose_options import parse_compose_options, with_compose_options
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import peer_option
-from raftchaos.errors import UsageError
-from raftchaos.network.address import (
+from raftchaos.common.errors import UsageError
+from raftchaos.common.network.address import (
     describe_address_change,
     is_ip_address,
     is_loopback,
@@ -27,7 +27,7 @@ from raftchaos.network.address import (
 )
 
 if TYPE_CHECKING:
-    from raftchaos.model.api.faults import ProxyView
+    from raftchaos.cluster.messages.faults import ProxyView
 
 
 _SHARED_LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
@@ -78,10 +78,10 @@ def command(
       raftchaos exec --allow-host api.stripe.com -- npm start
       raftchaos exec --allow-host '*.s3.amazonaws.com' -- python backup.py
     """
-    from raftchaos.capture.unavailable import CaptureUnavailable
     from raftchaos.cli.captured_command import exit_like, note, run_captured, run_compose_service
     from raftchaos.cli.contexts import credentials_for
     from raftchaos.cli.local_peer import ensure_peer, keep_peer_after_exec
+    from raftchaos.scan.capture.unavailable import CaptureUnavailable
 
     service = parse_compose_options(compose, compose_options, docker_host, program)
     if service is None and not program:
@@ -107,7 +107,7 @@ def command(
 def _exec_without_capture(program: Sequence[str], proxies: Sequence[ProxyView], ca_files: Sequence[Path]) -> NoReturn:
     """Replace this process with the program, and point host names at the proxies that can stand in for a whole host."""
     from raftchaos.cli.captured_command import note
-    from raftchaos.subprocesses.host_override import exec_command, exec_with_overrides
+    from raftchaos.common.subprocesses.host_override import exec_command, exec_with_overrides
 
     proxies = [proxy for proxy in proxies if proxy.upstream]  # A spare port of a cluster has none.
     wildcard_proxies = [proxy for proxy in proxies if is_wildcard_domain(parse_service(proxy.upstream)[0])]

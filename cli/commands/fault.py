@@ -20,15 +20,15 @@ from raftchaos.cli.task_reports import report_to_show
 from raftchaos.cli.views.dry_run import preview_parts
 from raftchaos.cli.views.output import escape, show, table, to_builtins
 from raftchaos.cli.views.task import task_exit_code, task_parts
-from raftchaos.errors import InvalidDocument, NotFound, RaftchaosError, Refused, RevertFailed, UsageError
-from raftchaos.hints import InspectWith
-from raftchaos.model.api.observed_faults import ObservedFault
-from raftchaos.model.state.effects import AFFECTED_COUNTER
-from raftchaos.system.files import absolute_path
+from raftchaos.common.errors import InvalidDocument, NotFound, RaftchaosError, Refused, RevertFailed, UsageError
+from raftchaos.common.hints import InspectWith
+from raftchaos.common.system.files import absolute_path
+from raftchaos.faults.results.observed_faults import ObservedFault
+from raftchaos.proxy.results.effects import AFFECTED_COUNTER
 
 if TYPE_CHECKING:
-    from raftchaos.client import Client
-    from raftchaos.model.api.tasks import TaskView
+    from raftchaos.cluster.client import Client
+    from raftchaos.experiments.results.tasks import TaskView
 
 Json = dict[str, Any]
 T = TypeVar("T")
@@ -56,9 +56,9 @@ def types(name: str | None, output: str) -> None:
       raftchaos fault types latency
     """
     from raftchaos.cli.views.faults import list_types, show_type
+    from raftchaos.common.schema.errors import spelling_hint
     from raftchaos.faults.plugins import packages
-    from raftchaos.model.faults.catalog import FAULTS
-    from raftchaos.model.schema.errors import spelling_hint
+    from raftchaos.faults.spec.registry import FAULTS
 
     packages.load()
     if name is None:
@@ -223,8 +223,8 @@ def revert(id_: str | None, everything: bool, data_dir: Path | None, peers: str,
 
 def _revert_offline(data_dir: Path | None, output: str) -> None:
     """Revert every fault in the undo journal of a local data directory, without a peer."""
-    from raftchaos.config import find_local_data_dir
     from raftchaos.faults.journal.offline_revert import revert_all
+    from raftchaos.peer.config import find_local_data_dir
 
     folder = absolute_path(data_dir) if data_dir else find_local_data_dir()
     outcome = revert_all(folder)

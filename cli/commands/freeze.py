@@ -13,7 +13,7 @@ from raftchaos.cli.views.output import escape, format_local, show, table
 
 if TYPE_CHECKING:
     from raftchaos.cli.views.output import TableContent
-    from raftchaos.model.api.schedules import FreezeView
+    from raftchaos.cluster.messages.schedules import FreezeView
 
 LOCAL_TIME = click.DateTime(["%Y-%m-%dT%H:%M", "%Y-%m-%d %H:%M", "%Y-%m-%d", "%Y-%m-%dT%H:%M:%S"])
 

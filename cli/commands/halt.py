@@ -16,14 +16,14 @@ from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import client_options, is_peer_named
 from raftchaos.cli.views.output import escape, print_note, show
 from raftchaos.cli.views.reverts import revert_exit_code, revert_parts
-from raftchaos.errors import RaftchaosError, RevertFailed, Unreachable
-from raftchaos.hints import RunCommand
+from raftchaos.common.errors import RaftchaosError, RevertFailed, Unreachable
+from raftchaos.common.hints import RunCommand
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
 
     from raftchaos.cli.other_members import AbsentPeer
-    from raftchaos.model.api.cluster import HaltResponse
+    from raftchaos.cluster.messages.cluster import HaltResponse
 
 
 @click.command("halt")
@@ -44,7 +44,7 @@ def command(reason: str, peers: str, output: str) -> int:
     """
     from concurrent.futures import ThreadPoolExecutor
 
-    from raftchaos.identity.unix_socket import local_peers
+    from raftchaos.common.identity.unix_socket import local_peers
 
     running_peers = [] if is_peer_named(peers) else local_peers()
     addresses = [peer.address for peer in running_peers]
@@ -64,7 +64,7 @@ def command(reason: str, peers: str, output: str) -> int:
 
 
 def _halt_parts(response: HaltResponse) -> list[str]:
-    from raftchaos.model.explanations import format_names
+    from raftchaos.experiments.results.explanations import format_names
 
     reverts = response.reverts
     parts = revert_parts("halted", reverts, "every fault is reverted")
@@ -112,8 +112,8 @@ def _with_undo_journal(response: HaltResponse, peer: AbsentPeer) -> HaltResponse
     """Add what the undo journal of this machine's peer says, since that peer is down and cannot confirm anything."""
     from msgspec.structs import replace
 
+    from raftchaos.cluster.reverts.confirmation import with_undo_journal
     from raftchaos.faults.journal.offline_revert import open_runs
-    from raftchaos.model.revert_confirmation import with_undo_journal
 
     if response.reverts is None:
         return response
@@ -130,7 +130,7 @@ def _with_undo_journal(response: HaltResponse, peer: AbsentPeer) -> HaltResponse
 
 def _report_scan(address: str, halt: Future[HaltResponse]) -> int:
     """Print the outcome of halting a scan, and return its exit code."""
-    from raftchaos.model.revert_text import describe_unconfirmed
+    from raftchaos.cluster.reverts.wording import describe_unconfirmed
 
     try:
         reverts = halt.result().reverts
@@ -175,7 +175,7 @@ def _halt_local_peer(address: str, reason: str) -> HaltResponse:
 def _halt_as_local_user(address: str, reason: str) -> HaltResponse:
     import asyncio
 
-    from raftchaos.client import Client
+    from raftchaos.cluster.client import Client
 
     async def halt() -> HaltResponse:
         async with Client(address) as client:

@@ -21,23 +21,23 @@ from raftchaos.cli.options import Milliseconds, client_options
 from raftchaos.cli.scan_config import DEFAULT_CONFIG
 from raftchaos.cli.scan_run import allow_host_option, start_timeout_option, timeout_option
 from raftchaos.cli.views.output import as_yaml, escape, print_note, sanitize, show
-from raftchaos.compose.options import ComposeOptions, has_compose_file
-from raftchaos.config import load_settings, peer_settings, sanitize_name
-from raftchaos.errors import Conflict, HostEnvironmentError, UsageError
-from raftchaos.hints import RunCommand
-from raftchaos.identity.unix_socket import find_peer_pid
-from raftchaos.network.address import describe_address_change, is_loopback, parse_address
-from raftchaos.system.files import absolute_path, is_locked, read_text
+from raftchaos.common.errors import Conflict, HostEnvironmentError, UsageError
+from raftchaos.common.hints import RunCommand
+from raftchaos.common.identity.unix_socket import find_peer_pid
+from raftchaos.common.network.address import describe_address_change, is_loopback, parse_address
+from raftchaos.common.system.files import absolute_path, is_locked, read_text
+from raftchaos.peer.config import load_settings, peer_settings, sanitize_name
+from raftchaos.scan.compose.options import ComposeOptions, has_compose_file
 
 if TYPE_CHECKING:
     from raftchaos.cli.init_application import ApplicationOptions
     from raftchaos.cli.init_scan import ScanOptions
-    from raftchaos.model.spec.application import ApplicationSpec
-    from raftchaos.model.state.resolved_probes import ResolvedProbe
-    from raftchaos.onboarding.application import ApplicationDraft, ApplicationInput
-    from raftchaos.onboarding.experiments import HealthCriteria
-    from raftchaos.onboarding.peer import PlannedPeer
-    from raftchaos.onboarding.service import Service
+    from raftchaos.cli.onboarding.application import ApplicationDraft, ApplicationInput
+    from raftchaos.cli.onboarding.experiments import HealthCriteria
+    from raftchaos.cli.onboarding.peer import PlannedPeer
+    from raftchaos.cli.onboarding.service import Service
+    from raftchaos.experiments.spec.application import ApplicationSpec
+    from raftchaos.probes.spec.resolved import ResolvedProbe
     from raftchaos.scan.results import ReportWithResult
 
 _CONFIG_FILE_NAME: Final = "peer.yaml"
@@ -196,8 +196,8 @@ def command(
     from raftchaos.cli.init_application import ApplicationOptions
     from raftchaos.cli.init_prompts import prompt_command
     from raftchaos.cli.init_scan import ScanOptions, called_dependencies, run_saved_scan
-    from raftchaos.model.state.statuses import EXIT_CODES, Verdict
-    from raftchaos.onboarding.experiments import HealthCriteria, parse_status
+    from raftchaos.cli.onboarding.experiments import HealthCriteria, parse_status
+    from raftchaos.experiments.state.statuses import EXIT_CODES, Verdict
 
     options = ApplicationOptions(**application_options)
     criteria = HealthCriteria(
@@ -235,7 +235,7 @@ def command(
 def _choose_compose_service() -> str | None:
     """Ask which service of this folder's Compose project to scan. Without a terminal, raise `UsageError`."""
     from raftchaos.cli.init_prompts import prompt_compose_service
-    from raftchaos.compose.project import Project
+    from raftchaos.scan.compose.project import Project
 
     try:
         services = list(asyncio.run(Project.load(ComposeOptions())).services)
@@ -256,9 +256,9 @@ def _save_settings(
     """Write the settings of the peer, the application and the scan, and print what is wrong with them."""
     from raftchaos.cli.init_application import draft_notes, login_advice, print_trials
     from raftchaos.cli.init_scan import config_text
-    from raftchaos.onboarding.clusters import detect_clusters
-    from raftchaos.onboarding.peer import plan_peer
-    from raftchaos.onboarding.service import check_readiness
+    from raftchaos.cli.onboarding.clusters import detect_clusters
+    from raftchaos.cli.onboarding.peer import plan_peer
+    from raftchaos.cli.onboarding.service import check_readiness
 
     addresses = [address for _, address in subject.dependencies]
     config_file = subject.application_file.with_name(_CONFIG_FILE_NAME)
@@ -312,7 +312,7 @@ def _describe_subject(
     """Find out what to test: from the options, from an existing application, and by prompting for the rest."""
     from raftchaos.cli.init_prompts import prompt_dependencies, prompt_health_criteria
     from raftchaos.cli.init_scan import service_running
-    from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME, parse_dependency
+    from raftchaos.cli.onboarding.experiments import APPLICATION_FILE_NAME, parse_dependency
 
     file = folder / APPLICATION_FILE_NAME
     keeps_application = file.exists() and not any([*options, *criteria])
@@ -341,7 +341,7 @@ def _describe_subject(
 
 def _kept_service(file: Path) -> Service:
     """Return the service of an existing application, and tell the user that its file is kept."""
-    from raftchaos.onboarding.service import parse_service_location
+    from raftchaos.cli.onboarding.service import parse_service_location
 
     service = parse_service_location(_parse_application(file, read_text(file)).base_url)
     print_note(sanitize(f"note: keeping {file}; to replace it, pass --url, --curl or --har"))
@@ -366,7 +366,7 @@ def _locate_service(options: ApplicationOptions, *, is_running: bool) -> tuple[S
     """Return the service's address, and its requests and login. The latter is None if it does not speak HTTP."""
     from raftchaos.cli.init_application import read_application_input
     from raftchaos.cli.init_prompts import prompt_page, prompt_service
-    from raftchaos.onboarding.service import observe_service, parse_service_location
+    from raftchaos.cli.onboarding.service import observe_service, parse_service_location
 
     service = None
     if not options.has_requests:
@@ -387,7 +387,7 @@ def _draft_application(
 ) -> ApplicationDraft:
     """Generate the Application document. With `may_prompt`, ask for credentials if a request leads to a login form."""
     from raftchaos.cli.init_prompts import prompt_login
-    from raftchaos.onboarding.application import draft_application
+    from raftchaos.cli.onboarding.application import draft_application
 
     name = sanitize_name(absolute_path(folder).parent.name) or "application"
     draft = asyncio.run(draft_application(name, given, criteria))
@@ -403,8 +403,8 @@ def _draft_application(
 
 def _parse_application(file: Path, text: str) -> ApplicationSpec:
     """Return the spec of the Application in a file. Raises `InvalidDocument`, or `UsageError` if there is none."""
-    from raftchaos.model.loader import load_documents
-    from raftchaos.model.spec.documents import Application
+    from raftchaos.experiments.spec.documents import Application
+    from raftchaos.experiments.validation.loader import load_documents
 
     for document in load_documents(text, str(file)):
         if isinstance(document.model, Application):
@@ -436,7 +436,7 @@ def _application_text(draft: ApplicationDraft) -> str:
 
 def _store_secrets(draft: ApplicationDraft, service: Service, secret_dir: Path) -> list[str]:
     """Store the application's credentials for the peer, and return a note about them if there are any."""
-    from raftchaos.onboarding.credentials import write_secrets
+    from raftchaos.cli.onboarding.credentials import write_secrets
 
     if not draft.secrets:
         return []
@@ -446,7 +446,7 @@ def _store_secrets(draft: ApplicationDraft, service: Service, secret_dir: Path) 
 
 def _generate_experiments(subject: _Subject, node: str, dependencies: Iterable[str]) -> dict[Path, str]:
     """Return the starter experiment of each dependency as YAML with comments, by its file."""
-    from raftchaos.onboarding.experiments import starter_experiment
+    from raftchaos.cli.onboarding.experiments import starter_experiment
 
     texts = {}
     for dependency in dependencies:
@@ -459,7 +459,7 @@ def _generate_experiments(subject: _Subject, node: str, dependencies: Iterable[s
 
 def _resolve_probes(subject: _Subject) -> Sequence[ResolvedProbe]:
     """Return the probes that all starter experiments share. Raises `InvalidDocument` if they are not valid."""
-    from raftchaos.model.loader import ApplicationFiles, load_files, resolve
+    from raftchaos.experiments.validation.loader import ApplicationFiles, load_files, resolve
 
     files = [(str(file), text) for file, text in _generate_experiments(subject, "node", ["dependency"]).items()]
     (experiment,) = resolve(load_files(files, application_files=ApplicationFiles(lambda _: subject.application_text)))

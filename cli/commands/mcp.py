@@ -8,7 +8,7 @@ import click
 
 from raftchaos.cli.options import is_peer_named, peer_option
 from raftchaos.cli.scan_config import DEFAULT_CONFIG
-from raftchaos.errors import UsageError
+from raftchaos.common.errors import UsageError
 
 
 @click.command("mcp")
@@ -26,12 +26,12 @@ def command(allow_run: bool, peers: str) -> None:
       raftchaos mcp --allow-run --peer 127.0.0.1:7480
     """
     from raftchaos.cli.contexts import credentials_for
-    from raftchaos.client import Client
+    from raftchaos.cluster.client import Client
     from raftchaos.faults.plugins import packages
 
     try:
-        from raftchaos.mcp.scans import ScanTools
-        from raftchaos.mcp.server import make_server
+        from raftchaos.cli.mcp.scans import ScanTools
+        from raftchaos.cli.mcp.server import make_server
     except ImportError as error:
         if str(error.name).partition(".")[0] != "mcp":
             raise

@@ -18,14 +18,14 @@ from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options, output_option
 from raftchaos.cli.views.nodes import nodes_table
 from raftchaos.cli.views.output import escape, format_value, show, split_camel_case, table, to_builtins
-from raftchaos.errors import Refused
-from raftchaos.model.state.nodes import NodeStatus
-from raftchaos.system.files import absolute_path
+from raftchaos.common.errors import Refused
+from raftchaos.common.system.files import absolute_path
+from raftchaos.experiments.state.nodes import NodeStatus
 
 if TYPE_CHECKING:
-    from raftchaos.client import Client
-    from raftchaos.model.api.cluster import NodeView
-    from raftchaos.peer.recovery import RecoveryCandidate
+    from raftchaos.cluster.client import Client
+    from raftchaos.cluster.messages.cluster import NodeView
+    from raftchaos.peer.lifecycle.recovery import RecoveryCandidate
 
 _DRAIN_POLL_SECONDS: Final = 0.5
 NODE_ARGUMENT = click.argument("name", metavar="NAME", shell_complete=complete_node)
@@ -53,8 +53,8 @@ def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed
     Example:
       raftchaos node force-new-cluster --data-dir /var/lib/raftchaos
     """
-    from raftchaos.config import default_data_dir, find_local_data_dir
-    from raftchaos.peer.recovery import force_new_cluster, inspect_directory
+    from raftchaos.peer.config import default_data_dir, find_local_data_dir
+    from raftchaos.peer.lifecycle.recovery import force_new_cluster, inspect_directory
 
     folder = absolute_path(data_dir or (default_data_dir(name) if name else find_local_data_dir()))
     candidate = inspect_directory(folder)
@@ -216,7 +216,7 @@ def remove(name: str, peers: str, output: str) -> None:
     Example:
       raftchaos node remove node-2
     """
-    from raftchaos.model.state.nodes import NodeStatus
+    from raftchaos.experiments.state.nodes import NodeStatus
 
     async def remove_node(client: Client) -> bool:
         had_failed = (await client.node(name)).status is NodeStatus.FAILED

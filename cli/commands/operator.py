@@ -97,12 +97,12 @@ def run_command(
     import asyncio
 
     from raftchaos.cli.contexts import credentials_for
-    from raftchaos.client import Client
-    from raftchaos.model.schema.names import SYSTEM_NAMESPACES
-    from raftchaos.network.kubernetes import SERVICE_ACCOUNT
+    from raftchaos.cluster.client import Client
+    from raftchaos.common.network.kubernetes import SERVICE_ACCOUNT
+    from raftchaos.common.schema.names import SYSTEM_NAMESPACES
+    from raftchaos.common.system.logs import set_up
     from raftchaos.operator.main import OperatorSettings, run_operator
     from raftchaos.operator.policy import OperatorPolicy
-    from raftchaos.system.logs import set_up
 
     target_limits = {
         name: limit for name, limit in (("maxNodes", max_nodes), ("maxPods", max_pods)) if limit is not None

@@ -9,13 +9,8 @@ from pathlib import Path
 
 import click
 
-from raftchaos.config import (
-    DEFAULT_RAFT_LISTEN,
-    LOG_FORMATS,
-    LOG_LEVELS,
-    load_settings,
-)
-from raftchaos.network.address import DEFAULT_API
+from raftchaos.common.network.address import DEFAULT_API
+from raftchaos.peer.config import DEFAULT_RAFT_LISTEN, LOG_FORMATS, LOG_LEVELS, load_settings
 
 
 @click.command("peer")
@@ -138,9 +133,9 @@ def command(config: Path | None, for_run: bool, temporary: bool, scratch: str | 
             flag_values["data-dir"] = cleanup.enter_context(tempfile.TemporaryDirectory(dir=scratch))
         settings = load_settings(config, flag_values)
 
-        from raftchaos.identity.unix_socket import server_socket_path, usage_lock_path
-        from raftchaos.identity.usage_lock import UsageLock
-        from raftchaos.peer.start import run_peer
+        from raftchaos.common.identity.unix_socket import server_socket_path, usage_lock_path
+        from raftchaos.common.identity.usage_lock import UsageLock
+        from raftchaos.peer.lifecycle.start import run_peer
 
         usage_lock = None
         if temporary:

@@ -14,7 +14,7 @@ from raftchaos.cli.completion import complete_proxy
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options
 from raftchaos.cli.views.output import escape, show, table
-from raftchaos.network.address import parse_address, parse_port_range, parse_service
+from raftchaos.common.network.address import parse_address, parse_port_range, parse_service
 
 
 @click.group("proxy", cls=CommandGroup)
@@ -151,10 +151,10 @@ def trust(hosts: tuple[str, ...], volume: Path, files: tuple[Path, ...]) -> None
     Example:
       raftchaos proxy trust api.stripe.com api.openai.com
     """
-    from raftchaos.identity import pod_certificates
-    from raftchaos.identity.certificates import certificate_to_pem, load_certificates, subject_alt_names
-    from raftchaos.subprocesses.trust_stores import system_ca_bundles, write_trust_stores
-    from raftchaos.system.files import read_bytes
+    from raftchaos.common.identity.certificates import certificate_to_pem, load_certificates, subject_alt_names
+    from raftchaos.common.subprocesses.trust_stores import system_ca_bundles, write_trust_stores
+    from raftchaos.common.system.files import read_bytes
+    from raftchaos.proxy.tls import pod_certificates
 
     subject_alt_names(hosts)  # This raises an error if a host name is invalid.
     trusted_pem = Path(system_ca_bundles()[0]).read_bytes() + b"\n"

@@ -8,8 +8,8 @@ import click
 
 from raftchaos.cli.options import output_option
 from raftchaos.cli.views.output import escape, show
-from raftchaos.config import DEFAULT_RAFT_LISTEN
-from raftchaos.system.files import absolute_path
+from raftchaos.common.system.files import absolute_path
+from raftchaos.peer.config import DEFAULT_RAFT_LISTEN
 
 
 @click.command("restore")
@@ -42,10 +42,10 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
       raftchaos restore cluster.backup --data-dir /var/lib/raftchaos --name node-1
       raftchaos peer --data-dir /var/lib/raftchaos --name node-1
     """
-    from raftchaos.config import check_name, default_name
-    from raftchaos.peer.membership import advertised_address
-    from raftchaos.peer.recovery import read_backup, restore
-    from raftchaos.system.clock import SystemClock
+    from raftchaos.common.system.clock import SystemClock
+    from raftchaos.peer.config import check_name, default_name
+    from raftchaos.peer.lifecycle.membership import advertised_address
+    from raftchaos.peer.lifecycle.recovery import read_backup, restore
 
     peer_name = name or default_name()
     check_name(peer_name, "--name")

@@ -25,15 +25,15 @@ from raftchaos.cli.local_peer import ensure_peer
 from raftchaos.cli.options import client_options, duration_seconds
 from raftchaos.cli.runner import WaitOptions, check_reports, run_experiments, submit_experiments, verdicts_table
 from raftchaos.cli.views.output import escape, print_note, quoted_command, show
-from raftchaos.errors import RaftchaosError, Refused, UsageError
+from raftchaos.common.errors import RaftchaosError, Refused, UsageError
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from raftchaos.client import Client
-    from raftchaos.model.api.schedules import ScheduleView
-    from raftchaos.model.api.tasks import PreviewResponse, TaskView
-    from raftchaos.model.loader import Document
+    from raftchaos.cluster.client import Client
+    from raftchaos.cluster.messages.schedules import ScheduleView
+    from raftchaos.experiments.results.tasks import PreviewResponse, TaskView
+    from raftchaos.experiments.validation.loader import Document
 
 EXIT_CODES_BY_SEVERITY = (0, 4, 1, 6)
 """The exit codes from best to worst: passed (0), no verdict (4), failed (1), and a fault was not reverted (6).
@@ -161,7 +161,7 @@ def _result_parts(peers: str, output: str, tasks: Sequence[TaskView]) -> list[Re
     """Return the details of a single task, or the verdicts of several tasks followed by the causes of the failures."""
     from raftchaos.cli.task_reports import report_to_show
     from raftchaos.cli.views.task import diagnosis_parts, task_parts
-    from raftchaos.model.state.statuses import Verdict
+    from raftchaos.experiments.state.statuses import Verdict
 
     if len(tasks) == 1:
         return task_parts(tasks[0], report_to_show(peers, output, tasks[0]))

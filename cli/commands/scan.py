@@ -29,11 +29,11 @@ from raftchaos.cli.scan_run import (
     timeout_option,
 )
 from raftchaos.cli.views.output import escape, print_note, sanitize, show
-from raftchaos.errors import UsageError
-from raftchaos.report import SCAN_FORMATS, format_for_path
+from raftchaos.common.errors import UsageError
+from raftchaos.experiments.report import SCAN_FORMATS, format_for_path
 
 if TYPE_CHECKING:
-    from raftchaos.model.api.scan_report import AcceptedFinding, ScanReport
+    from raftchaos.experiments.results.scan_report import AcceptedFinding, ScanReport
     from raftchaos.scan.plan import ApplicationFile, ScanPlan, WorkerPlan
     from raftchaos.scan.results import ScanResult
     from raftchaos.scan.workflow import Scan
@@ -295,7 +295,7 @@ def command(**values: Any) -> int:
       raftchaos scan --enqueue ./enqueue.py --done done.log -- celery -A shop worker
     """
     from raftchaos.cli.files import check_report
-    from raftchaos.model.state.statuses import EXIT_CODES
+    from raftchaos.experiments.state.statuses import EXIT_CODES
 
     options = _Options(**values)
     if options.config is not None:
@@ -338,7 +338,7 @@ def _refuse_unrelated_options(options: _Options) -> None:
 
 
 def _worker_plan(options: _Options) -> WorkerPlan | None:
-    from raftchaos.model.probes.base import is_url
+    from raftchaos.probes.catalog.base import is_url
     from raftchaos.scan.plan import WorkerPlan
     from raftchaos.scan.settings import WorkerSettings
 
@@ -406,9 +406,9 @@ def _operation_options(options: _Options) -> OperationOptions:
 
 def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanPlan:
     from raftchaos.cli.local_peer import project_secret_dir
-    from raftchaos.model.api.scan_report import Severity
-    from raftchaos.model.probes.base import is_url
-    from raftchaos.onboarding.recorded import parse_header
+    from raftchaos.cli.onboarding.recorded import parse_header
+    from raftchaos.experiments.results.scan_report import Severity
+    from raftchaos.probes.catalog.base import is_url
     from raftchaos.scan.plan import ScanPlan
     from raftchaos.scan.registry import load_check_file
     from raftchaos.scan.settings import ScanSettings
@@ -489,7 +489,7 @@ def _read_application(options: _Options) -> ApplicationFile | None:
     if is_default and (options.urls or options.openapi or not DEFAULT_APPLICATION.is_file()):
         return None
     from raftchaos.cli.files import read_documents
-    from raftchaos.model.spec.documents import Application
+    from raftchaos.experiments.spec.documents import Application
     from raftchaos.scan.plan import ApplicationFile
 
     file = options.application or DEFAULT_APPLICATION
@@ -504,7 +504,7 @@ def _show_result(scan: Scan, result: ScanResult, options: _Options) -> ScanRepor
     from raftchaos.cli.files import write_reports
     from raftchaos.cli.scan_replay import replay_arguments
     from raftchaos.cli.views.scan import scan_parts
-    from raftchaos.scan.report.summary import with_result
+    from raftchaos.scan.wording.summary import with_result
 
     report = with_result(scan.report(), result)
     print_scan_notes(scan)
@@ -517,7 +517,7 @@ def _show_result(scan: Scan, result: ScanResult, options: _Options) -> ScanRepor
 
 
 def _show_dry_run(scan: Scan, output: str) -> None:
-    from raftchaos.scan.report.coverage import describe_destinations, explain_gap
+    from raftchaos.scan.wording.coverage import describe_destinations, explain_gap
 
     skipped = scan.skipped_requests
     sections = {

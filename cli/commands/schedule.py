@@ -15,12 +15,12 @@ from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options
 from raftchaos.cli.views.output import colorize, escape, format_local, show, table
 from raftchaos.cli.views.task import task_parts
-from raftchaos.model.state.statuses import ConcurrencyPolicy
+from raftchaos.experiments.state.statuses import ConcurrencyPolicy
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from raftchaos.model.api.schedules import ScheduleView
+    from raftchaos.cluster.messages.schedules import ScheduleView
 
 SCHEDULE_ARGUMENT = click.argument("name", shell_complete=complete_schedule)
 _POLICY_DESCRIPTIONS: Final = {

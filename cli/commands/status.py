@@ -19,11 +19,11 @@ from raftchaos.cli.options import client_options
 from raftchaos.cli.views.nodes import nodes_summary
 from raftchaos.cli.views.output import escape, show, table, to_builtins
 from raftchaos.cli.views.warnings import group_warnings, unchecked_lines
-from raftchaos.errors import Unreachable
+from raftchaos.common.errors import Unreachable
 
 if TYPE_CHECKING:
-    from raftchaos.client import Client
-    from raftchaos.model.api.cluster import ClusterStatus, NodeView
+    from raftchaos.cluster.client import Client
+    from raftchaos.cluster.messages.cluster import ClusterStatus, NodeView
 
 _STARTUP_TIMEOUT_SECONDS: Final = 60.0
 _POLL_INTERVAL_SECONDS: Final = 0.2

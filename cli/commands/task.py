@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from raftchaos import limits
 from raftchaos.cli.completion import complete_task, with_task_id
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
@@ -21,10 +20,11 @@ from raftchaos.cli.stop_task import stop_task
 from raftchaos.cli.task_reports import report_to_show
 from raftchaos.cli.views.output import emit, escape, show, to_builtins
 from raftchaos.cli.views.task import task_exit_code, task_parts, tasks_table
+from raftchaos.common import limits
 
 if TYPE_CHECKING:
-    from raftchaos.client import Client
-    from raftchaos.model.api.tasks import TaskView
+    from raftchaos.cluster.client import Client
+    from raftchaos.experiments.results.tasks import TaskView
 
 TASK_ARGUMENT = click.argument("task", metavar="TASK", shell_complete=complete_task)
 """The argument that selects a task: its ID, a unique prefix of its ID, or the name of its experiment.

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import click
 
-from raftchaos import scenarios
 from raftchaos.cli.options import output_option
 from raftchaos.cli.views.output import emit, escape, show, table
-from raftchaos.errors import NotFound
+from raftchaos.common.errors import NotFound
+from raftchaos.experiments import scenarios
 
 
 def _names() -> list[str]:
-    from raftchaos.model.templates import TEMPLATES
+    from raftchaos.experiments.spec.templates import TEMPLATES
 
     return [*TEMPLATES, *scenarios.names()]
 
@@ -33,8 +33,8 @@ def command(name: str, list_: bool, output: str) -> None:
       raftchaos template zone-outage > experiment.yaml
       raftchaos template flapping | raftchaos run - --wait
     """
-    from raftchaos.model.schema.errors import spelling_hint
-    from raftchaos.model.templates import TEMPLATES
+    from raftchaos.common.schema.errors import spelling_hint
+    from raftchaos.experiments.spec.templates import TEMPLATES
 
     if list_:
         _list_templates(output)
@@ -43,7 +43,7 @@ def command(name: str, list_: bool, output: str) -> None:
     if text is None:
         raise NotFound(f"there is no template {name!r}", hint=spelling_hint(name, _names()))
     if output == "json":
-        from raftchaos.model.loader import load_documents
+        from raftchaos.experiments.validation.loader import load_documents
 
         documents = load_documents(text, name)
         show(output, [document.data for document in documents] if len(documents) > 1 else documents[0].data)
@@ -52,7 +52,7 @@ def command(name: str, list_: bool, output: str) -> None:
 
 
 def _list_templates(output: str) -> None:
-    from raftchaos.model import templates
+    from raftchaos.experiments.spec import templates
 
     descriptions = templates.descriptions() | scenarios.descriptions()
     rows = table("template", "description", no_wrap=["template"])

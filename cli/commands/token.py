@@ -15,12 +15,12 @@ from raftchaos.cli.completion import complete_token
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
 from raftchaos.cli.views.output import escape, format_utc, show, table
-from raftchaos.errors import Conflict, UsageError
-from raftchaos.system.files import write_atomically
+from raftchaos.common.errors import Conflict, UsageError
+from raftchaos.common.system.files import write_atomically
 
 if TYPE_CHECKING:
-    from raftchaos.client import Client
-    from raftchaos.model.api.access import IssuedToken, JoinTokenView, Role, TokenView
+    from raftchaos.cluster.client import Client
+    from raftchaos.cluster.messages.access import IssuedToken, JoinTokenView, Role, TokenView
 
 
 @click.group("token", cls=CommandGroup)
@@ -94,7 +94,7 @@ def create(
         issued = await client.create_join_token(ttl_seconds=lifetime, single_use=single_use)
         return issued, (await client.status(other_nodes=False)).api_address
 
-    from raftchaos.config import join_command
+    from raftchaos.peer.config import join_command
 
     issued, address = call_peer(peers, request)
     if name is not None:
@@ -111,7 +111,7 @@ def create(
 
 def _create_certificate(name: str, role: Role, lifetime: float | None, file: Path, peers: str, output: str) -> None:
     """Generate a key, have the cluster certify it, and write the key and the certificate to `file`."""
-    from raftchaos.identity.certificates import create_csr, key_to_pem, new_key
+    from raftchaos.common.identity.certificates import create_csr, key_to_pem, new_key
 
     if file.exists():
         raise Conflict(f"{file} already exists", hint="name another file")

@@ -26,7 +26,7 @@ def command(files: tuple[Path, ...], settings: tuple[str, ...], application: Pat
     Example:
       raftchaos validate experiment.yaml scenarios.yaml
     """
-    from raftchaos.model.loader import resolve
+    from raftchaos.experiments.validation.loader import resolve
 
     documents = read_documents(files, settings, environment=False, application=application)
     resolve(documents)  # Raises an error if the documents do not fit together.

@@ -8,11 +8,11 @@ machine supports a fault or has a capability.
 from __future__ import annotations
 
 from raftchaos.cli.views.output import escape, format_value, show, table
+from raftchaos.common.records.record import to_plain
+from raftchaos.experiments.spec.builtin_scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES
 from raftchaos.faults.runtime import capabilities
-from raftchaos.model.builtin_scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES
-from raftchaos.model.catalog_text import fault_type_to_dict, sort_by_symptom
-from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.records.record import to_plain
+from raftchaos.faults.spec.catalog_text import fault_type_to_dict, sort_by_symptom
+from raftchaos.faults.spec.registry import FAULTS
 
 
 def list_types(output: str) -> None:

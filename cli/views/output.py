@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, TextIO
 import click
 
 from raftchaos.cli.views.markup import escape_markup, render_markup
-from raftchaos.errors import ErrorSpec, RaftchaosError
+from raftchaos.common.errors import ErrorSpec, RaftchaosError
 
 if TYPE_CHECKING:
     import rich.table

@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Protocol
 
 from raftchaos.cli.views.output import can_redraw, colorize, escape, raw_stream
 from raftchaos.cli.views.task import current_activity, runs_of
-from raftchaos.model.explanations import explain_run_reason, status_label
-from raftchaos.model.state.run_ids import RunStatus
-from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
+from raftchaos.common.runs import RunStatus
+from raftchaos.experiments.results.explanations import explain_run_reason, status_label
+from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from raftchaos.model.api.tasks import RunView, StepView, TaskView
+    from raftchaos.experiments.results.tasks import RunView, StepView, TaskView
 
 BAR_WIDTH = 24
 RESERVED_LINES = 5

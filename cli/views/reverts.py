@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.output import escape
-from raftchaos.errors import RevertFailed
+from raftchaos.common.errors import RevertFailed
 
 if TYPE_CHECKING:
-    from raftchaos.model.api.reverts import RevertConfirmation
+    from raftchaos.cluster.messages.reverts import RevertConfirmation
 
 
 def revert_parts(situation: str, confirmation: RevertConfirmation | None, success: str) -> list[str]:
@@ -19,7 +19,7 @@ def revert_parts(situation: str, confirmation: RevertConfirmation | None, succes
         confirmation: None if the peer stopped responding before it had asked the nodes.
         success: The clause to show if all nodes have confirmed.
     """
-    from raftchaos.model.revert_text import advise, describe_unconfirmed
+    from raftchaos.cluster.reverts.wording import advise, describe_unconfirmed
 
     if confirmation is not None and confirmation.reverted:
         return [f"{escape(situation)}: {success}"]

@@ -16,20 +16,20 @@ from typing import TYPE_CHECKING, Final, assert_never
 
 from raftchaos.cli.views.output import can_redraw, colorize, escape, output_width, print_note, raw_stream, sanitize
 from raftchaos.cli.views.progress import progress_bar
-from raftchaos.model.api.finding_details import FindingDetails, details_of
-from raftchaos.model.api.scan_report import Criticality, Severity
-from raftchaos.report.scan.details import detail_lines, fix_code_lines
-from raftchaos.report.scan.findings import acceptance_notes, check_label, new_findings, replay_advice
-from raftchaos.report.text import count_of
+from raftchaos.experiments.report.scan.details import detail_lines, fix_code_lines
+from raftchaos.experiments.report.scan.findings import acceptance_notes, check_label, new_findings, replay_advice
+from raftchaos.experiments.report.text import count_of
+from raftchaos.experiments.results.finding_details import FindingDetails, details_of
+from raftchaos.experiments.results.scan_report import Criticality, Severity
 from raftchaos.scan import progress
-from raftchaos.scan.report.coverage import describe_destinations
-from raftchaos.scan.report.wording import site_label
+from raftchaos.scan.wording.coverage import describe_destinations
+from raftchaos.scan.wording.sentences import site_label
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from raftchaos.model.api.scan_report import DependencyMatrix, ScanReport, TrialTable
-    from raftchaos.model.untouched import UntouchedDestination
+    from raftchaos.experiments.results.scan_report import DependencyMatrix, ScanReport, TrialTable
+    from raftchaos.scan.capture.untouched import UntouchedDestination
     from raftchaos.scan.results import Dependency
 
 TEXT_WIDTH: Final = 80

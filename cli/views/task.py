@@ -12,24 +12,25 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.output import colorize, escape, format_age, table
-from raftchaos.model.explanations import explain_run_reason, explain_task, explain_verdict, format_names, status_label
-from raftchaos.model.revert_text import describe_lost_nodes
-from raftchaos.model.state.coverage import Coverage
-from raftchaos.model.state.effects import AFFECTED_COUNTER
-from raftchaos.model.state.statuses import (
-    FINAL_TASK_STATUSES,
-    InterruptReason,
-    TaskStatus,
-    Verdict,
-    exit_code,
+from raftchaos.cluster.reverts.wording import describe_lost_nodes
+from raftchaos.experiments.results.explanations import (
+    explain_run_reason,
+    explain_task,
+    explain_verdict,
+    format_names,
+    status_label,
 )
+from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, InterruptReason, TaskStatus, Verdict, exit_code
+from raftchaos.proxy.results.coverage import Coverage
+from raftchaos.proxy.results.effects import AFFECTED_COUNTER
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
     from raftchaos.cli.views.output import TableContent
-    from raftchaos.model.api.report import TaskReport
-    from raftchaos.model.api.tasks import (
+    from raftchaos.experiments.report.tables import Table
+    from raftchaos.experiments.results.report import TaskReport
+    from raftchaos.experiments.results.tasks import (
         PlannedStep,
         PreviewResponse,
         ProbeOutcome,
@@ -39,7 +40,6 @@ if TYPE_CHECKING:
         TaskRow,
         TaskView,
     )
-    from raftchaos.report.tables import Table
 
 LATE_REPORT_SECONDS = 5.0
 """If a run's end is reported this long after it was due, its node is assumed to have lost contact with the cluster."""
@@ -173,7 +173,7 @@ def mode_suffix(view: TaskView | PreviewResponse) -> str:
 
 def _report_parts(report: TaskReport) -> list[RenderableType]:
     """Return the tables of what clients saw, and of the calls through the other proxies."""
-    from raftchaos.report.tables import clients_table, dependencies_table
+    from raftchaos.experiments.report.tables import clients_table, dependencies_table
 
     return [*_totals_parts(clients_table(report).without_details()), *_totals_parts(dependencies_table(report))]
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from raftchaos.analytics.results.recorded_metrics import base_name
+from raftchaos.analytics.results.views import InsightStatus, InsightWarning, UncheckedCause, UncheckedNode
 from raftchaos.cli.views.output import escape, format_duration
-from raftchaos.model.api.analytics import InsightStatus, InsightWarning, UncheckedCause, UncheckedNode
-from raftchaos.model.explanations import format_names
-from raftchaos.model.recorded_metrics import base_name
+from raftchaos.experiments.results.explanations import format_names
 
 _MAX_SEPARATE_WARNINGS: Final = 6
 """If there are more warnings than this, those with the same metric and urgency are shown as one."""

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from raftchaos.model.catalog_text import render_field_table
-from raftchaos.model.schema.base import SpecModel, document_fields
-from raftchaos.model.spec.application import ApplicationRequest, ApplicationSpec
-from raftchaos.model.spec.assertions import Assertion
-from raftchaos.model.spec.documents import Metadata, OrchestrationSpec, ScenarioSpec
-from raftchaos.model.spec.hooks import Hook
-from raftchaos.model.spec.load import Load
-from raftchaos.model.spec.ramp import Ramp, StrengthRange
-from raftchaos.model.spec.rollouts import Rollout
-from raftchaos.model.spec.safety import Safety
-from raftchaos.model.spec.schedule import ScheduleSpec
-from raftchaos.model.spec.steps import ScenarioFault, Step
-from raftchaos.model.spec.targets import TargetNodes, TargetPods, TargetService
-from raftchaos.model.spec.write_audit import WriteAuditSpec
+from raftchaos.common.schema.base import SpecModel, document_fields
+from raftchaos.experiments.spec.application import ApplicationRequest, ApplicationSpec
+from raftchaos.experiments.spec.assertions import Assertion
+from raftchaos.experiments.spec.documents import Metadata, OrchestrationSpec, ScenarioSpec
+from raftchaos.experiments.spec.hooks import Hook
+from raftchaos.experiments.spec.load import Load
+from raftchaos.experiments.spec.ramp import Ramp, StrengthRange
+from raftchaos.experiments.spec.rollouts import Rollout
+from raftchaos.experiments.spec.safety import Safety
+from raftchaos.experiments.spec.schedule import ScheduleSpec
+from raftchaos.experiments.spec.steps import ScenarioFault, Step
+from raftchaos.experiments.spec.targets import TargetNodes, TargetPods, TargetService
+from raftchaos.faults.spec.catalog_text import render_field_table
+from raftchaos.probes.spec.write_audit import WriteAuditSpec
 
 _HEAD: Final = """# Experiments
 

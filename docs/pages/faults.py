@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from raftchaos.experiments.spec.builtin_scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES
 from raftchaos.faults.runtime.capabilities import REQUIREMENTS
-from raftchaos.model.builtin_scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES
-from raftchaos.model.catalog_text import render_catalog_page
-from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.faults.spec.catalog_text import render_catalog_page
+from raftchaos.faults.spec.registry import FAULTS
 
 
 def faults_page() -> str:

@@ -11,10 +11,10 @@ from typing import Any, Final
 
 import yaml
 
-from raftchaos import limits
-from raftchaos.telemetry.catalog import BY_NAME, METRICS, max_series, operator
-from raftchaos.telemetry.catalog.faults import FAULT_VALUES
-from raftchaos.telemetry.catalog.metric import OTHER, DynamicLabel, LabelValues, Metric
+from raftchaos.common import limits
+from raftchaos.monitoring.metrics.catalog import BY_NAME, METRICS, max_series, operator
+from raftchaos.monitoring.metrics.catalog.faults import FAULT_VALUES
+from raftchaos.monitoring.metrics.catalog.metric import OTHER, DynamicLabel, LabelValues, Metric
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 _NAME: Final = re.compile(r"\braftchaos_[a-z0-9_]+")

@@ -6,12 +6,12 @@ from typing import Any, Final
 
 import yaml
 
-from raftchaos.model.catalog_text import render_field_table
-from raftchaos.model.probes import PROBES, probe_type
-from raftchaos.model.probes.base import WebParameters
-from raftchaos.model.schema.base import SpecModel, document_fields, document_keys, find_nested_model
-from raftchaos.model.spec.steady_state import Probe
-from raftchaos.model.templates import TEMPLATES
+from raftchaos.common.schema.base import SpecModel, document_fields, document_keys, find_nested_model
+from raftchaos.experiments.spec.steady_state import Probe
+from raftchaos.experiments.spec.templates import TEMPLATES
+from raftchaos.faults.spec.catalog_text import render_field_table
+from raftchaos.probes.catalog import PROBES, probe_type
+from raftchaos.probes.catalog.base import WebParameters
 
 _YAML_OPTIONS: Final[dict[str, Any]] = {"sort_keys": False, "width": 1000, "allow_unicode": True}
 

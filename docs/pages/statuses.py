@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from raftchaos.core.apply.transitions import RUN_TRANSITIONS, TASK_TRANSITIONS, RunTransition, TaskTransition
+from raftchaos.cluster.state_machine.apply.transitions import (
+    RUN_TRANSITIONS,
+    TASK_TRANSITIONS,
+    RunTransition,
+    TaskTransition,
+)
 
 
 def statuses_page() -> str:

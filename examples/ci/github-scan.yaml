@@ -15,13 +15,13 @@ jobs:
       - run: pip install git+https://HOST/raftchaos.git     # name the repository of raftchaos
       - name: Start the dependencies of the service
         run: |
-          nohup python3 -m raftchaos.demo.shop payments --port 9001 --database payments.db > payments.log 2>&1 &
+          nohup python3 -m raftchaos.cli.demo.shop payments --port 9001 --database payments.db > payments.log 2>&1 &
           curl --silent --retry 30 --retry-delay 1 --retry-connrefused --output /dev/null http://127.0.0.1:9001/
       - name: Scan the service
         run: |
           raftchaos scan --url 'POST http://127.0.0.1:8080/orders' --timeout 3s \
             --report scan.md --report scan.xml --report scan.html \
-            -- python3 -m raftchaos.demo.shop orders --port 8080 --payments 127.0.0.1:9001
+            -- python3 -m raftchaos.cli.demo.shop orders --port 8080 --payments 127.0.0.1:9001
       - name: Show the report on the page of the job
         if: always()
         run: cat scan.md >> "$GITHUB_STEP_SUMMARY"

@@ -12,7 +12,7 @@ from grafana_foundation_sdk.models import dashboard as models
 
 from grafana.source.panels import SOURCE, Panel, Row
 from grafana.source.queries import SCOPE, cluster, selector
-from raftchaos.dashboards.export import DEFAULT_RUNBOOKS_URL
+from raftchaos.monitoring.dashboards.export import DEFAULT_RUNBOOKS_URL
 
 COLUMNS: Final = 24
 

@@ -20,7 +20,7 @@ from grafana.source.panels import (
 )
 from grafana.source.queries import Query, cluster, cluster_increase, growth, increase, rate, selector
 from grafana.source.words import NODE, RESULTS, STATUSES, YES_IS_BAD, YES_IS_GOOD, node_states
-from raftchaos.core.stats.health import MIN_HEALTHY_SCORE
+from raftchaos.analytics.health import MIN_HEALTHY_SCORE
 
 UNFINISHED: Final = "~awaitingApproval|pending|running|paused|reverting|recovering"
 

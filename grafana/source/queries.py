@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final, Literal
 
-from raftchaos.telemetry.catalog import BY_NAME
+from raftchaos.monitoring.metrics.catalog import BY_NAME
 
 SCOPE: Final = 'job=~"$job", instance=~"$instance"'
 """The matchers for the variables `job` and `instance`, which every selector includes."""

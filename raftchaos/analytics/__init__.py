@@ -17,7 +17,7 @@ time, with NaN for gaps. Each value is called a *reading*.
 - `engine` is the facade that offers all of these analyses for one recording.
 - `analyst` runs the engine in a child process of the peer, the *analyst*.
 
-Results use the types in `raftchaos.model.api.analytics`. The statistical code reads no clock, does no I/O, and draws
+Results use the types in `raftchaos.analytics.results.views`. The statistical code reads no clock, does no I/O, and draws
 random numbers only from a given seed. DESIGN.md explains the choice of methods.
 
 This is the only package that may import numpy. This file imports nothing, so that the main process can import the

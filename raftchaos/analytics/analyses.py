@@ -16,9 +16,9 @@ from raftchaos.analytics.forecasts.decomposition import decompose, requested_per
 from raftchaos.analytics.forecasts.model import fit_model
 from raftchaos.analytics.forecasts.results import to_decomposition, to_forecast
 from raftchaos.analytics.forecasts.seasonality import by_cycle
+from raftchaos.analytics.results.recorded_metrics import unit_of, value_bounds
+from raftchaos.analytics.results.views import Decomposition, Forecast, ForecastPoint
 from raftchaos.analytics.series import Floats, Series
-from raftchaos.model.api.analytics import Decomposition, Forecast, ForecastPoint
-from raftchaos.model.recorded_metrics import unit_of, value_bounds
 
 MIN_FORECAST_READINGS: Final = 30
 MIN_FORECAST_STEP: Final = 10

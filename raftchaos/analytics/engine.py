@@ -16,10 +16,13 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 from msgspec.structs import replace
 
-from raftchaos import limits
 from raftchaos.analytics.analyses import MIN_FORECAST_READINGS, MIN_FORECAST_STEP, decompose_metric, forecast_metric
 from raftchaos.analytics.forecasts.decomposition import requested_periods
+from raftchaos.analytics.health import compute_health, slowdown_factor
 from raftchaos.analytics.history import History
+from raftchaos.analytics.impact.baseline import baseline_start, find_disturbances, mask_disturbances
+from raftchaos.analytics.impact.control_groups import ControlGroups
+from raftchaos.analytics.impact.estimate import impact_by_control, impact_by_time
 from raftchaos.analytics.incident_detector import RESOURCE_LIMITS, IncidentDetector
 from raftchaos.analytics.insights.models import fit_all
 from raftchaos.analytics.insights.tracker import InsightTracker
@@ -27,14 +30,8 @@ from raftchaos.analytics.recording.buckets import RESOLUTIONS, retention_seconds
 from raftchaos.analytics.recording.events import MAX_TIMESTAMP
 from raftchaos.analytics.recording.faults import KnownFault, TimeRange
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.analytics.relations.baseline import baseline_start, find_disturbances, mask_disturbances
-from raftchaos.analytics.relations.control_groups import ControlGroups
-from raftchaos.analytics.relations.impact import impact_by_control, impact_by_time
-from raftchaos.analytics.series import Series
-from raftchaos.analytics.trends.trend import find_trend
-from raftchaos.core.stats.health import compute_health, slowdown_factor
-from raftchaos.errors import UsageError
-from raftchaos.model.api.analytics import (
+from raftchaos.analytics.results.recorded_metrics import parse_objectives
+from raftchaos.analytics.results.views import (
     Anomaly,
     Decomposition,
     Forecast,
@@ -44,7 +41,10 @@ from raftchaos.model.api.analytics import (
     MetricSeries,
     Trend,
 )
-from raftchaos.model.recorded_metrics import parse_objectives
+from raftchaos.analytics.series import Series
+from raftchaos.analytics.trends.trend import find_trend
+from raftchaos.common import limits
+from raftchaos.common.errors import UsageError
 
 MINUTE: Final = 60
 HEALTH_WINDOW_SECONDS: Final = 300.0
@@ -302,7 +302,7 @@ class AdvancedAnalyticsEngine:
     def calculate_health_score(self) -> HealthScore | None:
         """Return the health score of the last five minutes, or None if nothing was recorded in that time.
 
-        The score (see `raftchaos.core.stats.health`) uses errors, latency, the age of the oldest unanswered request,
+        The score (see `raftchaos.analytics.health`) uses errors, latency, the age of the oldest unanswered request,
         resource saturation, anomalies and a lasting slowdown. Unlike the score that a peer computes for itself, it does
         not cover whether fault targets are reachable or whether faults could be reverted.
         """

@@ -21,9 +21,9 @@ from raftchaos.analytics.forecasts.model import MAX_HORIZON, fit_model
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.forecasts.results import UNBOUNDED, to_decomposition, to_forecast
 from raftchaos.analytics.forecasts.wording import duration
+from raftchaos.analytics.results.views import MONTH_SECONDS, Decomposition, Forecast, Trend
 from raftchaos.analytics.trends.trend import find_trend
-from raftchaos.errors import UsageError
-from raftchaos.model.api.analytics import MONTH_SECONDS, Decomposition, Forecast, Trend
+from raftchaos.common.errors import UsageError
 
 _MONTH_TOLERANCE: Final = 0.1  # In months. A calendar month begins within three days of an average one.
 _LAST_FORECAST_TIME: Final = datetime(9000, 1, 1, tzinfo=UTC).timestamp()  # Dates end with the year 9999.

@@ -16,8 +16,8 @@ import numpy as np
 from raftchaos.analytics.recording.buckets import retention_seconds
 from raftchaos.analytics.recording.faults import TimeRange
 from raftchaos.analytics.recording.store import ChaosAnalytics
+from raftchaos.analytics.results.recorded_metrics import PER_MINUTE, unit_of
 from raftchaos.analytics.series import Series
-from raftchaos.model.recorded_metrics import PER_MINUTE, unit_of
 
 _MINUTE: Final = 60
 _MIN_SPAN_BY_STEP: Final = {

@@ -13,7 +13,6 @@ from typing import Final
 
 import numpy as np
 
-from raftchaos import limits
 from raftchaos.analytics.anomalies.cascade import CascadeDetector
 from raftchaos.analytics.anomalies.counts import WARMUP_MINUTES as COUNT_WARMUP_MINUTES
 from raftchaos.analytics.anomalies.counts import CountDetector
@@ -29,9 +28,10 @@ from raftchaos.analytics.recording.faults import TimeRange
 from raftchaos.analytics.recording.metrics import CLUSTER_EVENT_METRICS
 from raftchaos.analytics.recording.recovery import AffectedPeriods
 from raftchaos.analytics.recording.store import ChaosAnalytics
+from raftchaos.analytics.results.recorded_metrics import EXHAUSTIBLE_RESOURCES, with_endpoint
+from raftchaos.analytics.results.views import Anomaly, AnomalyType
 from raftchaos.analytics.series import Floats
-from raftchaos.model.api.analytics import Anomaly, AnomalyType
-from raftchaos.model.recorded_metrics import EXHAUSTIBLE_RESOURCES, with_endpoint
+from raftchaos.common import limits
 
 MINUTE: Final = 60
 CASCADE_STEP_SECONDS: Final = 10

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import numpy as np
 import numpy.typing as npt
 
-from raftchaos.errors import UsageError
+from raftchaos.common.errors import UsageError
 
 Floats = npt.NDArray[np.float64]
 Mask = npt.NDArray[np.bool_]

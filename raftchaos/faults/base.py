@@ -19,16 +19,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Generic, Protocol, TypeVar
 
-from raftchaos.core.ports.proxy_control import ProxyControl
-from raftchaos.core.stats.counters import Meter
-from raftchaos.errors import InvalidDocument, UsageError
+from raftchaos.common.counters.interface import Meter
+from raftchaos.common.errors import InvalidDocument, UsageError
+from raftchaos.common.schema.fault_type import FaultType, Parameters
+from raftchaos.common.schema.validator import parse_model_or_raise
+from raftchaos.common.system.files import directory_id
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.port_state import PodPort
 from raftchaos.faults.runtime import capabilities
-from raftchaos.model.faults.base import FaultType, Parameters
-from raftchaos.model.schema.validator import parse_model_or_raise
-from raftchaos.model.state.resolved_steps import Pod
-from raftchaos.system.files import directory_id
+from raftchaos.faults.spec.resolved import Pod
+from raftchaos.proxy.control.interface import ProxyControl
 
 P = TypeVar("P", bound=Parameters)
 
@@ -44,7 +44,7 @@ class NodeContext:
     proxies: tuple[str, ...]
     """The names of the node's proxies, sorted."""
     disabled_safeguards: tuple[str, ...] = ()
-    """The safeguards (protective checks) that the experiment disables. See `raftchaos.model.spec.safety`."""
+    """The safeguards (protective checks) that the experiment disables. See `raftchaos.experiments.spec.safety`."""
     tls_passthrough_proxies: frozenset[str] = frozenset()
     """The proxies that relay TLS without terminating it, and therefore cannot see requests."""
     pods: tuple[Pod, ...] = ()
@@ -213,7 +213,7 @@ class Fault(Protocol):
         """Revert the fault on one target, and return its effect counters since the last `inject`.
 
         The counter `affected` says how many things (such as packets or processes) the fault affected, and
-        `raftchaos.model.state.coverage` explains the other counters. This method is idempotent, and succeeds if the
+        `raftchaos.proxy.results.coverage` explains the other counters. This method is idempotent, and succeeds if the
         target no longer exists. A one-shot fault only returns its counters.
 
         Raises:

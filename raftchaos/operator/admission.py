@@ -14,10 +14,11 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from raftchaos.errors import ApiServerFailed, Busy, InvalidDocument, Refused, TooLarge
-from raftchaos.http_server.fair_queue import CpuBudget
-from raftchaos.model.schema.names import is_name
-from raftchaos.network.kubernetes import Json
+from raftchaos.common.errors import ApiServerFailed, Busy, InvalidDocument, Refused, TooLarge
+from raftchaos.common.http_server.fair_queue import CpuBudget
+from raftchaos.common.network.kubernetes import Json
+from raftchaos.common.schema.names import is_name
+from raftchaos.common.system.clock import Clock
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.authorization import (
     APPLIED_BY_ANNOTATION,
@@ -30,7 +31,6 @@ from raftchaos.operator.authorization import (
 from raftchaos.operator.documents import fetch_scenarios, format_refusal, to_document
 from raftchaos.operator.policy import OperatorPolicy
 from raftchaos.operator.validation import analyze_experiment, check_policy, check_scenario
-from raftchaos.system.clock import Clock
 
 _HTTP_UNPROCESSABLE: Final = 422
 _DEFERRED_CHECK_WARNING: Final = "the API server could not be queried, so the experiment will be checked when it starts"

@@ -1,6 +1,6 @@
 """The operator's asynchronous client for the Kubernetes API server. It never retries a request.
 
-Ordinary requests run the blocking client `raftchaos.network.kubernetes` in threads. Watches run on the event loop
+Ordinary requests run the blocking client `raftchaos.common.network.kubernetes` in threads. Watches run on the event loop
 instead, because they must be cancelable.
 """
 
@@ -15,11 +15,17 @@ from typing import Final
 
 import aiohttp
 
-from raftchaos.errors import ApiServerFailed, HostEnvironmentError
-from raftchaos.model.schema.names import NAME_RULE, is_name
-from raftchaos.model.spec.documents import API_VERSION
-from raftchaos.network.http_client import describe_request_error, http_session
-from raftchaos.network.kubernetes import SERVICE_ACCOUNT, Json, Kubernetes, error_from_response, parse_json_object
+from raftchaos.common.errors import ApiServerFailed, HostEnvironmentError
+from raftchaos.common.network.http_client import describe_request_error, http_session
+from raftchaos.common.network.kubernetes import (
+    SERVICE_ACCOUNT,
+    Json,
+    Kubernetes,
+    error_from_response,
+    parse_json_object,
+)
+from raftchaos.common.schema.names import NAME_RULE, is_name
+from raftchaos.experiments.spec.documents import API_VERSION
 
 _REQUEST_TIMEOUT_SECONDS: Final = 10.0
 # The duration of one watch request. A connection that breaks silently is noticed after about this time.

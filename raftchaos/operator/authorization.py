@@ -22,14 +22,20 @@ from typing import Annotated, Any, Final
 from msgspec import Meta
 from msgspec.structs import replace
 
-from raftchaos import limits
-from raftchaos.errors import Refused
-from raftchaos.hints import RunCommand
-from raftchaos.model.state.impersonation import MAX_GROUPS, Impersonation
-from raftchaos.network.kubernetes import ACCESS_REVIEWS_PATH, Json, build_access_review, describe_denial, is_allowed
+from raftchaos.common import limits
+from raftchaos.common.errors import Refused
+from raftchaos.common.hints import RunCommand
+from raftchaos.common.identity.impersonation import MAX_GROUPS, Impersonation
+from raftchaos.common.network.kubernetes import (
+    ACCESS_REVIEWS_PATH,
+    Json,
+    build_access_review,
+    describe_denial,
+    is_allowed,
+)
+from raftchaos.common.records.record import Count, Record, from_plain, to_plain
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.validation import analyze_experiment
-from raftchaos.records.record import Count, Record, from_plain, to_plain
 
 APPLIED_BY_ANNOTATION: Final = "raftchaos.io/applied-by"
 _MAX_CREATION_SKEW_MS: Final = 300_000

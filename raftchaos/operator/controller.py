@@ -17,9 +17,10 @@ from typing import Any, Final
 
 from msgspec import to_builtins
 
-from raftchaos import limits
-from raftchaos.client import Client
-from raftchaos.errors import (
+from raftchaos.cluster.client import Client
+from raftchaos.cluster.reverts.wording import describe_lost_nodes
+from raftchaos.common import limits
+from raftchaos.common.errors import (
     ApiServerFailed,
     Busy,
     Conflict,
@@ -32,9 +33,9 @@ from raftchaos.errors import (
     Unreachable,
     UsageError,
 )
-from raftchaos.model.api.tasks import TaskRow
-from raftchaos.model.revert_text import describe_lost_nodes
-from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, TaskStatus, Verdict
+from raftchaos.common.system.clock import Clock
+from raftchaos.experiments.results.tasks import TaskRow
+from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, TaskStatus, Verdict
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.authorization import ExperimentAuthorizer
 from raftchaos.operator.documents import format_refusal, prepare_submission, to_document
@@ -53,7 +54,6 @@ from raftchaos.operator.reconcile import (
 )
 from raftchaos.operator.schedules import SCHEDULE_POLL_SECONDS, ScheduleReconciler
 from raftchaos.operator.status import ResourcePhase, ResourceStatus, format_timestamp
-from raftchaos.system.clock import Clock
 
 _POLL_INTERVAL_SECONDS: Final = 1.0  # The loop polls only while some resource needs an action.
 _RETRY_DELAY_SECONDS: Final = 3.0

@@ -7,14 +7,14 @@ from typing import Final
 
 import yaml
 
-from raftchaos.model.schema.json_schema import Json, schema_of
-from raftchaos.model.schema.names import NAME_PATTERN, NAME_RULE
-from raftchaos.model.spec.assertions import Assertion
-from raftchaos.model.spec.documents import API_VERSION, ChaosOrchestration, ChaosScenario, OrchestrationSpec
-from raftchaos.model.spec.load import Load
-from raftchaos.model.spec.write_audit import WriteAuditSpec
+from raftchaos.common.schema.json_schema import Json, schema_of
+from raftchaos.common.schema.names import NAME_PATTERN, NAME_RULE
+from raftchaos.experiments.spec.assertions import Assertion
+from raftchaos.experiments.spec.documents import API_VERSION, ChaosOrchestration, ChaosScenario, OrchestrationSpec
+from raftchaos.experiments.spec.load import Load
 from raftchaos.operator.schema import CelRules, to_structural_schema
 from raftchaos.operator.status import ResourceStatus
+from raftchaos.probes.spec.write_audit import WriteAuditSpec
 
 GROUP, _, VERSION = API_VERSION.partition("/")
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from raftchaos.errors import ApiServerFailed, RaftchaosError
-from raftchaos.model.builtin_scenarios import BUILT_IN_SCENARIOS
-from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.model.spec.documents import API_VERSION
-from raftchaos.model.spec.steps import iter_spec_entries
-from raftchaos.model.spec.targets import RESOURCE_ANNOTATION
-from raftchaos.network.kubernetes import Json
+from raftchaos.common.errors import ApiServerFailed, RaftchaosError
+from raftchaos.common.network.kubernetes import Json
+from raftchaos.experiments.spec.builtin_scenarios import BUILT_IN_SCENARIOS
+from raftchaos.experiments.spec.documents import API_VERSION
+from raftchaos.experiments.spec.steps import iter_spec_entries
+from raftchaos.experiments.spec.targets import RESOURCE_ANNOTATION
+from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.policy import OperatorPolicy
 from raftchaos.operator.validation import check_policy

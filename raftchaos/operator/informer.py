@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from contextlib import aclosing
 from typing import Final
 
-from raftchaos.errors import ApiServerFailed
+from raftchaos.common.errors import ApiServerFailed
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.log_dedup import DeduplicatingErrorLog
 from raftchaos.operator.reconcile import ExperimentResource

@@ -12,10 +12,10 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from raftchaos.errors import ApiServerFailed
+from raftchaos.common.errors import ApiServerFailed
+from raftchaos.common.system.clock import Clock
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.log_dedup import DeduplicatingErrorLog
-from raftchaos.system.clock import Clock
 
 LEASE_SECONDS: Final = 15.0
 """How long a leader keeps the Lease after its last renewal."""

@@ -11,8 +11,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from raftchaos.client import Client
-from raftchaos.network.kubernetes import SERVICE_ACCOUNT, in_cluster_url
+from raftchaos.cluster.client import Client
+from raftchaos.common.network.kubernetes import SERVICE_ACCOUNT, in_cluster_url
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.operator.admission import AdmissionWebhook
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.authorization import ExperimentAuthorizer
@@ -25,7 +26,6 @@ from raftchaos.operator.policy import OperatorPolicy
 from raftchaos.operator.server import serve_https
 from raftchaos.operator.validation import check_policy
 from raftchaos.operator.webhook_config import WebhookRegistrar
-from raftchaos.system.clock import SystemClock
 
 _NAMESPACE_FILE: Final = "namespace"
 """The file in a service account's directory that holds the pod's namespace."""

@@ -9,10 +9,10 @@ from prometheus_client import CollectorRegistry, Counter, Histogram, disable_cre
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from raftchaos import limits
+from raftchaos.common import limits
+from raftchaos.monitoring.metrics.catalog.metric import OTHER
+from raftchaos.monitoring.metrics.catalog.operator import DURATION_BUCKETS, ERROR_TYPES, EVENTS, METRICS
 from raftchaos.operator.reconcile import ExperimentResource
-from raftchaos.telemetry.catalog.metric import OTHER
-from raftchaos.telemetry.catalog.operator import DURATION_BUCKETS, ERROR_TYPES, EVENTS, METRICS
 
 _PREFIX: Final = "raftchaos_operator_"
 _METRICS_BY_NAME: Final = {metric.name: metric for metric in METRICS}

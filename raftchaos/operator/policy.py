@@ -7,16 +7,16 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from raftchaos.model.http_requests import PLACEHOLDER, parse_json_body
-from raftchaos.model.schema.errors import Origin, Path, Problems
-from raftchaos.model.schema.names import SYSTEM_NAMESPACES
-from raftchaos.model.schema.violations import ForbiddenByPolicy
-from raftchaos.model.spec.safeguards import SELF_HARM
-from raftchaos.model.spec.safety import Safety
-from raftchaos.model.spec.variables import render_document
-from raftchaos.model.state.node_selection import TargetRule
-from raftchaos.model.state.resolved import ResolvedOrchestration, SafetyLimits
-from raftchaos.model.state.statuses import CoordinationMode
+from raftchaos.common.node_selection import TargetRule
+from raftchaos.common.schema.errors import Origin, Path, Problems
+from raftchaos.common.schema.names import SYSTEM_NAMESPACES
+from raftchaos.common.schema.violations import ForbiddenByPolicy
+from raftchaos.experiments.spec.safety import Safety
+from raftchaos.experiments.spec.variables import render_document
+from raftchaos.experiments.state.resolved import ResolvedOrchestration, SafetyLimits
+from raftchaos.experiments.state.statuses import CoordinationMode
+from raftchaos.faults.spec.safeguards import SELF_HARM
+from raftchaos.probes.spec.http_requests import PLACEHOLDER, parse_json_body
 
 _SAFETY_DEFAULTS: Final = Safety().to_document()
 _SECRET_FIELD_NAME: Final = re.compile("auth|passw|cookie|token|secret|key", re.IGNORECASE)

@@ -10,11 +10,11 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
-from raftchaos.client import Client
-from raftchaos.errors import InvalidDocument, NotFound, Refused, UsageError
-from raftchaos.model.api.schedules import ScheduleView
-from raftchaos.model.api.tasks import TaskRow
-from raftchaos.model.state.statuses import Verdict
+from raftchaos.cluster.client import Client
+from raftchaos.cluster.messages.schedules import ScheduleView
+from raftchaos.common.errors import InvalidDocument, NotFound, Refused, UsageError
+from raftchaos.experiments.results.tasks import TaskRow
+from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.authorization import ExperimentAuthorizer
 from raftchaos.operator.documents import format_refusal, prepare_submission

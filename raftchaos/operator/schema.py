@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from raftchaos.model.schema.json_schema import Json
-from raftchaos.model.schema.renamed_fields import former_names
+from raftchaos.common.schema.json_schema import Json
+from raftchaos.common.schema.renamed_fields import former_names
 
 CelRules = Mapping[str, Mapping[str, str]]
 """Validation rules in CEL (Common Expression Language), keyed by the name of the model class that they apply to.

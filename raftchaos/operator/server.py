@@ -14,11 +14,11 @@ from typing import Final
 
 from aiohttp import web
 
-from raftchaos.errors import Forbidden, HostEnvironmentError, UsageError
-from raftchaos.http_server.bodies import read_body
-from raftchaos.http_server.problems import problem_middleware
-from raftchaos.http_server.server import HttpServer
-from raftchaos.network.address import parse_address
+from raftchaos.common.errors import Forbidden, HostEnvironmentError, UsageError
+from raftchaos.common.http_server.bodies import read_body
+from raftchaos.common.http_server.problems import problem_middleware
+from raftchaos.common.http_server.server import HttpServer
+from raftchaos.common.network.address import parse_address
 from raftchaos.operator.admission import AdmissionWebhook
 from raftchaos.operator.metrics import OperatorMetrics
 from raftchaos.operator.webhook_config import WebhookRegistrar

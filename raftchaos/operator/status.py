@@ -12,10 +12,10 @@ from typing import Annotated, Any, Final, Literal
 from msgspec import Meta
 from msgspec.structs import replace
 
-from raftchaos.model.api.tasks import TaskRow
-from raftchaos.model.explanations import explain_task, explain_verdict
-from raftchaos.model.schema.base import SchemaOverride, SpecModel
-from raftchaos.model.state.statuses import Verdict
+from raftchaos.common.schema.base import SchemaOverride, SpecModel
+from raftchaos.experiments.results.explanations import explain_task, explain_verdict
+from raftchaos.experiments.results.tasks import TaskRow
+from raftchaos.experiments.state.statuses import Verdict
 
 # Progress is rounded down to a multiple of this. Otherwise each experiment would cause one status write per second.
 _PROGRESS_STEP_PERCENT: Final = 5

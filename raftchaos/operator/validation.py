@@ -3,7 +3,7 @@
 A *scenario* is a reusable set of faults to which an experiment can refer.
 
 Any user who may create a resource could write one that takes very long to parse. Parsing therefore runs in worker
-processes (`raftchaos.http_server.validator_pool`), which are killed if they exceed a time limit. Each *caller*, a user
+processes (`raftchaos.experiments.validator_pool`), which are killed if they exceed a time limit. Each *caller*, a user
 or a namespace, can have only one document parsed at a time.
 """
 
@@ -14,12 +14,12 @@ from typing import Any, Final
 
 import msgspec
 
-from raftchaos.http_server.validator_pool import ValidatorPool
-from raftchaos.model.loader import check_size, parse_submission
-from raftchaos.model.schema.errors import Origin, Problems
-from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.common.records.record import Record
+from raftchaos.common.schema.errors import Origin, Problems
+from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.validation.loader import check_size, parse_submission
+from raftchaos.experiments.validator_pool import ValidatorPool
 from raftchaos.operator.policy import OperatorPolicy, Spec, risk_warnings
-from raftchaos.records.record import Record
 
 _ALL_NAMESPACES: Final = ""
 """The API server's notation for all namespaces.

@@ -22,17 +22,17 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from raftchaos.errors import ApiServerFailed, DataCorrupt, HostEnvironmentError
-from raftchaos.identity.certificates import (
+from raftchaos.common.errors import ApiServerFailed, DataCorrupt, HostEnvironmentError
+from raftchaos.common.identity.certificates import (
     certificate_to_pem,
     create_server_certificate,
     load_certificates,
     validity_of,
 )
+from raftchaos.common.system import syscalls
+from raftchaos.common.system.clock import Clock
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.log_dedup import DeduplicatingErrorLog
-from raftchaos.system import syscalls
-from raftchaos.system.clock import Clock
 
 WEBHOOK_CONFIG_PATH: Final = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations/raftchaos"
 _CERTIFICATE_LIFETIME_SECONDS: Final = 30 * 24 * 3600.0

@@ -9,7 +9,7 @@ implements, and these child processes:
 - Processes that run *probes* (repeated checks of a service), generate *loads* (requests at a constant rate), and
   validate documents.
 
-The logic that acts on the replicated state is in `raftchaos.agent`. This package has the following modules:
+The logic that acts on the replicated state is in `raftchaos.peer.agent`. This package has the following modules:
 
 - Life cycle: `start` locks the data directory and starts the reaper. `main` runs the event loop and handles signals.
   `membership` founds or joins a cluster, or reopens the peer's Raft data. `wiring` connects all components, and

@@ -14,21 +14,21 @@ import json
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from raftchaos.agent.agent import Agent
-from raftchaos.agent.data_directory import StoredIdentity
-from raftchaos.agent.proxy_manager import ProxyManager
-from raftchaos.api.toxiproxy.server import ToxiproxyServer
-from raftchaos.config import PeerSettings
-from raftchaos.core.ports.proxy_control import ProxyControl
-from raftchaos.core.stats.counters import Meter
+from raftchaos.common.counters.interface import Meter
+from raftchaos.common.network.kubernetes import NODE_LABEL
+from raftchaos.common.system.clock import Clock
 from raftchaos.faults.base import Host
-from raftchaos.faults.proxy.unmanaged import UnmanagedFaults
 from raftchaos.faults.reaper.supervisor import ReaperSupervisor, reaper_command, reaper_lock_path
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.network.kubernetes import NODE_LABEL
-from raftchaos.peer.toxiproxy_backend import PeerToxiproxyBackend
+from raftchaos.peer.agent.agent import Agent
+from raftchaos.peer.agent.data_directory import StoredIdentity
+from raftchaos.peer.agent.proxy_manager import ProxyManager
+from raftchaos.peer.config import PeerSettings
+from raftchaos.peer.toxiproxy.backend import PeerToxiproxyBackend
+from raftchaos.peer.toxiproxy.server import ToxiproxyServer
+from raftchaos.peer.toxiproxy.unmanaged import UnmanagedFaults
+from raftchaos.proxy.control.interface import ProxyControl
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.system.clock import Clock
 
 
 class DataPlane:

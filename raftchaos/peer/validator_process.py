@@ -1,6 +1,6 @@
 """A fork server for the sandboxed workers that parse and validate documents, such as experiment definitions.
 
-In the main raftchaos process, `raftchaos.http_server.validator_pool` starts this server as `python -m
+In the main raftchaos process, `raftchaos.experiments.validator_pool` starts this server as `python -m
 raftchaos.peer.validator_process`. Even API callers with read-only access can submit documents, so the workers have no
 privileges: they can only compute and respond.
 """
@@ -23,17 +23,32 @@ from zoneinfo import ZoneInfo, available_timezones
 
 import msgspec
 
-from raftchaos import limits, model, scenarios
-from raftchaos.errors import RaftchaosError, TooLarge
+from raftchaos.common import limits
+from raftchaos.common.errors import RaftchaosError, TooLarge
+from raftchaos.common.schema.json_paths import validate_json_path
+from raftchaos.common.schema.safe_regex import validate_regex
+from raftchaos.common.subprocesses import sandbox
+from raftchaos.common.system import portability
+from raftchaos.experiments import scenarios
+from raftchaos.experiments.validator_pool import LENGTH_PREFIX_BYTES, STATUS_INTERNAL_ERROR, STATUS_INVALID, STATUS_OK
 from raftchaos.faults.plugins import packages
-from raftchaos.http_server.validator_pool import LENGTH_PREFIX_BYTES, STATUS_INTERNAL_ERROR, STATUS_INVALID, STATUS_OK
-from raftchaos.model.json_paths import validate_json_path
-from raftchaos.model.safe_regex import validate_regex
-from raftchaos.subprocesses import sandbox
-from raftchaos.system import portability
 
+_PRELOADED_PACKAGES: Final = (
+    "raftchaos.common.schema",
+    "raftchaos.probes.catalog",
+    "raftchaos.probes.spec",
+    "raftchaos.proxy.catalog",
+    "raftchaos.proxy.spec",
+    "raftchaos.faults.catalog",
+    "raftchaos.faults.spec",
+    "raftchaos.experiments.results",
+    "raftchaos.experiments.spec",
+    "raftchaos.experiments.validation",
+    "raftchaos.cluster.messages",
+)
+"""The packages that declare and validate documents. Workers may need any of their modules."""
 _PRELOADED_MODULES: Final = (
-    "raftchaos.core.planning.dry_run",
+    "raftchaos.cluster.planning.dry_run",
     "raftchaos.operator.validation",
     "cronsim",
     "difflib",
@@ -43,7 +58,7 @@ _PRELOADED_MODULES: Final = (
     "encodings.idna",
     "encodings.punycode",
 )
-"""The modules that workers need in addition to `raftchaos.model`, including lazily imported ones."""
+"""The other modules that workers need, including lazily imported ones."""
 
 
 def main() -> None:
@@ -77,10 +92,10 @@ def _preload() -> list[ZoneInfo]:
         All time zones. `ZoneInfo` caches them only while they are referenced.
     """
     packages.load()
-    for name in (
-        *_PRELOADED_MODULES,
-        *(module.name for module in pkgutil.walk_packages(model.__path__, f"{model.__name__}.")),
-    ):
+    for package in map(importlib.import_module, _PRELOADED_PACKAGES):
+        for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
+            importlib.import_module(module.name)
+    for name in _PRELOADED_MODULES:
         importlib.import_module(name)
     scenarios.descriptions()  # This loads the bundled scenario files.
     # These two calls only make the validators load what they would otherwise load on first use.

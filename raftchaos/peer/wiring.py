@@ -18,51 +18,51 @@ from typing import Final
 
 import psutil
 
-from raftchaos import limits
 from raftchaos._version import VERSION
-from raftchaos.agent.agent import Agent
-from raftchaos.agent.capability_check import CapabilityChecker
-from raftchaos.agent.context import PeerContext
-from raftchaos.agent.data_directory import DataDirectory
-from raftchaos.agent.halts import LocalHalts
-from raftchaos.agent.leader import Leader
-from raftchaos.agent.lease_renewer import LeaseRenewer
-from raftchaos.agent.membership import MembershipManager
-from raftchaos.agent.pod_replacements import PodReplacementFinder
-from raftchaos.agent.registration import Registration
-from raftchaos.agent.revert_check import RevertChecker
-from raftchaos.agent.scans import ScanRelay
-from raftchaos.agent.scheduler import Scheduler
-from raftchaos.api.auth import ListenerPolicy
-from raftchaos.api.events import EventFeed
-from raftchaos.api.server import ApiServer
-from raftchaos.config import PeerSettings
-from raftchaos.core.fsm.commands import RegisterNode
-from raftchaos.core.fsm.log_clock import LogClock
-from raftchaos.core.fsm.machine import ReplicatedState
-from raftchaos.errors import Halted, HostEnvironmentError
-from raftchaos.identity.unix_socket import describe_peer, server_socket_path
-from raftchaos.identity.usage_lock import TaskOwners
-from raftchaos.network.address import parse_address
-from raftchaos.network.kubernetes import NODE_LABEL
-from raftchaos.peer.address_book import keep_address_book
-from raftchaos.peer.api_backend import PeerBackend
+from raftchaos.cluster.log_clock import LogClock
+from raftchaos.cluster.state_machine.commands import RegisterNode
+from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.common import limits
+from raftchaos.common.errors import Halted, HostEnvironmentError
+from raftchaos.common.identity.unix_socket import describe_peer, server_socket_path
+from raftchaos.common.identity.usage_lock import TaskOwners
+from raftchaos.common.network.address import parse_address
+from raftchaos.common.network.kubernetes import NODE_LABEL
+from raftchaos.common.system.clock import Clock
+from raftchaos.monitoring.metrics.counts import PeerCounters
+from raftchaos.monitoring.metrics.exposition import MetricsExporter
+from raftchaos.peer.agent.agent import Agent
+from raftchaos.peer.agent.capability_check import CapabilityChecker
+from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.data_directory import DataDirectory
+from raftchaos.peer.agent.halts import LocalHalts
+from raftchaos.peer.agent.leader import Leader
+from raftchaos.peer.agent.lease_renewer import LeaseRenewer
+from raftchaos.peer.agent.membership import MembershipManager
+from raftchaos.peer.agent.pod_replacements import PodReplacementFinder
+from raftchaos.peer.agent.registration import Registration
+from raftchaos.peer.agent.revert_check import RevertChecker
+from raftchaos.peer.agent.scans import ScanRelay
+from raftchaos.peer.agent.scheduler import Scheduler
+from raftchaos.peer.api.auth import ListenerPolicy
+from raftchaos.peer.api.backend import PeerBackend
+from raftchaos.peer.api.events import EventFeed
+from raftchaos.peer.api.server import ApiServer
+from raftchaos.peer.config import PeerSettings
 from raftchaos.peer.data_plane import DataPlane, ProxyLeaseListener
-from raftchaos.peer.drift_check import DriftChecker
-from raftchaos.peer.join_hint import startup_message
-from raftchaos.peer.membership import PeerReplica, advertised_address, wait_for_membership
-from raftchaos.peer.orphan_cleanup import revert_for_lost_nodes
-from raftchaos.peer.owned_tasks import cancel_abandoned_tasks
-from raftchaos.peer.probe_manager import Monitoring
-from raftchaos.peer.processes import PeerProcesses
-from raftchaos.peer.readiness import ReadinessMonitor
-from raftchaos.peer.reporting import Reporting
+from raftchaos.peer.health.drift_check import DriftChecker
+from raftchaos.peer.health.processes import PeerProcesses
+from raftchaos.peer.health.readiness import ReadinessMonitor
+from raftchaos.peer.kubernetes.orphan_cleanup import revert_for_lost_nodes
+from raftchaos.peer.lifecycle.address_book import keep_address_book
+from raftchaos.peer.lifecycle.join_hint import startup_message
+from raftchaos.peer.lifecycle.membership import PeerReplica, advertised_address, wait_for_membership
+from raftchaos.peer.lifecycle.owned_tasks import cancel_abandoned_tasks
+from raftchaos.peer.lifecycle.shutdown import ShutdownMonitor
+from raftchaos.peer.observation.probe_manager import Monitoring
+from raftchaos.peer.observation.reporting import Reporting
 from raftchaos.peer.security.cert_rotation import CertificateManager
 from raftchaos.peer.security.identity import PeerIdentity
-from raftchaos.peer.shutdown import ShutdownMonitor
-from raftchaos.system.clock import Clock
-from raftchaos.telemetry.counts import PeerCounters
-from raftchaos.telemetry.exposition import MetricsExporter
 
 _CLOSE_TIMEOUT_SECONDS: Final = 5.0  # Per component.
 

@@ -1,6 +1,6 @@
 """The entry point of the child process that runs probes or sends loads. Only raftchaos's main process starts it.
 
-The child process handles untrusted input, so it runs in a sandbox (`raftchaos.subprocesses.sandbox`).
+The child process handles untrusted input, so it runs in a sandbox (`raftchaos.common.subprocesses.sandbox`).
 
 Before entering the sandbox, the child process forks helpers for the operations that the sandbox forbids. The privileged
 helper has the rights of the OS user that runs raftchaos. The unprivileged helper has only the rights that every user
@@ -26,16 +26,16 @@ from typing import Final
 
 from yarl import URL
 
-from raftchaos.model.json_paths import find_all
-from raftchaos.probes.access import AssignedOperations, SandboxedAccess, UnsandboxedAccess
-from raftchaos.probes.base import ProbeAccess, ProbePolicy
-from raftchaos.probes.broker import Broker, BrokeredEventLoop
-from raftchaos.probes.broker_helpers import run_privileged_helper, run_unprivileged_helper
-from raftchaos.probes.ipc import LoadAssignment, MainProcessChannel, ProbeAssignment
-from raftchaos.probes.load_runner import send_loads
-from raftchaos.probes.runner import run_probes
-from raftchaos.subprocesses import sandbox
-from raftchaos.system import logs, portability
+from raftchaos.common.schema.json_paths import find_all
+from raftchaos.common.subprocesses import sandbox
+from raftchaos.common.system import logs, portability
+from raftchaos.probes.load.runner import send_loads
+from raftchaos.probes.probers.base import ProbeAccess, ProbePolicy
+from raftchaos.probes.runtime.access import AssignedOperations, SandboxedAccess, UnsandboxedAccess
+from raftchaos.probes.runtime.broker import Broker, BrokeredEventLoop
+from raftchaos.probes.runtime.broker_helpers import run_privileged_helper, run_unprivileged_helper
+from raftchaos.probes.runtime.ipc import LoadAssignment, MainProcessChannel, ProbeAssignment
+from raftchaos.probes.runtime.runner import run_probes
 
 _STDERR_FD: Final = 2
 

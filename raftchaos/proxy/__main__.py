@@ -18,14 +18,14 @@ import signal
 import sys
 from pathlib import Path
 
-from raftchaos import limits
-from raftchaos.errors import RaftchaosError
+from raftchaos.common import limits
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.subprocesses.spawn import new_event_loop
+from raftchaos.common.system import logs, portability
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.proxy.control.reaper_watchdog import keep_reaper_running
 from raftchaos.proxy.control.server import ControlServer
 from raftchaos.proxy.runtime.data_plane import DataPlane
-from raftchaos.subprocesses.spawn import new_event_loop
-from raftchaos.system import logs, portability
-from raftchaos.system.clock import SystemClock
 
 
 def main() -> int:

@@ -24,7 +24,7 @@ The names in `__all__` are public: `Scan` runs a scan, and the others serve to w
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from raftchaos.model.api.scan_report import Severity
+    from raftchaos.experiments.results.scan_report import Severity
     from raftchaos.scan.cases import NotApplicable, NotTested
     from raftchaos.scan.check import Check, Evidence, JobCheck, Judgment, Plan, Weakness
     from raftchaos.scan.history.requests import History
@@ -76,7 +76,7 @@ _LAZY_IMPORTS = {
     "RequestProfile": "raftchaos.scan.planning.learning",
     "Scan": "raftchaos.scan.workflow",
     "ScanPlan": "raftchaos.scan.plan",
-    "Severity": "raftchaos.model.api.scan_report",
+    "Severity": "raftchaos.experiments.results.scan_report",
     "Weakness": "raftchaos.scan.check",
     "faults": "raftchaos.scan.planning",
     "parse_url_options": "raftchaos.scan.workloads.http.sources",

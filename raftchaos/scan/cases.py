@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Protocol
 
-from raftchaos.model.api.scan_report import CaseStatus
-from raftchaos.records.record import Record, Text, Texts
+from raftchaos.common.records.record import Record, Text, Texts
+from raftchaos.experiments.results.scan_report import CaseStatus
 
 
 class Site(Record, frozen=True):

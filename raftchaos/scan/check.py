@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.calls import Call
-from raftchaos.records.record import Record
+from raftchaos.common.records.record import Record
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.cases import Exemption, NotApplicable, NotTested
 from raftchaos.scan.history.deployments import DeploymentEvent
 from raftchaos.scan.history.jobs import WorkerTrialResult

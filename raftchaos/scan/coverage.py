@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos.model.api.finding_details import FindingDetails
-from raftchaos.model.api.scan_report import CaseStatus, Severity
+from raftchaos.experiments.results.finding_details import FindingDetails
+from raftchaos.experiments.results.scan_report import CaseStatus, Severity
 from raftchaos.scan.advice.catalog import with_advice
 from raftchaos.scan.cases import AnyTrial, Case, Exemption, Gap, NotApplicable, Site
 from raftchaos.scan.check import BaseCheck, CheckErrors, Judgment, Weakness

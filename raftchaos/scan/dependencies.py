@@ -8,14 +8,14 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 from yarl import URL
 
-from raftchaos.core.ports.scan_session import ScanSession
-from raftchaos.errors import NotFound, UsageError
-from raftchaos.model.api.faults import ProxyView
-from raftchaos.model.probes.base import is_loopback_host
-from raftchaos.model.scan.trials import Trace, TrialFault
-from raftchaos.model.schema.errors import spelling_hint
-from raftchaos.model.untouched import UntouchedDestination
-from raftchaos.network.address import is_loopback, matches_host, parse_service
+from raftchaos.cluster.messages.faults import ProxyView
+from raftchaos.common.errors import NotFound, UsageError
+from raftchaos.common.network.address import is_loopback, matches_host, parse_service
+from raftchaos.common.schema.errors import spelling_hint
+from raftchaos.probes.catalog.base import is_loopback_host
+from raftchaos.proxy.spec.trials import Trace, TrialFault
+from raftchaos.scan.capture.untouched import UntouchedDestination
+from raftchaos.scan.session import ScanSession
 from raftchaos.scan.targets.compose_service import ScannedProgram
 from raftchaos.scan.tracer import now
 

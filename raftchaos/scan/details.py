@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from raftchaos.model.api.finding_details import FindingDetails, SourceLine, TimelineEvent
+from raftchaos.experiments.results.finding_details import FindingDetails, SourceLine, TimelineEvent
 from raftchaos.scan.cases import AnyTrial
 from raftchaos.scan.check import Weakness
 from raftchaos.scan.evidence.logs import TrialLogs, error_messages, has_unhandled_error_event, logged_frames

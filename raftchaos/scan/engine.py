@@ -13,8 +13,8 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 from enum import Enum, auto
 from typing import Any, Final
 
-from raftchaos.errors import FaultRefused, ScanEnded, UsageError
-from raftchaos.model.api.scan_report import CaseStatus
+from raftchaos.common.errors import FaultRefused, ScanEnded, UsageError
+from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan.agenda import Agenda, ReplayAgenda
 from raftchaos.scan.cases import AnyTrial, Case, Gap, ScanStopped
 from raftchaos.scan.check import BaseCheck, Judgment, Weakness

@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.model.api.scan_report import Severity
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import BaseCheck, DeploymentCheck
 from raftchaos.scan.details import DetailCollector

@@ -8,11 +8,11 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Final
 
-from raftchaos.compose.options import ComposeOptions, ComposeStep
-from raftchaos.errors import ErrorSpec, RaftchaosError
-from raftchaos.model.api.scan_report import AcceptedFinding, Severity
-from raftchaos.model.spec.application import ApplicationSpec
+from raftchaos.common.errors import ErrorSpec, RaftchaosError
+from raftchaos.experiments.results.scan_report import AcceptedFinding, Severity
+from raftchaos.experiments.spec.application import ApplicationSpec
 from raftchaos.scan.check import BaseCheck
+from raftchaos.scan.compose.options import ComposeOptions, ComposeStep
 from raftchaos.scan.settings import ScanSettings, WorkerSettings
 from raftchaos.scan.workloads.http.openapi import OperationOptions
 from raftchaos.scan.workloads.http.sources import DeclaredRequest
@@ -40,7 +40,7 @@ class WorkerPlan:
     """How to give jobs to a worker, and how to learn which of them are done."""
 
     enqueue: tuple[str, ...]
-    """The producer: a command that speaks the protocol of `raftchaos.jobs.producer`."""
+    """The producer: a command that speaks the protocol of `raftchaos.probes.jobs.producer`."""
     done: Path | str | tuple[str, ...]
     """The file, the URL or the command that lists the IDs of the jobs that are done."""
     faults_producer: bool = False

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
-from raftchaos.model.calls import CallProtocol
+from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.cases import Gap
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Final, NamedTuple
 
-from raftchaos.errors import UsageError
+from raftchaos.common.errors import UsageError
 from raftchaos.scan import checks as built_in_package
 from raftchaos.scan.check import BaseCheck, Check, JobCheck
 

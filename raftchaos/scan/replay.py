@@ -11,8 +11,8 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from raftchaos.errors import UsageError
-from raftchaos.records.record import pack
+from raftchaos.common.errors import UsageError
+from raftchaos.common.records.record import pack
 from raftchaos.scan.cases import AnyTrial, Site
 
 _DIGEST_LENGTH: Final = 4

@@ -5,11 +5,11 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Any
 
-from raftchaos.model.api.finding_details import FindingDetails
-from raftchaos.model.api.scan_report import CaseStatus, Criticality, ScanReport, Severity
-from raftchaos.model.calls import CallKind
-from raftchaos.model.untouched import CAPTURE_FAILURES, UntouchedDestination
-from raftchaos.records.record import Count, Finite, Record, Text, Texts
+from raftchaos.common.records.record import Count, Finite, Record, Text, Texts
+from raftchaos.experiments.results.finding_details import FindingDetails
+from raftchaos.experiments.results.scan_report import CaseStatus, Criticality, ScanReport, Severity
+from raftchaos.proxy.results.calls import CallKind
+from raftchaos.scan.capture.untouched import CAPTURE_FAILURES, UntouchedDestination
 from raftchaos.scan.cases import Case, Gap, Site
 from raftchaos.scan.history.jobs import ScannedWorker
 from raftchaos.scan.history.outcomes import Outcome

@@ -10,12 +10,12 @@ from urllib.parse import parse_qsl
 
 from msgspec.structs import replace
 
-from raftchaos.core.ports.scan_session import ScanSession
-from raftchaos.model.http_requests import parse_json_body
-from raftchaos.model.scan.trials import Trace, TrialFault
+from raftchaos.probes.spec.http_requests import parse_json_body
+from raftchaos.proxy.spec.trials import Trace, TrialFault
 from raftchaos.scan.env_files import secrets_in_env_files
 from raftchaos.scan.evidence.redaction import Redactor, secrets_in, secrets_in_command
 from raftchaos.scan.plan import ScanPlan
+from raftchaos.scan.session import ScanSession
 from raftchaos.scan.workloads.http.sources import DeclaredRequest
 
 _MIN_VALUE_LENGTH: Final = 8

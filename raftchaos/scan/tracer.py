@@ -9,13 +9,13 @@ from typing import Final, Protocol, runtime_checkable
 
 from msgspec.structs import replace
 
-from raftchaos.core.ports.scan_session import ScanSession
-from raftchaos.model.api.finding_details import TimelineEvent
-from raftchaos.model.calls import Call, CallProtocol, ProxyClient
-from raftchaos.model.scan.trials import TrialFault
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.experiments.results.finding_details import TimelineEvent
+from raftchaos.proxy.results.calls import Call, CallProtocol, ProxyClient
+from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.evidence.timeline import Milestone, timeline
 from raftchaos.scan.planning.background import BackgroundLog
-from raftchaos.system.clock import SystemClock
+from raftchaos.scan.session import ScanSession
 
 now: Final = SystemClock.boot
 """Returns the time on the clock with which the proxies stamp calls."""

@@ -24,15 +24,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.client import Client
-from raftchaos.client.scans import ScanSession
-from raftchaos.compose.project import Project
-from raftchaos.errors import RaftchaosError, UsageError
-from raftchaos.model.api.scan_report import AcceptedFinding, ScanReport
-from raftchaos.model.http_requests import split_origin
-from raftchaos.model.untouched import OVERRIDABLE_REASONS, UntouchedDestination, describe_untouched
+from raftchaos.cluster.client import Client
+from raftchaos.cluster.client.scans import ScanSession
+from raftchaos.common.errors import RaftchaosError, UsageError
+from raftchaos.experiments.results.scan_report import AcceptedFinding, ScanReport
+from raftchaos.probes.spec.http_requests import split_origin
+from raftchaos.scan.capture.untouched import OVERRIDABLE_REASONS, UntouchedDestination, describe_untouched
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import Check, DeploymentCheck, JobCheck
+from raftchaos.scan.compose.project import Project
 from raftchaos.scan.dependencies import DependencyProxies, NamedSession, select_proxies
 from raftchaos.scan.details import DetailCollector
 from raftchaos.scan.engine import Engine
@@ -54,8 +54,6 @@ from raftchaos.scan.procedures.verify import Verifier
 from raftchaos.scan.progress import ScanEvent
 from raftchaos.scan.registry import select_checks
 from raftchaos.scan.replay import Replay
-from raftchaos.scan.report.summary import build_scan_report
-from raftchaos.scan.report.wording import describe_outcome
 from raftchaos.scan.results import ScannedRequest, ScanResult, SkippedRequest
 from raftchaos.scan.secrets import MaskingSession, known_secrets
 from raftchaos.scan.targets.base import Target
@@ -71,14 +69,12 @@ from raftchaos.scan.targets.inspector import Inspector
 from raftchaos.scan.targets.process import ScannedCommand, public_name
 from raftchaos.scan.targets.process_inspector import ProcessInspector
 from raftchaos.scan.tracer import now
+from raftchaos.scan.wording.sentences import describe_outcome
+from raftchaos.scan.wording.summary import build_scan_report
 from raftchaos.scan.workloads.http import openapi, readiness
 from raftchaos.scan.workloads.http.path_values import EarlierResponse
 from raftchaos.scan.workloads.http.requests import HttpScanRequest, create_http_requests
-from raftchaos.scan.workloads.http.sources import (
-    application_requests,
-    with_unique_names,
-    without_duplicates,
-)
+from raftchaos.scan.workloads.http.sources import application_requests, with_unique_names, without_duplicates
 from raftchaos.scan.workloads.jobs import JobWorkload
 from raftchaos.scan.workloads.producer import create_job_tracker
 from raftchaos.scan.workloads.requests import RequestWorkload, Service

@@ -1,4 +1,4 @@
-"""A blocking handle for a program whose connections are captured; see `raftchaos.capture`.
+"""A blocking handle for a program whose connections are captured; see `raftchaos.scan.capture`.
 
 The capture runs on an event loop in its own thread, so that the program can connect while the test is busy.
 """
@@ -10,12 +10,12 @@ import contextlib
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from raftchaos.capture.process import ProcessOptions, SupervisedProcess
-from raftchaos.capture.router import CapturedDependency
-from raftchaos.capture.session import Capture
-from raftchaos.client import Client
-from raftchaos.errors import NotFound
-from raftchaos.model.untouched import UntouchedDestination
+from raftchaos.cluster.client import Client
+from raftchaos.common.errors import NotFound
+from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess
+from raftchaos.scan.capture.router import CapturedDependency
+from raftchaos.scan.capture.session import Capture
+from raftchaos.scan.capture.untouched import UntouchedDestination
 from raftchaos.testing.injection import FaultInjector, Proxy, background_loop, run_on
 
 _POLL_INTERVAL_SECONDS: Final = 0.01

@@ -11,8 +11,8 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from raftchaos.capture.process import ProcessOptions, Stream
-from raftchaos.capture.unavailable import CaptureUnavailable
+from raftchaos.scan.capture.process import ProcessOptions, Stream
+from raftchaos.scan.capture.unavailable import CaptureUnavailable
 from raftchaos.testing.captured_command import CapturedCommand, run_captured
 from raftchaos.testing.injection import Fault, FaultInjector, NoEffectWarning, Proxy, ProxyFault
 from raftchaos.testing.shared_peer import Member

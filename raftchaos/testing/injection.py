@@ -21,20 +21,20 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
 
-from raftchaos.client import Client
-from raftchaos.errors import Halted, InjectionFailed, InvalidDocument, RaftchaosError, Refused
-from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
-from raftchaos.model.reasons.coverage_text import describe_misses
-from raftchaos.model.revert_text import unconfirmed_error
-from raftchaos.model.schema.errors import closest_match
-from raftchaos.model.state.coverage import Coverage
-from raftchaos.model.state.effects import AFFECTED_COUNTER
-from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
-from raftchaos.network.address import UNIX_PREFIX, parse_address
+from raftchaos.cluster.client import Client
+from raftchaos.cluster.reverts.wording import unconfirmed_error
+from raftchaos.common.errors import Halted, InjectionFailed, InvalidDocument, RaftchaosError, Refused
+from raftchaos.common.network.address import UNIX_PREFIX, parse_address
+from raftchaos.common.schema.errors import closest_match
+from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
+from raftchaos.proxy.catalog import PROXY_FAULTS, proxy_fault_type
+from raftchaos.proxy.results.coverage import Coverage
+from raftchaos.proxy.results.coverage_text import describe_misses
+from raftchaos.proxy.results.effects import AFFECTED_COUNTER
 from raftchaos.testing.shared_peer import NODE_NAME, Member
 
 if TYPE_CHECKING:
-    from raftchaos.model.api.tasks import TaskView
+    from raftchaos.experiments.results.tasks import TaskView
 
 T = TypeVar("T")
 

@@ -17,15 +17,15 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 
-from raftchaos.core.evaluation.job_ledger import evaluate_drain, evaluate_jobs
-from raftchaos.core.stats.job_ledger import BacklogPoint, Job, JobFindings, JobLedger, JobSummary
-from raftchaos.errors import UsageError
-from raftchaos.jobs.audit import JobAudit
-from raftchaos.jobs.completions import CompletionReader, FileReader, JobIdScanner, UrlReader
-from raftchaos.jobs.errors import JobLedgerError
-from raftchaos.jobs.tracker import POLL_INTERVAL_SECONDS, JobTracker, new_ledger_id
-from raftchaos.model.reasons.sentences import describe
-from raftchaos.model.state.probe_failures import CompletionsUnreadable, JobRefused, excerpt
+from raftchaos.common.errors import UsageError
+from raftchaos.experiments.reasons.sentences import describe
+from raftchaos.probes.jobs.audit import JobAudit
+from raftchaos.probes.jobs.completions import CompletionReader, FileReader, JobIdScanner, UrlReader
+from raftchaos.probes.jobs.errors import JobLedgerError
+from raftchaos.probes.jobs.tracker import POLL_INTERVAL_SECONDS, JobTracker, new_ledger_id
+from raftchaos.probes.results.job_ledger import BacklogPoint, Job, JobFindings, JobLedger, JobSummary
+from raftchaos.probes.results.probe_failures import CompletionsUnreadable, JobRefused, excerpt
+from raftchaos.testing.job_verdict import evaluate_drain, evaluate_jobs
 
 T = TypeVar("T")
 

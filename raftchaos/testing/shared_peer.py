@@ -1,4 +1,4 @@
-"""The temporary peer of a test run; see `raftchaos.identity.usage_lock`.
+"""The temporary peer of a test run; see `raftchaos.common.identity.usage_lock`.
 
 The first process that needs the peer starts it, and writes its address to a folder that all processes of the run share.
 """
@@ -14,13 +14,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from raftchaos.identity.temporary_peer import startup_lock, use_temporary_peer
-from raftchaos.identity.unix_socket import remove_stale_socket
-from raftchaos.identity.usage_lock import TaskOwners, UsageLock
-from raftchaos.subprocesses import local_peer, spawn
-from raftchaos.subprocesses.ports import free_ports
-from raftchaos.system.files import is_locked
-from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE
+from raftchaos.common.identity.unix_socket import remove_stale_socket
+from raftchaos.common.identity.usage_lock import TaskOwners, UsageLock
+from raftchaos.common.subprocesses import spawn
+from raftchaos.common.subprocesses.ports import free_ports
+from raftchaos.common.system.files import is_locked
+from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
+from raftchaos.peer import local_peer
+from raftchaos.peer.temporary_peer import startup_lock, use_temporary_peer
 
 NODE_NAME: Final = "tests"
 """The name of the shared peer, which experiments use to target it."""

@@ -13,7 +13,7 @@ from enum import StrEnum
 from functools import partial
 from pathlib import Path
 
-from raftchaos.model.calls import CallKind
+from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.advice.catalog import CATALOG
 from raftchaos.scan.results import Finding, ScanResult
 from tests.applications.data_scans import check_services

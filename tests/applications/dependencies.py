@@ -8,7 +8,7 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from tests.applications.client import Client
 from tests.applications.installation import install_from_conda_forge, install_server
 from tests.applications.processes import ProcessGroup, is_listening

@@ -25,10 +25,10 @@ from typing import NamedTuple
 import msgspec
 import yaml
 
-from raftchaos.model.state.statuses import Verdict
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.history.jobs import ScannedWorker
 from raftchaos.scan.results import ReportWithResult
-from raftchaos.subprocesses.ports import free_port
 from tests.applications import dependencies
 from tests.applications.installation import install_from_npm, install_from_pypi
 from tests.applications.processes import Interrupted, ProcessGroup, SuiteError, interrupted

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import psutil
 
-from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE
+from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
 
 Command = Sequence[str | Path]
 

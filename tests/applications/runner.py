@@ -16,7 +16,7 @@ from pathlib import Path
 
 import yaml
 
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from tests.applications import dependencies
 from tests.applications.application import PASSWORD, SECRETS_FOLDER, Application, Deployment, application_document
 from tests.applications.client import Client, Observation

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from tests.applications.installation import install_from_pypi
 from tests.support.docker.images import PYTHON_IMAGE, REDIS_IMAGE
 from tests.support.docker.projects import RAFTCHAOS, ComposeProject

@@ -11,17 +11,17 @@ import time
 
 import pytest
 
-from raftchaos.compose.options import ComposeOptions
-from raftchaos.compose.project import Project
-from raftchaos.compose.session import running_originals
-from raftchaos.errors import UsageError
+from raftchaos.common.errors import UsageError
 from raftchaos.scan.cases import Gap
+from raftchaos.scan.compose.options import ComposeOptions
+from raftchaos.scan.compose.project import Project
+from raftchaos.scan.compose.session import running_originals
 from tests.support.docker.images import PYTHON_IMAGE, REDIS_IMAGE
 from tests.support.docker.projects import RAFTCHAOS, WAIT_SECONDS, Background, ComposeProject
 from tests.support.docker.scripted_shop import ScriptedShop
 from tests.support.processes.cluster_driver import wait_until
 
-WATCHDOG = "raftchaos.compose.watchdog"
+WATCHDOG = "raftchaos.scan.compose.watchdog"
 
 
 def start_scan(shop: ScriptedShop) -> Background:

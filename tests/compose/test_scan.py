@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from tests.support.doc_pages import read_page, shell_commands
 from tests.support.docker.images import PYTHON_IMAGE, REDIS_IMAGE, with_host_programs
 from tests.support.docker.projects import RAFTCHAOS, ComposeProject

@@ -22,10 +22,10 @@ from typing import Any
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
 from raftchaos._version import VERSION
-from raftchaos.agent.data_directory import DataDirectory
-from raftchaos.consensus.replica import Replica, ReplicaConfig
-from raftchaos.core.fsm.machine import ReplicatedState
-from raftchaos.system.clock import SystemClock
+from raftchaos.cluster.consensus.replica import Replica, ReplicaConfig
+from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.peer.agent.data_directory import DataDirectory
 from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage, wait_until
 from tests.support.processes.http_traffic import Upstream
 
@@ -126,7 +126,7 @@ def main() -> None:
     changelog = (Path(__file__).parents[2] / "CHANGELOG.md").read_text()
     if target.exists() and f"## {VERSION} (unreleased)" not in changelog:
         sys.exit(
-            f"{VERSION} has been released, so its data must stay. Add a migration to raftchaos/records/migrations.py."
+            f"{VERSION} has been released, so its data must stay. Add a migration to raftchaos/common/records/migrations.py."
         )
     with tempfile.TemporaryDirectory() as root:
         new_data = Path(root) / VERSION

@@ -28,24 +28,26 @@ class Mutant:
         return f"raftchaos/{self.function.partition(':')[0].replace('.', '/')}.py"
 
 
-CORE = " ".join(f"unit/core/test_core_{part}.py" for part in ("nodes", "submit", "runs", "ends", "random"))
-LEASES = "unit/core/test_leases_node.py unit/core/test_leases_leader.py"
-SCHEDULES = f"{LEASES} unit/core/test_leases_random.py"
-PEERS = "unit/agent"
+CORE = " ".join(
+    f"unit/cluster/state_machine/test_core_{part}.py" for part in ("nodes", "submit", "runs", "ends", "random")
+)
+LEASES = "unit/cluster/leases/test_leases_node.py unit/cluster/leases/test_leases_leader.py"
+SCHEDULES = f"{LEASES} unit/cluster/leases/test_leases_random.py"
+PEERS = "unit/peer/agent"
 FAULTS = "unit/faults/test_executor.py"
 BOUNDS = "unit/faults/test_cgroups.py"
-CORRECTIONS = "unit/consensus/test_corrections.py"
-ELECTIONS = "unit/consensus/test_elections.py"
-FLOW_CONTROL = "unit/consensus/test_flow_control.py"
-STORAGE = "unit/consensus/test_wal.py"
-RECOVERY = "unit/consensus/test_data_loss_recovery.py"
+CORRECTIONS = "unit/cluster/consensus/test_corrections.py"
+ELECTIONS = "unit/cluster/consensus/test_elections.py"
+FLOW_CONTROL = "unit/cluster/consensus/test_flow_control.py"
+STORAGE = "unit/cluster/consensus/test_wal.py"
+RECOVERY = "unit/cluster/consensus/test_data_loss_recovery.py"
 TRANSCRIPT = "simulation/test_transcripts.py::test_transcript_reproduces_its_output"
-JUDGED = "unit/core/test_steady_state.py unit/core/test_traffic_verdicts.py"
-REQUEST_PLANS = "unit/model/test_http_requests.py"
+JUDGED = "unit/experiments/evaluation/test_steady_state.py unit/experiments/evaluation/test_traffic_verdicts.py"
+REQUEST_PLANS = "unit/probes/test_http_requests.py"
 SESSIONS = "unit/probes/test_http_session.py"
-BASELINES = "unit/core/test_response_baselines.py"
+BASELINES = "unit/experiments/evaluation/test_response_baselines.py"
 SHAPES = "unit/probes/test_response_baseline.py"
-SCAN_TASKS = "unit/core/test_scan_tasks.py"
+SCAN_TASKS = "unit/cluster/state_machine/test_scan_tasks.py"
 SCAN_FAULT = "unit/proxy/test_scan_fault.py"
 SCAN_PEER = "system/scan/test_scan_tasks.py"
 OBSERVERS = f"{TRANSCRIPT}[observers_follow_the_next_leader]"
@@ -54,38 +56,38 @@ REPLACED = f"{TRANSCRIPT}[a_removed_node_comes_back_as_a_new_member]"
 
 def correction(name: str, function: str, body: str) -> Mutant:
     """Return the mutant that replaces the whole body of one correction of PySyncObj."""
-    return Mutant(name, f"consensus.raft.corrections:{function}", "", CORRECTIONS, body)
+    return Mutant(name, f"cluster.consensus.raft.corrections:{function}", "", CORRECTIONS, body)
 
 
 MUTANTS = (
     # ---- leases
     Mutant(
         "lease rule 1: replies from earlier terms do not count",
-        "consensus.raft.node:RaftNode._on_message_with_term",
+        "cluster.consensus.raft.node:RaftNode._on_message_with_term",
         "is_from_earlier_term",
         CORRECTIONS,
     ),
     Mutant(
         "lease rule 1: a leader first commits an entry of its own",
-        "agent.leader:Leader._may_act",
+        "peer.agent.leader:Leader._may_act",
         "is_announced",
         PEERS,
         "return True",
     ),
     Mutant(
         "lease rule 1: pings from other incarnations are ignored",
-        "core.leases.leader_leases:LeaderLeases.on_ping",
+        "cluster.leases.leader_leases:LeaderLeases.on_ping",
         "incarnation",
         SCHEDULES,
     ),
     Mutant(
         "lease rule 2: a pong waits until its index is applied",
-        "core.leases.node_lease:NodeLease._take_effect",
+        "cluster.leases.node_lease:NodeLease._take_effect",
         "commit_index",
         SCHEDULES,
         "True",
     ),
-    Mutant("lease rule 3: a lease expires", "core.leases.node_lease:NodeLease.check", "_end", SCHEDULES),
+    Mutant("lease rule 3: a lease expires", "cluster.leases.node_lease:NodeLease.check", "_end", SCHEDULES),
     Mutant(
         "lease rule 4: injections check the reaper's epoch",
         "faults.runtime.executor:FaultExecutor._check_may_inject",
@@ -93,11 +95,14 @@ MUTANTS = (
         FAULTS,
     ),
     Mutant(
-        "lease rule 4: a node registers only after reverting", "agent.registration:Registration.run", "_is_clean", PEERS
+        "lease rule 4: a node registers only after reverting",
+        "peer.agent.registration:Registration.run",
+        "_is_clean",
+        PEERS,
     ),
     Mutant(
         "lease rule 5: a fenced node gets no pong",
-        "core.leases.leader_leases:LeaderLeases._may_answer",
+        "cluster.leases.leader_leases:LeaderLeases._may_answer",
         "is_stalled",
         SCHEDULES,
         "return same_incarnation",
@@ -111,112 +116,118 @@ MUTANTS = (
     ),
     Mutant(
         "lease rule 6: leader commands from earlier terms are rejected",
-        "core.apply.dispatch:apply",
+        "cluster.state_machine.apply.dispatch:apply",
         "LeaderCommand",
         CORE,
     ),
     Mutant(
         "a drained node is skipped even if it has failed",
-        "core.planning.modes:skip_reason",
+        "cluster.planning.modes:skip_reason",
         "drained",
-        "unit/core/test_core_modes.py",
+        "unit/cluster/planning/test_modes.py",
         "node.drained and node.status is not NodeStatus.FAILED",
     ),
     # ---- wrong clocks
     Mutant(
         "log time does not jump during a task",
-        "core.fsm.log_clock:LogClock.wall",
+        "cluster.log_clock:LogClock.wall",
         "MAX_DRIFT_SECONDS",
-        "unit/core/test_log_clock.py",
+        "unit/cluster/test_log_clock.py",
     ),
     Mutant(
         "log time does not go back during a task",
-        "core.fsm.machine:ReplicatedState.apply",
+        "cluster.state_machine.machine:ReplicatedState.apply",
         "wall_ms",
         CORE,
         "pass",
     ),
     Mutant(
         "peers ignore the dates of certificates",
-        "identity.tls:_ignore_dates",
+        "common.identity.tls:_ignore_dates",
         "verify_flags",
-        "unit/identity/test_certificates.py",
+        "unit/common/identity/test_certificates.py",
         "pass",
     ),
     Mutant(
         "expired tokens are kept while there is room",
-        "core.apply.access:_evict_expired_tokens",
+        "cluster.state_machine.apply.access:_evict_expired_tokens",
         "max_valid",
-        "unit/core/test_core_access.py",
+        "unit/cluster/state_machine/test_access.py",
         "len(tokens) >= 1",
     ),
     Mutant(
         "a revoked peer stays revoked",
-        "core.apply.access:revoke_node",
+        "cluster.state_machine.apply.access:revoke_node",
         "revoked",
-        "unit/core/test_core_access.py",
+        "unit/cluster/state_machine/test_access.py",
         "revoked: dict[str, int] = {}",
     ),
     # ---- replicated decisions
     Mutant(
         "repeated requests are deduplicated",
-        "core.fsm.machine:ReplicatedState.apply",
+        "cluster.state_machine.machine:ReplicatedState.apply",
         "request_id",
-        "unit/core/test_core_machine.py",
+        "unit/cluster/state_machine/test_machine.py",
     ),
     Mutant(
         "a revert is confirmed only if no node is missing",
-        "model.revert_confirmation:_confirmation",
+        "cluster.reverts.confirmation:_confirmation",
         "",
-        "unit/agent/test_revert_check.py",
+        "unit/peer/agent/test_revert_check.py",
         "return RevertConfirmation(True, tuple(sorted(confirmed)), tuple(unconfirmed), knows_all_nodes)",
     ),
     Mutant(
         "a node confirms only if its undo journal has no open record",
-        "agent.agent:Agent.unreverted_faults",
+        "peer.agent.agent:Agent.unreverted_faults",
         "",
-        "unit/agent/test_revert_check.py",
+        "unit/peer/agent/test_revert_check.py",
         "return []",
     ),
-    Mutant("no run starts during a halt", "core.apply.runs:_check_start_request", "halts", CORE),
+    Mutant("no run starts during a halt", "cluster.state_machine.apply.runs:_check_start_request", "halts", CORE),
     Mutant(
         "the limit on affected nodes is enforced",
-        "core.planning.blast_radius:BlastRadius.wait_reason",
+        "cluster.planning.blast_radius:BlastRadius.wait_reason",
         "limiting_task",
         CORE,
     ),
     Mutant(
         "runs with overlapping targets wait",
-        "core.planning.blast_radius:BlastRadius.wait_reason",
+        "cluster.planning.blast_radius:BlastRadius.wait_reason",
         "shared_targets",
         CORE,
     ),
     Mutant(
         "a one-shot fault that may have happened is not repeated",
-        "core.fsm.progress:_may_repeat_lost_run",
+        "experiments.state.progress:_may_repeat_lost_run",
         "may_have_happened",
-        "unit/core/test_core_parts.py",
+        "unit/cluster/state_machine/test_parts.py",
     ),
     Mutant(
         "sequential mode runs one node at a time",
-        "core.planning.blast_radius:BlastRadius.wait_reason",
+        "cluster.planning.blast_radius:BlastRadius.wait_reason",
         "SEQUENTIAL",
         CORE,
     ),
     Mutant(
         "unreverted runs count toward the blast radius",
-        "core.planning.blast_radius:runs_in_blast_radius",
+        "cluster.planning.blast_radius:runs_in_blast_radius",
         "unreverted_runs",
         CORE,
         "return [run for run in state.runs.values() if run.live]",
     ),
     Mutant(
         "a start is granted only to the current incarnation",
-        "core.apply.runs:_check_start_request",
+        "cluster.state_machine.apply.runs:_check_start_request",
         "incarnation",
         CORE,
     ),
-    Mutant("a start is granted only once", "core.apply.runs:_check_start_request", "PLANNED", CORE, "run.ended"),
+    Mutant(
+        "a start is granted only once",
+        "cluster.state_machine.apply.runs:_check_start_request",
+        "PLANNED",
+        CORE,
+        "run.ended",
+    ),
     Mutant(
         "deleted rules do not block the renewal of others",
         "faults.network.nftables:renew",
@@ -246,7 +257,10 @@ MUTANTS = (
         "True",
     ),
     Mutant(
-        "a fault without effect cannot pass", "core.evaluation.verdict:missing_evidence", "effect_count", "unit/core"
+        "a fault without effect cannot pass",
+        "experiments.evaluation.verdict:missing_evidence",
+        "effect_count",
+        "unit/cluster/state_machine",
     ),
     # ---- faults
     Mutant(
@@ -258,7 +272,7 @@ MUTANTS = (
     ),
     Mutant(
         "a starting peer reverts leftover faults first",
-        "peer.start:run_peer",
+        "peer.lifecycle.start:run_peer",
         "start_reaper",
         "unit/peer/test_start.py",
         "pass",
@@ -306,15 +320,15 @@ MUTANTS = (
         "system/faults/processes/test_signals_ignored.py",
     ),
     # ---- the log
-    Mutant("snapshots are verified by checksum", "records.checksummed:unseal", "checksum", STORAGE),
+    Mutant("snapshots are verified by checksum", "common.records.checksummed:unseal", "checksum", STORAGE),
     Mutant(
         "a vote is on disk before it is used",
-        "consensus.storage.wal:DurableJournal.setCurrentTerm",
+        "cluster.consensus.storage.wal:DurableJournal.setCurrentTerm",
         "_hard_state",
         STORAGE,
         "pass",
     ),
-    Mutant("the log is synced", "consensus.storage.wal:DurableJournal._write", "fdatasync", STORAGE, "pass"),
+    Mutant("the log is synced", "cluster.consensus.storage.wal:DurableJournal._write", "fdatasync", STORAGE, "pass"),
     # ---- the corrections of PySyncObj
     correction("earlier terms are rejected", "is_from_earlier_term", "return False"),
     correction("later terms are adopted", "adopt_later_term", "pass"),
@@ -334,135 +348,147 @@ MUTANTS = (
     correction("the voters are derived from the log", "take_voters_from_log", "pass"),
     Mutant(
         "a deposed leader forwards no decisions",
-        "consensus.raft.node:RaftNode._forwarding_attempt",
+        "cluster.consensus.raft.node:RaftNode._forwarding_attempt",
         "pop",
         CORRECTIONS,
         "return 0",
     ),
     Mutant(
         "a snapshot lists committed members",
-        "consensus.raft.snapshots:Snapshots.write",
+        "cluster.consensus.raft.snapshots:Snapshots.write",
         "configuration_at",
         CORRECTIONS,
         "configuration = state.configuration",
     ),
     Mutant(
         "entries in flight are not sent again",
-        "consensus.raft.flow_control:FlowControl._count",
+        "cluster.consensus.raft.flow_control:FlowControl._count",
         "sent_index",
         FLOW_CONTROL,
     ),
     Mutant(
         "old rejections are ignored",
-        "consensus.raft.flow_control:FlowControl.on_reply",
+        "cluster.consensus.raft.flow_control:FlowControl.on_reply",
         "attempt",
         FLOW_CONTROL,
         "True",
     ),
     Mutant(
         "a reconnected follower must acknowledge again",
-        "consensus.raft.flow_control:FlowControl.on_connected",
+        "cluster.consensus.raft.flow_control:FlowControl.on_connected",
         "progress",
         FLOW_CONTROL,
     ),
     # ---- elections and members
     Mutant(
         "pre-votes are refused while the leader is alive",
-        "consensus.raft.election_timer:ElectionTimer.on_pre_vote",
+        "cluster.consensus.raft.election_timer:ElectionTimer.on_pre_vote",
         "leader_is_alive",
         ELECTIONS,
         "leader_is_alive = False",
     ),
     Mutant(
         "an observer does not campaign",
-        "consensus.raft.election_timer:ElectionTimer._may_campaign",
+        "cluster.consensus.raft.election_timer:ElectionTimer._may_campaign",
         "is_voter",
         ELECTIONS,
     ),
     Mutant(
         "a read is confirmed by a majority",
-        "consensus.raft.read_index:ReadIndex._is_confirmed",
+        "cluster.consensus.raft.read_index:ReadIndex._is_confirmed",
         "",
         ELECTIONS,
         "return True",
     ),
     Mutant(
         "an observer has no vote",
-        "consensus.entries:Configuration.after",
+        "cluster.consensus.entries:Configuration.after",
         "members VOTER_CHANGE",
         FLOW_CONTROL,
         "members = voters",
     ),
     Mutant(
         "a removed peer learns of its removal",
-        "consensus.raft.membership:Membership.follow_log",
+        "cluster.consensus.raft.membership:Membership.follow_log",
         "is_leader",
         FLOW_CONTROL,
     ),
     # ---- restored backups
     Mutant(
         "a copy of a data directory is noticed",
-        "consensus.storage.hard_state:HardStateFile.detect_restore",
+        "cluster.consensus.storage.hard_state:HardStateFile.detect_restore",
         "is_copy",
         STORAGE,
     ),
     Mutant(
-        "an older log is noticed", "consensus.storage.hard_state:HardStateFile.detect_restore", "log_is_older", STORAGE
+        "an older log is noticed",
+        "cluster.consensus.storage.hard_state:HardStateFile.detect_restore",
+        "log_is_older",
+        STORAGE,
     ),
     Mutant(
-        "every sync updates the sync marker", "consensus.storage.wal:DurableJournal._write", "move_to", STORAGE, "pass"
+        "every sync updates the sync marker",
+        "cluster.consensus.storage.wal:DurableJournal._write",
+        "move_to",
+        STORAGE,
+        "pass",
     ),
     Mutant(
         "copies of a data directory get different incarnations",
-        "agent.data_directory:DataDirectory.begin_incarnation",
+        "peer.agent.data_directory:DataDirectory.begin_incarnation",
         "randbelow",
         "unit/peer/test_shutdown.py",
         "later = previous.incarnation + 1",
     ),
     Mutant(
         "peers detect a forgotten incarnation",
-        "peer.membership:PeerReplica.on_peer_message",
+        "peer.lifecycle.membership:PeerReplica.on_peer_message",
         "previous_incarnation",
         "unit/peer/test_peer_membership.py",
         "is_unknown_start = False",
     ),
     Mutant(
         "a leader reports what was acknowledged",
-        "consensus.raft.data_loss_recovery:DataLossRecovery.on_connected",
+        "cluster.consensus.raft.data_loss_recovery:DataLossRecovery.on_connected",
         "acknowledged_index",
         RECOVERY,
     ),
-    Mutant("a recovering peer does not vote", "consensus.raft.node:RaftNode._on_request_vote", "recovering", RECOVERY),
+    Mutant(
+        "a recovering peer does not vote",
+        "cluster.consensus.raft.node:RaftNode._on_request_vote",
+        "recovering",
+        RECOVERY,
+    ),
     Mutant(
         "a recovering peer confirms no read",
-        "consensus.raft.read_index:ReadIndex.on_ping",
+        "cluster.consensus.raft.read_index:ReadIndex.on_ping",
         "recovering",
         RECOVERY,
         "True",
     ),
     Mutant(
         "a recovering peer does not count toward a quorum",
-        "consensus.raft.flow_control:FlowControl._on_acknowledgment",
+        "cluster.consensus.raft.flow_control:FlowControl._on_acknowledgment",
         "recovering",
         RECOVERY,
     ),
     Mutant(
         "a recovery ends with a new entry",
-        "consensus.raft.data_loss_recovery:DataLossRecovery.advance",
+        "cluster.consensus.raft.data_loss_recovery:DataLossRecovery.advance",
         "_confirmed_index",
         RECOVERY,
         "state.leader is not None",
     ),
     Mutant(
         "no forgotten term is used again",
-        "consensus.raft.data_loss_recovery:DataLossRecovery._continue_without_leader",
+        "cluster.consensus.raft.data_loss_recovery:DataLossRecovery._continue_without_leader",
         "adopt_term",
         RECOVERY,
         "pass",
     ),
     Mutant(
         "a restored founder follows later members",
-        "consensus.raft.state:RaftState.has_outdated_configuration",
+        "cluster.consensus.raft.state:RaftState.has_outdated_configuration",
         "",
         RECOVERY,
         "return False",
@@ -470,28 +496,28 @@ MUTANTS = (
     # ---- joining
     Mutant(
         "a new peer does not inherit the membership of its name",
-        "peer.membership:is_admitted",
+        "peer.lifecycle.membership:is_admitted",
         "was_admitted",
         "simulation/test_newcomer.py",
         "True",
     ),
     Mutant(
         "only a former voter shuts down as removed",
-        "peer.shutdown:ShutdownMonitor.removed",
+        "peer.lifecycle.shutdown:ShutdownMonitor.removed",
         "was_admitted",
         REPLACED,
         "return self._replica.removed",
     ),
     Mutant(
         "a refused peer checks whether it was removed",
-        "consensus.transport.tcp:TcpNetwork._on_refusal",
+        "cluster.consensus.transport.tcp:TcpNetwork._on_refusal",
         "on_status_change",
-        "unit/consensus/test_members.py::test_a_peer_that_had_its_removal_but_not_its_commit_learns_it",
+        "unit/cluster/consensus/test_members.py::test_a_peer_that_had_its_removal_but_not_its_commit_learns_it",
         "pass",
     ),
     Mutant(
         "a promotion is confirmed only when it is complete",
-        "agent.membership:MembershipManager._promote",
+        "peer.agent.membership:MembershipManager._promote",
         "add_voter",
         OBSERVERS,
         "pass",
@@ -499,16 +525,16 @@ MUTANTS = (
     # ---- what a peer runs
     Mutant(
         "no code is imported from the current directory",
-        "subprocesses.spawn:python_command",
+        "common.subprocesses.spawn:python_command",
         "executable",
-        "unit/subprocesses/test_spawn.py",
+        "unit/common/subprocesses/test_spawn.py",
         "return [sys.executable, *isolation_flags, *arguments]",
     ),
     Mutant(
         "programs that others can replace are not run",
-        "subprocesses.spawn:is_replaceable_by_others",
+        "common.subprocesses.spawn:is_replaceable_by_others",
         "trusted_uids is_shared",
-        "unit/subprocesses/test_spawn.py",
+        "unit/common/subprocesses/test_spawn.py",
         "link_count > _MAX_SYMLINKS",
     ),
     Mutant(
@@ -521,16 +547,16 @@ MUTANTS = (
     # ---- which peer a command reaches
     Mutant(
         "the local socket belongs to one network namespace",
-        "identity.unix_socket:_socket_file_name",
+        "common.identity.unix_socket:_socket_file_name",
         "_NETWORK_NAMESPACE",
-        "unit/identity/test_unix_socket.py",
+        "unit/common/identity/test_unix_socket.py",
         'namespace = Path("/").stat()',
     ),
     Mutant(
         "a running peer keeps its socket",
-        "identity.unix_socket:publish_socket",
+        "common.identity.unix_socket:publish_socket",
         "is_listening",
-        "unit/identity/test_unix_socket.py",
+        "unit/common/identity/test_unix_socket.py",
     ),
     Mutant(
         "a login identifies its cluster",
@@ -542,20 +568,20 @@ MUTANTS = (
     # ---- upgrades
     Mutant(
         "commands that a member does not know are not proposed",
-        "core.fsm.version_gate:check",
+        "cluster.state_machine.version_gate:check",
         "version",
-        "unit/core/test_version_gate.py simulation/test_releases_side_by_side.py",
+        "unit/cluster/state_machine/test_version_gate.py simulation/test_releases_side_by_side.py",
     ),
     Mutant(
         "a proposing peer checks the version gate",
-        "peer.membership:PeerReplica.propose",
+        "peer.lifecycle.membership:PeerReplica.propose",
         "version_gate",
         "simulation/test_releases_side_by_side.py",
         "pass",
     ),
     Mutant(
         "the leader checks the version gate",
-        "peer.membership:PeerReplica.propose_as_leader",
+        "peer.lifecycle.membership:PeerReplica.propose_as_leader",
         "version_gate",
         "simulation/test_releases_side_by_side.py",
         "pass",
@@ -563,77 +589,82 @@ MUTANTS = (
     # ---- unauthenticated clients
     Mutant(
         "anonymous connections are evicted before authenticated ones",
-        "http_server.server:HttpServer.mark_authenticated",
+        "common.http_server.server:HttpServer.mark_authenticated",
         "caller",
-        "unit/http_server/test_server.py",
+        "unit/common/http_server/test_server.py",
         "pass",
     ),
     Mutant(
         "new connections are spared when callers hold every slot",
-        "http_server.server:HttpServer._evict_connections",
+        "common.http_server.server:HttpServer._evict_connections",
         "eviction_order",
-        "unit/http_server/test_server.py",
+        "unit/common/http_server/test_server.py",
         "order = [*anonymous, *eviction_order(self._caller_by_connection)]",
     ),
     Mutant(
         "the server leaves file descriptors for the peer",
-        "http_server.server:_max_connections",
+        "common.http_server.server:_max_connections",
         "getrlimit",
-        "unit/http_server/test_server.py",
+        "unit/common/http_server/test_server.py",
         "return limits.MAX_HTTP_CONNECTIONS",
     ),
     Mutant(
         "the health check syncs a voter's disk",
-        "peer.readiness:DiskHealth._test_write",
+        "peer.health.readiness:DiskHealth._test_write",
         "fdatasync",
         "unit/peer/test_disk_health.py",
         "pass",
     ),
     Mutant(
         "connections are evicted when file descriptors run out",
-        "identity.tls_listener:TlsListener._accept",
+        "common.identity.tls_listener:TlsListener._accept",
         "_free_descriptor",
-        "unit/http_server/test_server.py",
+        "unit/common/http_server/test_server.py",
         "pass",
     ),
     Mutant(
         "the oldest of too many handshakes is aborted",
-        "identity.tls_listener:TlsListener._accept",
+        "common.identity.tls_listener:TlsListener._accept",
         "_max_handshakes",
-        "unit/identity/test_tls_listener.py",
+        "unit/common/identity/test_tls_listener.py",
     ),
     Mutant(
         "a bug closes one connection, not the listener",
-        "identity.tls_listener:guard_protocol_factory.protocol",
+        "common.identity.tls_listener:guard_protocol_factory.protocol",
         "",
         "unit/proxy/test_listener.py",
         "return factory()",
     ),
-    Mutant("cross-origin requests are refused", "api.auth:check_same_origin", "_netloc_of", "unit/api/test_console.py"),
+    Mutant(
+        "cross-origin requests are refused",
+        "peer.api.auth:check_same_origin",
+        "_netloc_of",
+        "unit/peer/api/test_console.py",
+    ),
     Mutant(
         "other sites cannot frame the console",
-        "api.handlers.console",
+        "peer.api.handlers.console",
         "_CONTENT_SECURITY_POLICY",
-        "unit/api/test_console.py",
+        "unit/peer/api/test_console.py",
         "_CONTENT_SECURITY_POLICY: Final = \"default-src 'none'\"",
     ),
     Mutant(
         "the webhook accepts only the API server",
         "operator.server:serve_https.review",
         "is_valid_key",
-        "unit/http_server/test_unauthenticated_requests.py",
+        "unit/common/http_server/test_unauthenticated_requests.py",
     ),
     Mutant(
         "errors do not reveal environment variables",
-        "model.loader:load_files",
+        "experiments.validation.loader:load_files",
         "problems_with_placeholders",
-        "unit/model/test_variables.py",
+        "unit/experiments/validation/test_variables.py",
     ),
     Mutant(
         "a console link works only once",
-        "console.sessions:Sessions.redeem_link",
+        "peer.console.sessions:Sessions.redeem_link",
         "_link_expiry",
-        "unit/console/test_console_server.py",
+        "unit/peer/console/test_console_server.py",
         "self._link_expiry[code] < self._now()",
     ),
     # ---- scans
@@ -664,51 +695,51 @@ MUTANTS = (
     ),
     Mutant(
         "a scan shares its proxies with no other run",
-        "core.planning.blast_radius:faults_conflict",
+        "cluster.planning.blast_radius:faults_conflict",
         "",
         SCAN_TASKS,
         "return not keys.isdisjoint(other_keys)",
     ),
     Mutant(
         "only its submitter finishes a scan",
-        "core.apply.scans:finish_scan",
+        "cluster.state_machine.apply.scans:finish_scan",
         "is_submitter",
         SCAN_TASKS,
     ),
     Mutant(
         "an interrupted scan accepts no result",
-        "core.apply.scans:finish_scan",
+        "cluster.state_machine.apply.scans:finish_scan",
         "ACTIVE",
         SCAN_TASKS,
     ),
     Mutant(
         "an incomplete scan does not pass",
-        "model.scan.verdict:ScanCounts.verdict",
+        "experiments.evaluation.scan_verdict:ScanCounts.verdict",
         "is_complete",
         SCAN_TASKS,
     ),
     Mutant(
         "a scan that tested nothing does not pass",
-        "model.scan.verdict:ScanCounts.verdict",
+        "experiments.evaluation.scan_verdict:ScanCounts.verdict",
         "passed_cases",
         SCAN_TASKS,
         "True",
     ),
     Mutant(
         "only its submitter drives a scan",
-        "agent.scans:ScanRelay._authorize",
+        "peer.agent.scans:ScanRelay._authorize",
         "is_submitted_by",
         SCAN_PEER,
     ),
     Mutant(
         "a scan ends without its client",
-        "agent.scans:ScanRelay.run",
+        "peer.agent.scans:ScanRelay.run",
         "scan_counts",
         SCAN_PEER,
     ),
     Mutant(
         "a scan cannot be rerun",
-        "api.handlers.mutations:rerun",
+        "peer.api.handlers.mutations:rerun",
         "is_scan",
         SCAN_PEER,
     ),
@@ -748,38 +779,38 @@ MUTANTS = (
     # ---- HTTP clients
     Mutant(
         "a request is sent only once",
-        "network.http_client:http_session",
+        "common.network.http_client:http_session",
         "_prevent_retry",
-        "unit/client/test_http_client.py",
+        "unit/common/network/test_http_client.py",
         "return aiohttp.ClientSession(base_url, **options)",
     ),
     # ---- notifications, logs and monitoring
     Mutant(
         "a notice is marked as delivered only after delivery",
-        "notifiers.dispatcher:NoticeDispatcher._deliver",
+        "monitoring.notifiers.dispatcher:NoticeDispatcher._deliver",
         "_last_attempted_position",
-        "unit/notifiers/test_dispatcher.py",
+        "unit/monitoring/notifiers/test_dispatcher.py",
         "self._last_attempted_position = notice.position; self._unrecorded_ids[notice.id] = None",
     ),
     Mutant(
         "a delivery counts only for its own notifier",
-        "core.apply.outbox:notices_delivered",
+        "cluster.state_machine.apply.outbox:notices_delivered",
         "_set_waiting",
-        "unit/core/test_outbox.py",
+        "unit/cluster/state_machine/test_outbox.py",
         "_set_waiting(transaction, notice, ()); pass",  # `pass` makes this a statement rather than a condition.
     ),
     Mutant(
         "the audit trail records only the commands of callers",
-        "core.fsm.machine:ReplicatedState._execute",
+        "cluster.state_machine.machine:ReplicatedState._execute",
         "caller",
-        "unit/core/test_audit.py",
+        "unit/cluster/state_machine/test_audit.py",
         "True",
     ),
     Mutant(
         "a steady load does not fill the log",
-        "system.logs:TaskLogRateLimiter.allow",
+        "common.system.logs:TaskLogRateLimiter.allow",
         "_tokens",
-        "unit/cli/test_logs.py",
+        "unit/common/system/test_logs.py",
     ),
     Mutant(
         "an undo journal that others can write is refused",
@@ -790,16 +821,16 @@ MUTANTS = (
     ),
     Mutant(
         "a data directory that others can write is refused",
-        "agent.data_directory:DataDirectory.__init__",
+        "peer.agent.data_directory:DataDirectory.__init__",
         "check_directory_writers",
         "system/security/test_modes.py::test_a_data_directory_in_which_others_may_write_is_refused",
         "pass",
     ),
     Mutant(
         "a data directory of another version is left untouched",
-        "agent.data_directory:DataDirectory.__init__",
+        "peer.agent.data_directory:DataDirectory.__init__",
         "check_format_versions",
-        "unit/test_stored_formats.py",
+        "unit/common/records/test_stored_formats.py",
         "pass",
     ),
     Mutant(
@@ -810,9 +841,9 @@ MUTANTS = (
     ),
     Mutant(
         "earlier successes do not hide an outage",
-        "core.stats.health:HealthTracker.score",
+        "analytics.health:HealthTracker.score",
         "has_requests",
-        "unit/core/test_health_spans.py",
+        "unit/analytics/test_health_spans.py",
     ),
     Mutant(
         "the analyst responds on a busy machine",
@@ -823,82 +854,86 @@ MUTANTS = (
     ),
     Mutant(
         "a gap in the audit trail is reported",
-        "telemetry.audit_file:AuditFile._append",
+        "monitoring.audit_file:AuditFile._append",
         "previous_index",
-        "unit/telemetry/test_audit_file.py",
+        "unit/monitoring/test_audit_file.py",
     ),
     Mutant(
         "probes cannot reach cloud metadata services",
-        "probes.unprivileged_ops:start_connect",
+        "probes.runtime.unprivileged_ops:start_connect",
         "is_link_local",
         "unit/probes/test_unprivileged_ops.py",
     ),
     Mutant(
         "an alert that does not exist does not count as silent",
-        "probes.prometheus:find_firing_alert",
+        "probes.probers.prometheus:find_firing_alert",
         "missing_names",
         "unit/probes/test_response_checks.py",
     ),
     # ---- verdicts
-    Mutant("an experiment without a hypothesis cannot pass", "core.evaluation.verdict:_verdict", "BEFORE", JUDGED),
+    Mutant(
+        "an experiment without a hypothesis cannot pass", "experiments.evaluation.verdict:_verdict", "BEFORE", JUDGED
+    ),
     Mutant(
         "a fault on a dependency that no probe uses cannot pass",
-        "core.evaluation.verdict:_pass_if_reached",
+        "experiments.evaluation.verdict:_pass_if_reached",
         "RequestsNotReached",
         "verdicts",
     ),
-    Mutant("a service that does not recover fails", "core.evaluation.verdict:_verdict", "recovery_failure", JUDGED),
+    Mutant(
+        "a service that does not recover fails", "experiments.evaluation.verdict:_verdict", "recovery_failure", JUDGED
+    ),
     Mutant(
         "one slow response is not a breach",
-        "core.evaluation.slo:Objective._is_outage_significant",
+        "experiments.evaluation.slo:Objective._is_outage_significant",
         "",
         JUDGED,
         "return outage.measurements > 0",
     ),
     Mutant(
         "an experiment with too little coverage cannot pass",
-        "core.evaluation.slo:Objective.inconclusive_reason",
+        "experiments.evaluation.slo:Objective.inconclusive_reason",
         "required_coverage",
         f"{JUDGED} verdicts",
     ),
     Mutant(
         "a service with frequent errors cannot pass",
-        "core.evaluation.slo:Objective._is_significant_share",
+        "experiments.evaluation.slo:Objective._is_significant_share",
         "_BASELINE_P_VALUE",
         JUDGED,
         "return False",
     ),
     Mutant(
         "a service is watched for a while after its faults",
-        "core.evaluation.recovery:evaluate_recovery",
+        "experiments.evaluation.recovery:evaluate_recovery",
         "time_to_recovery_ms",
         JUDGED,
     ),
     Mutant(
         "a new leader receives all samples again",
-        "agent.sample_reporter:SampleReporter._send",
+        "peer.agent.sample_reporter:SampleReporter._send",
         "_acked_number",
-        "unit/agent/test_sample_reporter.py",
+        "unit/peer/agent/test_sample_reporter.py",
         "pass",
     ),
     Mutant(
         "no fault is injected into an unhealthy service",
-        "core.planning.modes:_plan_attempts",
+        "cluster.planning.modes:_plan_attempts",
         "_waits_for_health",
         JUDGED,
     ),
     # ---- preconditions
     Mutant(
         "nobody can approve their own experiment",
-        "core.apply.tasks:approve_task",
+        "cluster.state_machine.apply.tasks:approve_task",
         "submitted_by",
-        "unit/core/test_core_ends.py",
+        "unit/cluster/state_machine/test_ends.py",
     ),
     Mutant(
         "no fault begins before the start hooks succeed",
-        "core.planning.hooks:gate_on_hooks",
+        "cluster.planning.hooks:gate_on_hooks",
         "all_hooks_called",
-        "unit/core/test_hooks.py",
+        "unit/cluster/planning/test_hooks.py",
         "True",
     ),
     Mutant(
@@ -917,68 +952,68 @@ MUTANTS = (
     ),
     Mutant(
         "a destructive fault gets no default pods",
-        "model.validation.default_pods:_required_target",
+        "experiments.validation.default_pods:_required_target",
         "allows_default_pods",
         "unit/operator/test_default_pods.py",
         "True",
     ),
     Mutant(
         "the default pods exclude those of raftchaos",
-        "peer.pod_lookup:choose_default_pods",
+        "peer.kubernetes.pod_lookup:choose_default_pods",
         "_OWN_POD_NAMES",
         "unit/peer/test_default_pod_lookup.py",
         "True",
     ),
     Mutant(
         "a step waits for its replaced pods",
-        "core.planning.modes:_plan_attempts",
+        "cluster.planning.modes:_plan_attempts",
         "needs_pod_lookup",
-        "unit/core/test_retargeting.py",
+        "unit/cluster/planning/test_retargeting.py",
     ),
     Mutant(
         "a step is not repeated because its pods were replaced",
-        "core.fsm.progress:Progress.pods_after_replacement",
+        "experiments.state.progress:Progress.pods_after_replacement",
         "RETRY_PENDING",
-        "unit/core/test_retargeting.py",
+        "unit/cluster/planning/test_retargeting.py",
         "self.state(step, pod.node) is SlotState.OPEN",
     ),
     Mutant(
         "a replaced target runs for the remaining time",
-        "core.fsm.run_reasons",
+        "experiments.state.run_reasons",
         "RESUMABLE",
-        "unit/core/test_retargeting.py",
+        "unit/cluster/planning/test_retargeting.py",
         "RESUMABLE: Final = frozenset({PAUSED})",
     ),
     # ---- secrets
     Mutant(
         "plain HTTP carries secrets only to this machine",
-        "model.probes.base:validate_secret_transport",
+        "probes.catalog.base:validate_secret_transport",
         "is_loopback_host",
         REQUEST_PLANS,
         "True",
     ),
     Mutant(
         "a secret needs a verified certificate",
-        "model.probes.base:validate_secret_transport",
+        "probes.catalog.base:validate_secret_transport",
         "scheme verify",
         REQUEST_PLANS,
         "if parts.scheme != 'https': return FieldConflict('https')",
     ),
     Mutant(
         "a Host header cannot redirect a secret",
-        "model.probes.base:validate_secret_transport",
+        "probes.catalog.base:validate_secret_transport",
         "header_names lower",
         REQUEST_PLANS,
     ),
     Mutant(
         "a ledger does not take its login to another origin",
-        "model.load_parameters:LoadParameters._validate_audit",
+        "probes.spec.load_parameters:LoadParameters._validate_audit",
         "read_origin origin",
         REQUEST_PLANS,
     ),
     Mutant(
         "plain HTTP gets only the secrets of its own port",
-        "probes.secret_files:secret_folder_name",
+        "probes.runtime.secret_files:secret_folder_name",
         "scheme",
         SESSIONS,
         "True",
@@ -1013,34 +1048,34 @@ MUTANTS = (
     ),
     Mutant(
         "a volume that the user has created is never removed",
-        "compose.volumes:_is_reported",
+        "scan.compose.volumes:_is_reported",
         "",
-        "unit/compose/test_volumes.py",
+        "unit/scan/compose/test_volumes.py",
         "return True",
     ),
     Mutant(
         "init writes no password into a document",
-        "onboarding.credentials:Secrets.protect_data",
+        "cli.onboarding.credentials:Secrets.protect_data",
         "_EMBEDDED_PASSWORD",
-        "unit/onboarding/test_recordings.py",
+        "unit/cli/onboarding/test_recordings.py",
     ),
     # ---- response baselines
     Mutant(
         "no fault begins before the baseline is stored",
-        "core.planning.planner:_gate_on_baselines",
+        "cluster.planning.planner:_gate_on_baselines",
         "",
         BASELINES,
         "return commands",
     ),
     Mutant(
         "a stored baseline never changes",
-        "core.apply.tasks:record_baselines",
+        "cluster.state_machine.apply.tasks:record_baselines",
         "collects_baselines",
         BASELINES,
     ),
     Mutant(
         "no fault begins before a load has good responses",
-        "core.evaluation.baseline.responses:_load_status",
+        "experiments.evaluation.baseline.responses:_load_status",
         "",
         BASELINES,
         "return None",

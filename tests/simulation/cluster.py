@@ -10,10 +10,10 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from raftchaos.consensus.entries import FIRST_ENTRY, OBSERVER_CHANGE, VOTER_CHANGE, MemberChange
-from raftchaos.consensus.storage import bootstrap
-from raftchaos.consensus.transport.tcp import TcpNetwork
-from raftchaos.errors import RevertFailed
+from raftchaos.cluster.consensus.entries import FIRST_ENTRY, OBSERVER_CHANGE, VOTER_CHANGE, MemberChange
+from raftchaos.cluster.consensus.storage import bootstrap
+from raftchaos.cluster.consensus.transport.tcp import TcpNetwork
+from raftchaos.common.errors import RevertFailed
 from tests.simulation import seams
 from tests.simulation.checks.every_check import Checks
 from tests.simulation.disk import SimulatedDisk

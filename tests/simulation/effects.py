@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 from msgspec import convert
 
-from raftchaos.errors import InjectionFailed
+from raftchaos.common.errors import InjectionFailed
+from raftchaos.common.schema.fault_type import FaultParameters
 from raftchaos.faults.base import EndedInjections, NodeContext
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.model.faults.base import FaultParameters
 
 if TYPE_CHECKING:
     from tests.simulation.machine import Machine

@@ -1,14 +1,14 @@
-"""Simulated join requests. The product's `raftchaos.peer.membership` handles the responses."""
+"""Simulated join requests. The product's `raftchaos.peer.lifecycle.membership` handles the responses."""
 
 from __future__ import annotations
 
 import asyncio
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from raftchaos import limits
-from raftchaos.agent.data_directory import StoredIdentity
-from raftchaos.errors import RaftchaosError, Unreachable
-from raftchaos.model.api.cluster import JoinBody, JoinResponse
+from raftchaos.cluster.messages.cluster import JoinBody, JoinResponse
+from raftchaos.common import limits
+from raftchaos.common.errors import RaftchaosError, Unreachable
+from raftchaos.peer.agent.data_directory import StoredIdentity
 
 if TYPE_CHECKING:
     from tests.simulation.machine import Machine
@@ -18,7 +18,7 @@ POLL_INTERVAL_SECONDS = 0.05
 
 
 class Settings(NamedTuple):
-    """The subset of a peer's settings that `raftchaos.peer.membership` reads."""
+    """The subset of a peer's settings that `raftchaos.peer.lifecycle.membership` reads."""
 
     machine: Machine
     name: str

@@ -9,10 +9,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from raftchaos import limits
 from raftchaos._version import VERSION
-from raftchaos.agent.data_directory import DataDirectory, StoredIdentity
-from raftchaos.errors import HostEnvironmentError
+from raftchaos.common import limits
+from raftchaos.common.errors import HostEnvironmentError
+from raftchaos.peer.agent.data_directory import DataDirectory, StoredIdentity
 from tests.simulation.effects import Effect
 from tests.simulation.peer import PeerProcess
 from tests.simulation.proxy_process import ProxyProcess
@@ -26,7 +26,7 @@ WALL_CLOCK_START = 1_700_000_000.0
 
 
 class Machine:
-    """A machine, which implements `raftchaos.system.clock.Clock` for its processes. Instants are on its clock."""
+    """A machine, which implements `raftchaos.common.system.clock.Clock` for its processes. Instants are on its clock."""
 
     def __init__(self, cluster: Cluster, name: str, folder: Path) -> None:
         self.cluster = cluster

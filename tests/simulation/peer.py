@@ -12,35 +12,35 @@ from dataclasses import fields
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
-from raftchaos import limits
-from raftchaos.agent.agent import Agent
-from raftchaos.agent.context import PeerContext
-from raftchaos.agent.data_directory import DataDirectory, StoredIdentity
-from raftchaos.agent.halts import LocalHalts
-from raftchaos.agent.leader import Leader
-from raftchaos.agent.lease_renewer import LeaseRenewer
-from raftchaos.agent.membership import MembershipManager
-from raftchaos.agent.registration import Registration
-from raftchaos.agent.sample_reporter import SampleReporter
-from raftchaos.agent.scheduler import Scheduler
-from raftchaos.consensus.replica import ReplicaConfig
-from raftchaos.core.fsm import version_gate
-from raftchaos.core.fsm.commands import RegisterNode
-from raftchaos.core.fsm.log_clock import LogClock
-from raftchaos.core.fsm.machine import ReplicatedState
-from raftchaos.core.planning.capability import PROXY_FAULT_TYPES
-from raftchaos.core.ports.analyst_report import AnalystReport
-from raftchaos.core.ports.components import CommittedEntry
-from raftchaos.core.stats.health import HealthReading
-from raftchaos.errors import RaftchaosError, Refused
+from raftchaos.analytics.health import HealthReading
+from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.cluster.consensus.replica import ReplicaConfig
+from raftchaos.cluster.log_clock import LogClock
+from raftchaos.cluster.planning.capability import PROXY_FAULT_TYPES
+from raftchaos.cluster.replicated_log import CommittedEntry
+from raftchaos.cluster.state_machine import version_gate
+from raftchaos.cluster.state_machine.commands import RegisterNode
+from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.common import limits
+from raftchaos.common.errors import RaftchaosError, Refused
+from raftchaos.experiments.state.nodes import Node
+from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.model.state.nodes import Node
-from raftchaos.model.state.resolved import ResolvedOrchestration
-from raftchaos.peer.api_backend import PeerBackend
-from raftchaos.peer.membership import PeerReplica, wait_for_membership
-from raftchaos.peer.shutdown import ShutdownMonitor
+from raftchaos.peer.agent.agent import Agent
+from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.data_directory import DataDirectory, StoredIdentity
+from raftchaos.peer.agent.halts import LocalHalts
+from raftchaos.peer.agent.leader import Leader
+from raftchaos.peer.agent.lease_renewer import LeaseRenewer
+from raftchaos.peer.agent.membership import MembershipManager
+from raftchaos.peer.agent.registration import Registration
+from raftchaos.peer.agent.sample_reporter import SampleReporter
+from raftchaos.peer.agent.scheduler import Scheduler
+from raftchaos.peer.api.backend import PeerBackend
+from raftchaos.peer.lifecycle.membership import PeerReplica, wait_for_membership
+from raftchaos.peer.lifecycle.shutdown import ShutdownMonitor
 from tests.simulation.effects import BURN, STRIKE, BurnFault, StrikeFault
 from tests.simulation.joining import Settings, ask_to_join
 from tests.simulation.process_loop import ProcessLoop

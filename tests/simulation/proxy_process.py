@@ -9,11 +9,11 @@ import asyncio
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from raftchaos import limits
-from raftchaos.core.ports.proxy_control import HasFileno
-from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.errors import ProxyUnavailable
-from raftchaos.model.proxy_statistics import ProxyStatistics
+from raftchaos.common import limits
+from raftchaos.common.errors import ProxyUnavailable
+from raftchaos.proxy.control.interface import HasFileno
+from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
+from raftchaos.proxy.spec.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 from tests.simulation.process_loop import poll_until
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 

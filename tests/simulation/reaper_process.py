@@ -8,12 +8,12 @@ from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from raftchaos import limits
-from raftchaos.errors import RaftchaosError
+from raftchaos.common import limits
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.system.clock import Backoff
 from raftchaos.faults.journal.reverter import Reverter
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.reaper.main import RETRY_BACKOFF_SECONDS, Reaper, ReaperJournal
-from raftchaos.system.clock import Backoff
 from tests.simulation.process_loop import poll_until
 from tests.simulation.seams import use_clock
 

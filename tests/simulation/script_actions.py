@@ -6,12 +6,12 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, cast
 
-from raftchaos.core.fsm.commands import CancelTask, DrainNode, PauseTask, ResumeTask
-from raftchaos.errors import RaftchaosError
-from raftchaos.model.state.node_selection import TargetRule
-from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedRollout, SafetyLimits
-from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
-from raftchaos.model.state.statuses import CoordinationMode
+from raftchaos.cluster.state_machine.commands import CancelTask, DrainNode, PauseTask, ResumeTask
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.node_selection import TargetRule
+from raftchaos.experiments.state.resolved import ResolvedOrchestration, ResolvedRollout, SafetyLimits
+from raftchaos.experiments.state.statuses import CoordinationMode
+from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from tests.simulation.cluster import Cluster
 from tests.simulation.effects import BURN, STRIKE
 from tests.simulation.machine import Machine

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from raftchaos.core.fsm.state import ClusterState
-from raftchaos.core.fsm.task_summary import decode_summary
-from raftchaos.model.reasons.sentences import describe_explanation
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.cluster.state_machine.task_summary import decode_summary
+from raftchaos.experiments.reasons.sentences import describe_explanation
 from tests.simulation.cluster import Cluster
 
 

@@ -12,12 +12,12 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 from unittest import mock
 
-from raftchaos.consensus import pysyncobj_adapter
-from raftchaos.consensus.storage import hard_state
-from raftchaos.consensus.transport import handshake
+from raftchaos.cluster.consensus import pysyncobj_adapter
+from raftchaos.cluster.consensus.storage import hard_state
+from raftchaos.cluster.consensus.transport import handshake
 from raftchaos.faults.journal import plan
 from raftchaos.faults.reaper import main as reaper_main
-from raftchaos.peer import membership
+from raftchaos.peer.lifecycle import membership
 from tests.simulation.joining import request_join_once
 from tests.simulation.process_loop import ProcessLoop
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from raftchaos.consensus.config import Timeouts
-from raftchaos.core.fsm.commands import CancelTask, DrainNode, DropSchedule, ResumeTask
-from raftchaos.errors import RaftchaosError
-from raftchaos.model.state.nodes import NodeStatus
-from raftchaos.model.state.schedules import Schedule
-from raftchaos.model.state.statuses import TaskStatus
+from raftchaos.cluster.consensus.config import Timeouts
+from raftchaos.cluster.state_machine.commands import CancelTask, DrainNode, DropSchedule, ResumeTask
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.experiments.state.nodes import NodeStatus
+from raftchaos.experiments.state.schedules import Schedule
+from raftchaos.experiments.state.statuses import TaskStatus
 from tests.simulation.cluster import Cluster
 from tests.simulation.nemesis import Nemesis
 from tests.simulation.peer import PeerProcess

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Literal
 
-from raftchaos.model.state.resolved_probes import ResolvedProbe
+from raftchaos.probes.spec.resolved import ResolvedProbe
 from tests.support.probe_results import FAILURE_BY_OUTCOME
 
 if TYPE_CHECKING:

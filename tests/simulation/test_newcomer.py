@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.core.fsm.commands import SubmitTask, encode
+from raftchaos.cluster.state_machine.commands import SubmitTask, encode
 from tests.simulation.cluster import Cluster
 from tests.simulation.script_actions import Actions
 from tests.simulation.workload import remove

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from raftchaos.core.fsm import commands as c
-from raftchaos.core.fsm.task_summary import decode_summary
-from raftchaos.errors import RaftchaosError, Refused
+from raftchaos.cluster.state_machine import commands as c
+from raftchaos.cluster.state_machine.task_summary import decode_summary
+from raftchaos.common.errors import RaftchaosError, Refused
 from tests.simulation.cluster import Cluster
 from tests.simulation.peer import PeerProcess
 from tests.simulation.script_actions import Actions, parse

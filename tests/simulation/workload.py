@@ -10,13 +10,21 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from raftchaos.core.fsm.commands import CancelTask, DrainNode, PauseTask, ResumeTask, SaveSchedule, SubmitTask, encode
-from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown, RaftchaosError, Refused
-from raftchaos.model.state.node_selection import TargetRule
-from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedRollout, SafetyLimits
-from raftchaos.model.state.resolved_steps import Condition, ResolvedFault, ResolvedStep
-from raftchaos.model.state.schedules import Schedule, ScheduleTiming
-from raftchaos.model.state.statuses import ConcurrencyPolicy, CoordinationMode, TaskStatus
+from raftchaos.cluster.state_machine.commands import (
+    CancelTask,
+    DrainNode,
+    PauseTask,
+    ResumeTask,
+    SaveSchedule,
+    SubmitTask,
+    encode,
+)
+from raftchaos.common.errors import Busy, NoQuorum, OutcomeUnknown, RaftchaosError, Refused
+from raftchaos.common.node_selection import TargetRule
+from raftchaos.experiments.state.resolved import ResolvedOrchestration, ResolvedRollout, SafetyLimits
+from raftchaos.experiments.state.schedules import Schedule, ScheduleTiming
+from raftchaos.experiments.state.statuses import ConcurrencyPolicy, CoordinationMode, TaskStatus
+from raftchaos.faults.spec.resolved import Condition, ResolvedFault, ResolvedStep
 from tests.simulation.checks.history_check import Session
 from tests.simulation.cluster import Cluster
 from tests.simulation.effects import BURN, STRIKE

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftchaos.core.fsm import commands as c
-from raftchaos.model.state.resolved_steps import Pod, PodRule, ResolvedFault, ResolvedStep
+from raftchaos.cluster.state_machine import commands as c
+from raftchaos.faults.spec.resolved import Pod, PodRule, ResolvedFault, ResolvedStep
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from raftchaos.model.loader import load_documents, resolve
-from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.validation.loader import load_documents, resolve
 
 MINIMAL_DOCUMENT = """\
 apiVersion: raftchaos.io/v1

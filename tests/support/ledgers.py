@@ -10,10 +10,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
-from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.probes.access import DirectAccess
-from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
+from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError
+from raftchaos.probes.results.write_audit import WriteAuditRequest, WriteAuditStatus
+from raftchaos.probes.runtime.access import DirectAccess
+from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.write_audit import recorder
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable
 
-from raftchaos.subprocesses.spawn import new_event_loop
+from raftchaos.common.subprocesses.spawn import new_event_loop
 from tests.support.waiting import finish_closing_after
 
 

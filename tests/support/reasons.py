@@ -8,9 +8,9 @@ from typing import Any, TypeVar
 import pytest
 from msgspec.structs import astuple
 
-from raftchaos.model.reasons.base import BaseReason, NameSample
-from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.reasons.steady_state import ProxyFaultExposure
+from raftchaos.common.schema.reason import BaseReason, NameSample
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.reasons.steady_state import ProxyFaultExposure
 
 ReasonT = TypeVar("ReasonT", bound=BaseReason)
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from raftchaos.model.calls import Call, CallKind, CallOutcome, CallProtocol
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.check import Check, Weakness
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History

@@ -16,17 +16,17 @@ from typing import Any
 import aiohttp
 from msgspec.structs import replace
 
-from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec, encode_for_proxy
-from raftchaos.core.ports.scan_messages import ScanCommand
-from raftchaos.core.ports.scan_session import ScanSession
-from raftchaos.model.scan.trials import Trace, TrialFault
-from raftchaos.model.validation.trial_faults import parse_trial_fault
+from raftchaos.experiments.validation.trial_faults import parse_trial_fault
+from raftchaos.proxy.control.scan_messages import ScanCommand
 from raftchaos.proxy.runtime.data_plane import DataPlane
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec, encode_for_proxy
+from raftchaos.proxy.spec.trials import Trace, TrialFault
 from raftchaos.scan.check import BaseCheck, Check
 from raftchaos.scan.engine import Engine
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.registry import select_checks
 from raftchaos.scan.results import ScanResult
+from raftchaos.scan.session import ScanSession
 from raftchaos.scan.settings import ScanSettings
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.workloads.requests import RequestWorkload, Service

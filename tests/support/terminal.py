@@ -14,9 +14,9 @@ from pathlib import Path
 import psutil
 import pytest
 
-from raftchaos.identity.unix_socket import remove_stale_socket
-from raftchaos.subprocesses.local_peer import responds_ok
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.identity.unix_socket import remove_stale_socket
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.peer.local_peer import responds_ok
 from tests.support.processes.cluster_driver import wait_until
 
 _PEER_PORTS = ("7480", "7481", "7482", "7483", "7484", "7485")
@@ -26,7 +26,7 @@ DOCUMENTED_PORTS = _PEER_PORTS + _SERVICE_PORTS + _STORE_AND_PROXY_PORTS
 LONG_RUNNING_COMMANDS = (
     "raftchaos peer ",
     "python3 -m http.server ",
-    "python3 -m raftchaos.demo.",
+    "python3 -m raftchaos.cli.demo.",
     "python3 examples/orders.py ",
     "raftchaos exec ",
 )

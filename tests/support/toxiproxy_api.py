@@ -8,17 +8,17 @@ from typing import Any
 
 from yarl import URL
 
-from raftchaos.agent.proxy_manager import ProxyManager
-from raftchaos.api.toxiproxy.server import ToxiproxyServer
-from raftchaos.core.ports.proxy_spec import MAIN_LEASE, FaultSpec
-from raftchaos.errors import Halted
+from raftchaos.common.errors import Halted
+from raftchaos.common.network.http_client import http_session
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
-from raftchaos.faults.proxy.unmanaged import UnmanagedFaults
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.network.http_client import http_session
-from raftchaos.peer.toxiproxy_backend import PeerToxiproxyBackend
-from raftchaos.system.clock import SystemClock
+from raftchaos.peer.agent.proxy_manager import ProxyManager
+from raftchaos.peer.toxiproxy.backend import PeerToxiproxyBackend
+from raftchaos.peer.toxiproxy.server import ToxiproxyServer
+from raftchaos.peer.toxiproxy.unmanaged import UnmanagedFaults
+from raftchaos.proxy.spec.proxy_spec import MAIN_LEASE, FaultSpec
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 
 UPSTREAM_ADDRESS = "127.0.0.1:9"

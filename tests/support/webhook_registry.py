@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import re
 
-from raftchaos.network.kubernetes import Json
+from raftchaos.common.network.kubernetes import Json
 from raftchaos.operator.api_client import ApiServerClient
 
 WEBHOOK_SERVICE = {"name": "raftchaos-operator", "namespace": "chaos"}

@@ -11,14 +11,17 @@ from unittest import mock
 
 import pytest
 
-from raftchaos import limits
+from raftchaos.common import limits
+from raftchaos.common.http_server import fair_queue
+from raftchaos.common.network import container_engine
+from raftchaos.common.system import logs
+from raftchaos.experiments import validator_pool
 from raftchaos.faults.journal import plan
-from raftchaos.http_server import fair_queue, validator_pool
-from raftchaos.network import container_engine
-from raftchaos.probes import load_runner, runner, tcp
 from raftchaos.probes.http import sequence
+from raftchaos.probes.load import runner as load_runner
+from raftchaos.probes.probers import tcp
+from raftchaos.probes.runtime import runner
 from raftchaos.proxy.control.supervisor import ProxyProcessHandle
-from raftchaos.system import logs
 from tests.support.idle_time import new_idle_time_loop, use_idle_time
 from tests.support.proxy.fork_server import ProxyForkServer
 from tests.support.virtual_time import VirtualClock, running_loop_in_virtual_time

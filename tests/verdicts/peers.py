@@ -7,21 +7,21 @@ from itertools import count
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
-from raftchaos.agent.proxy_manager import ProxyUsageTracker
-from raftchaos.agent.sample_reporter import SampleReporter
-from raftchaos.core.evaluation.check_schedule import MAX_JITTER_SHARE, CheckSchedule
-from raftchaos.core.evaluation.load_schedule import request_due_seconds
-from raftchaos.core.evaluation.samples import HostLoad, SampleAck, SampleBatch
-from raftchaos.core.fsm.commands import UpdateProxies
-from raftchaos.core.ports.analyst_report import AnalystReport
-from raftchaos.core.stats.call_log import RequestPeriod, merge_periods
-from raftchaos.core.stats.health import HealthReading
-from raftchaos.core.stats.histogram import LogHistogram
-from raftchaos.core.stats.traffic_bucket import LOAD as OF_LOAD
-from raftchaos.core.stats.traffic_bucket import PendingRequests, RequestTotals, TrafficBucket, endpoint_of_load
-from raftchaos.core.stats.write_audit import WriteAuditFindings, WriteAuditRequest, WriteAuditStatus, WriteSummary
-from raftchaos.model.state.probe_failures import ProbeFailure, ResponseTimeout, SlowResponse
-from raftchaos.model.state.resolved_probes import ResolvedLoad, ResolvedProbe
+from raftchaos.analytics.health import HealthReading
+from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.cluster.state_machine.commands import UpdateProxies
+from raftchaos.common.counters.histogram import LogHistogram
+from raftchaos.experiments.evaluation.samples import HostLoad, SampleAck, SampleBatch
+from raftchaos.peer.agent.proxy_manager import ProxyUsageTracker
+from raftchaos.peer.agent.sample_reporter import SampleReporter
+from raftchaos.probes.results.probe_failures import ProbeFailure, ResponseTimeout, SlowResponse
+from raftchaos.probes.results.write_audit import WriteAuditFindings, WriteAuditRequest, WriteAuditStatus, WriteSummary
+from raftchaos.probes.spec.check_schedule import MAX_JITTER_SHARE, CheckSchedule
+from raftchaos.probes.spec.load_schedule import request_due_seconds
+from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.probes.traffic.call_log import RequestPeriod, merge_periods
+from raftchaos.probes.traffic.traffic_bucket import LOAD as OF_LOAD
+from raftchaos.probes.traffic.traffic_bucket import PendingRequests, RequestTotals, TrafficBucket, endpoint_of_load
 from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
 from tests.verdicts.services import HEALTHY, Caller, RequestStream, Response, Service, ServiceState
 from tests.verdicts.situations import LOAD, WRITES

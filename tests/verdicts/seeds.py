@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 from typing import NamedTuple
 
-from raftchaos.errors import InvalidDocument
-from raftchaos.model.reasons.base import BaseReason
-from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.reasons.sentences import describe_explanation
+from raftchaos.common.errors import InvalidDocument
+from raftchaos.common.schema.reason import BaseReason
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.reasons.sentences import describe_explanation
 from tests.support.reasons import reasons_of_type
 from tests.verdicts.drawing import generate_situation
 from tests.verdicts.oracle import Expectation, expected_verdicts

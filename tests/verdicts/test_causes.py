@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from raftchaos.model.reasons.base import BaseReason
-from raftchaos.model.reasons.steady_state import FailingBeforeFaults, MachineOverloaded, SlowBeforeFaults
+from raftchaos.common.schema.reason import BaseReason
+from raftchaos.experiments.reasons.steady_state import FailingBeforeFaults, MachineOverloaded, SlowBeforeFaults
 from tests.support.reasons import reasons_of_type
 from tests.support.sweeps import sweep
 from tests.verdicts.oracle import FAILED, INCONCLUSIVE, PASSED

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.model.reasons.observations import ResultsMissing
+from raftchaos.experiments.reasons.observations import ResultsMissing
 from tests.support.reasons import about_seconds, reasons_of_type
 from tests.verdicts.known import OPEN, OPEN_SEEDS, REGRESSIONS, SEED_REGRESSIONS
 from tests.verdicts.oracle import expected_verdicts

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from raftchaos.errors import InvalidDocument
-from raftchaos.model.reasons.assertions import RetryAmplification, WritesVerified
-from raftchaos.model.reasons.steady_state import AfterOneShotFault, FaultsSurvived
-from raftchaos.model.state.statuses import ReasonCategory
+from raftchaos.common.errors import InvalidDocument
+from raftchaos.experiments.reasons.assertions import RetryAmplification, WritesVerified
+from raftchaos.experiments.reasons.steady_state import AfterOneShotFault, FaultsSurvived
+from raftchaos.experiments.state.statuses import ReasonCategory
 from tests.support.reasons import assert_reason
 from tests.verdicts.known import HARMLESS, KILL
 from tests.verdicts.oracle import FAILED, INCONCLUSIVE, PASSED

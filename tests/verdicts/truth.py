@@ -6,8 +6,8 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.reasons.sentences import describe_explanation
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.reasons.sentences import describe_explanation
 from tests.verdicts.services import Response
 from tests.verdicts.situations import LOAD, PROXY, WRITES, Situation
 

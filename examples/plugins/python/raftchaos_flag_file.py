@@ -14,9 +14,9 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
-from raftchaos.errors import InjectionFailed, NotFound, Refused, RevertFailed
+from raftchaos.common.errors import InjectionFailed, NotFound, Refused, RevertFailed
+from raftchaos.common.schema.fault_type import FaultParameters, FaultType
 from raftchaos.faults.base import CatalogFault, Host, NodeContext
-from raftchaos.model.faults.base import FaultParameters, FaultType
 
 
 class FlagFileParameters(FaultParameters):

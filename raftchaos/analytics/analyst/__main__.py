@@ -14,8 +14,8 @@ import signal
 from pathlib import Path
 
 from raftchaos.analytics.analyst.niceness import lower_own_priority
-from raftchaos.model.recorded_metrics import parse_objectives
-from raftchaos.system import portability
+from raftchaos.analytics.results.recorded_metrics import parse_objectives
+from raftchaos.common.system import portability
 
 
 def main() -> int:

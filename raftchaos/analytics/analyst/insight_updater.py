@@ -12,8 +12,8 @@ from raftchaos.analytics.analyst.statistics_process import StatisticsProcess
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.history import History
 from raftchaos.analytics.insights.models import MetricModel, fit_all
-from raftchaos.core.ports.analyst_report import LatestComponents
-from raftchaos.errors import AnalystUnavailable, RaftchaosError
+from raftchaos.analytics.results.analyst_report import LatestComponents
+from raftchaos.common.errors import AnalystUnavailable, RaftchaosError
 
 log = logging.getLogger("raftchaos.analytics")
 

@@ -14,15 +14,15 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from raftchaos import limits
 from raftchaos.analytics.analyst.protocol import FROM_MAIN, FromMain, QueryFailure, QueryResult
 from raftchaos.analytics.analyst.service import AnalystService
 from raftchaos.analytics.recording.host_metrics import HostSampler
-from raftchaos.errors import RaftchaosError, UsageError
-from raftchaos.records.frames import encode_frame, frame_receiver
-from raftchaos.records.wire import FrameError
-from raftchaos.system import logs
-from raftchaos.system.clock import Clock, SystemClock
+from raftchaos.common import limits
+from raftchaos.common.errors import RaftchaosError, UsageError
+from raftchaos.common.records.frames import encode_frame, frame_receiver
+from raftchaos.common.records.wire import FrameError
+from raftchaos.common.system import logs
+from raftchaos.common.system.clock import Clock, SystemClock
 
 log = logging.getLogger("raftchaos.analytics")
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 from typing import Any, Final
 
 from raftchaos.analytics.recording.faults import KnownFault
-from raftchaos.core.ports.analyst_report import AnalystReport
-from raftchaos.records.record import Record
+from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.common.records.record import Record
 
 
 class TrafficUpdate(Record, frozen=True, tag=True):

@@ -19,7 +19,6 @@ from typing import Any, Final
 
 import msgspec
 
-from raftchaos import limits
 from raftchaos.analytics.analyst.insight_updater import InsightUpdater
 from raftchaos.analytics.analyst.protocol import (
     ClusterEvent,
@@ -34,11 +33,9 @@ from raftchaos.analytics.analyst.statistics_process import OnDemandStatistics
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.host_metrics import HostSampler
-from raftchaos.core.ports.analyst_report import AnalystReport
-from raftchaos.core.stats.histogram import LogHistogram
-from raftchaos.core.stats.traffic_bucket import TrafficBucket
-from raftchaos.errors import NotFound, RaftchaosError
-from raftchaos.model.api.analytics import (
+from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.analytics.results.recorded_metrics import metric_label
+from raftchaos.analytics.results.views import (
     AnalyticsResponse,
     Anomalies,
     Anomaly,
@@ -50,8 +47,11 @@ from raftchaos.model.api.analytics import (
     SeriesResponse,
     TrendResponse,
 )
-from raftchaos.model.recorded_metrics import metric_label
-from raftchaos.system.clock import Clock
+from raftchaos.common import limits
+from raftchaos.common.counters.histogram import LogHistogram
+from raftchaos.common.errors import NotFound, RaftchaosError
+from raftchaos.common.system.clock import Clock
+from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
 
 log = logging.getLogger("raftchaos.analytics")
 

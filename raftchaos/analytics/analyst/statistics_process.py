@@ -13,11 +13,11 @@ from collections.abc import Callable
 from multiprocessing.connection import Connection  # noqa: TID251 - it only frames messages, and starts nothing
 from typing import Any, Final
 
-from raftchaos import limits
-from raftchaos.errors import AnalystUnavailable, RaftchaosError
-from raftchaos.subprocesses import spawn
-from raftchaos.system import logs
-from raftchaos.system.clock import Clock
+from raftchaos.common import limits
+from raftchaos.common.errors import AnalystUnavailable, RaftchaosError
+from raftchaos.common.subprocesses import spawn
+from raftchaos.common.system import logs
+from raftchaos.common.system.clock import Clock
 
 log = logging.getLogger("raftchaos.analytics")
 

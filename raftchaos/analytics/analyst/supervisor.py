@@ -8,17 +8,17 @@ from pathlib import Path
 from typing import Any, Final
 from weakref import WeakValueDictionary
 
-from raftchaos import limits
 from raftchaos.analytics.analyst.niceness import set_priority
 from raftchaos.analytics.analyst.protocol import TO_MAIN, FromMain, Query, QueryResult, ToMain
-from raftchaos.core.fsm.callers import caller_key, caller_queue_class
-from raftchaos.core.ports.analyst_report import AnalystReport
-from raftchaos.errors import AnalystUnavailable, TooLarge, error_from_code
-from raftchaos.http_server.fair_queue import SlotPool
-from raftchaos.records.frames import encode_frame, frame_receiver
-from raftchaos.subprocesses import spawn
-from raftchaos.subprocesses.child import ChildProcess
-from raftchaos.system.clock import Clock
+from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.common import limits
+from raftchaos.common.errors import AnalystUnavailable, TooLarge, error_from_code
+from raftchaos.common.http_server.fair_queue import SlotPool
+from raftchaos.common.identity.callers import caller_key, caller_queue_class
+from raftchaos.common.records.frames import encode_frame, frame_receiver
+from raftchaos.common.subprocesses import spawn
+from raftchaos.common.subprocesses.child import ChildProcess
+from raftchaos.common.system.clock import Clock
 
 _THREAD_LIMIT_VARIABLES: Final = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS")
 """The environment variables that set the number of threads in numpy's math libraries."""

@@ -23,8 +23,8 @@ from typing import Final
 import numpy as np
 
 from raftchaos.analytics.anomalies.signal import Signal, ratio_severity
+from raftchaos.analytics.results.views import AnomalyType
 from raftchaos.analytics.series import MAD_TO_SIGMA, Floats
-from raftchaos.model.api.analytics import AnomalyType
 
 HISTORY_STEPS: Final = 120
 MIN_HISTORY_STEPS: Final = 30

@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 from scipy.special import betainc, gammainc, gammaincc
 
 from raftchaos.analytics.anomalies.signal import Signal, ratio_severity
-from raftchaos.model.api.analytics import AnomalyType
+from raftchaos.analytics.results.views import AnomalyType
 
 MINUTE: Final = 60.0
 SPIKE_WINDOW_MINUTES: Final = (1, 2, 5, 15)

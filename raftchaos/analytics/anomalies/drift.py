@@ -30,8 +30,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from raftchaos.analytics.anomalies.signal import Signal, ratio_severity
+from raftchaos.analytics.results.views import AnomalyType
 from raftchaos.analytics.series import Floats
-from raftchaos.model.api.analytics import AnomalyType
 
 _MINUTE: Final = 60
 _HOUR_MINUTES: Final = 60

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from scipy.special import betainc
 
 from raftchaos.analytics.anomalies.signal import Signal
-from raftchaos.model.api.analytics import AnomalyType
+from raftchaos.analytics.results.views import AnomalyType
 
 MINUTE: Final = 60.0
 WINDOW_MINUTES: Final = (1, 5, 15)

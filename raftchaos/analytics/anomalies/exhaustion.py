@@ -20,8 +20,8 @@ from typing import Final
 import numpy as np
 
 from raftchaos.analytics.anomalies.signal import Signal
+from raftchaos.analytics.results.views import AnomalyType
 from raftchaos.analytics.series import Floats, Series
-from raftchaos.model.api.analytics import AnomalyType
 
 MINUTE: Final = 60.0
 WINDOW_MINUTES: Final = (20, 120, 720)

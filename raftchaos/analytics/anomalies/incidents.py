@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.analytics.recording.faults import KnownFault
-from raftchaos.model.api.analytics import Anomaly, AnomalyType
-from raftchaos.model.recorded_metrics import base_name
+from raftchaos.analytics.results.recorded_metrics import base_name
+from raftchaos.analytics.results.views import Anomaly, AnomalyType
 
 CLOSE_AFTER_SECONDS: Final = 300.0
 """An incident is closed after this long without a signal."""

@@ -22,7 +22,7 @@ from typing import Final
 from raftchaos.analytics.anomalies.signal import Signal, ratio_severity
 from raftchaos.analytics.anomalies.tail_score import TailSurprise
 from raftchaos.analytics.anomalies.windows import DAY, SeasonalMedian
-from raftchaos.model.api.analytics import AnomalyType
+from raftchaos.analytics.results.views import AnomalyType
 
 MINUTE: Final = 60.0
 WINDOW_MINUTES: Final = (1, 3, 10)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from raftchaos.analytics.forecasts.outliers import find_outliers, level_shifts
-from raftchaos.model.api.analytics import Decomposition, SeriesAnomaly
+from raftchaos.analytics.results.views import Decomposition, SeriesAnomaly
 
 
 def find_anomalies(decomposition: Decomposition) -> list[SeriesAnomaly]:

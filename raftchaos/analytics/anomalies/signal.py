@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from raftchaos.model.api.analytics import AnomalyType
+from raftchaos.analytics.results.views import AnomalyType
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,8 +11,8 @@ from statistics import median
 from typing import Final
 
 from raftchaos.analytics.anomalies.signal import Signal, ratio_severity
+from raftchaos.analytics.results.views import AnomalyType
 from raftchaos.analytics.series import MAD_TO_SIGMA
-from raftchaos.model.api.analytics import AnomalyType
 
 MIN_REQUESTS: Final = 10
 """A minute with fewer requests is too noisy to be judged or learned."""

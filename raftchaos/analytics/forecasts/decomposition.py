@@ -24,7 +24,7 @@ from raftchaos.analytics.forecasts.seasonality import PERIOD_TOLERANCE, by_cycle
 from raftchaos.analytics.forecasts.wording import duration, reading_count
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.analytics.trends.regime import downsample, find_regime
-from raftchaos.errors import UsageError
+from raftchaos.common.errors import UsageError
 
 _INNER_ITERATIONS: Final = 2  # enough for convergence (Cleveland et al. 1990, section 3.3)
 _EVALUATIONS_PER_PERIOD: Final = 10

@@ -8,7 +8,7 @@ from typing import Final
 import numpy as np
 
 from raftchaos.analytics.series import Floats, Series
-from raftchaos.errors import UsageError
+from raftchaos.common.errors import UsageError
 
 MAX_STEPS: Final = 600_000  # about a year of minutes; a resampled series this long takes 1 GiB to analyze
 _ALIGNMENT_MARGIN: Final = 0.01

@@ -33,7 +33,7 @@ from raftchaos.analytics.forecasts.preparation import PreparedSeries, prepare, t
 from raftchaos.analytics.forecasts.regimes import regime_start
 from raftchaos.analytics.forecasts.seasonality import detrended, has_recurring_jump, interpolated
 from raftchaos.analytics.series import Floats, Series
-from raftchaos.errors import UsageError
+from raftchaos.common.errors import UsageError
 
 MAX_HORIZON: Final = 10_080  # steps: a week of minutes
 MAX_HISTORY: Final = 20_160  # steps: two weeks of minutes, which keeps a fit within seconds; older readings are ignored

@@ -25,7 +25,7 @@ from raftchaos.analytics.forecasts.seasonality import (
 )
 from raftchaos.analytics.forecasts.wording import reading_count
 from raftchaos.analytics.series import MAX_MAGNITUDE, Floats, Mask, Series
-from raftchaos.errors import UsageError
+from raftchaos.common.errors import UsageError
 
 MIN_READINGS: Final = 10  # fewer cannot separate a trend from noise
 _MAX_MISSING_SHARE: Final = 2 / 3  # beyond this, STL would mostly describe the values that fill the gaps

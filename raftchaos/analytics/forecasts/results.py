@@ -11,8 +11,8 @@ from raftchaos.analytics.forecasts import wording
 from raftchaos.analytics.forecasts.decomposition import DecomposedSeries
 from raftchaos.analytics.forecasts.model import ForecastModel, Prediction
 from raftchaos.analytics.forecasts.preparation import PreparedSeries
+from raftchaos.analytics.results.views import Decomposition, Forecast, ForecastPoint, Season
 from raftchaos.analytics.series import Floats
-from raftchaos.model.api.analytics import Decomposition, Forecast, ForecastPoint, Season
 
 UNBOUNDED: Final = (-math.inf, math.inf)
 

@@ -21,8 +21,8 @@ from raftchaos.analytics.insights import wording
 from raftchaos.analytics.insights.extrapolation import Extrapolation, extrapolate
 from raftchaos.analytics.insights.models import MetricModel
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline, current_value
+from raftchaos.analytics.results.views import Crossing, Forecast, ForecastPoint, Insight, InsightStatus, Limit
 from raftchaos.analytics.series import Series
-from raftchaos.model.api.analytics import Crossing, Forecast, ForecastPoint, Insight, InsightStatus, Limit
 
 
 class _WarningLevel(NamedTuple):

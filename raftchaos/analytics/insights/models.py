@@ -8,9 +8,9 @@ from typing import Final
 
 from raftchaos.analytics.analyses import decompose_metric, forecast_metric, seasonal_at
 from raftchaos.analytics.insights.thresholds import Baseline
+from raftchaos.analytics.results.views import Decomposition, Forecast
 from raftchaos.analytics.series import Series
-from raftchaos.errors import RaftchaosError, UsageError
-from raftchaos.model.api.analytics import Decomposition, Forecast
+from raftchaos.common.errors import RaftchaosError, UsageError
 
 HORIZON_SECONDS: Final = 1800
 """An insight looks this far ahead, but no further than its history reaches back."""

@@ -7,9 +7,9 @@ from typing import Final
 
 import numpy as np
 
+from raftchaos.analytics.results.recorded_metrics import base_name
+from raftchaos.analytics.results.views import Limit
 from raftchaos.analytics.series import Floats, Series
-from raftchaos.model.api.analytics import Limit
-from raftchaos.model.recorded_metrics import base_name
 
 CURRENT_READINGS: Final = 5
 """The current value is the median of this many readings, so that one or two outliers do not move it."""

@@ -15,7 +15,6 @@ from typing import Final
 import numpy as np
 from msgspec.structs import replace
 
-from raftchaos import limits
 from raftchaos.analytics.analyses import MIN_FORECAST_READINGS, MIN_FORECAST_STEP, seasonal_at
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.history import History
@@ -23,11 +22,8 @@ from raftchaos.analytics.insights.assessment import assess, has_left_interval, u
 from raftchaos.analytics.insights.models import MetricModel, Subject
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, current_value, find_baseline
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.analytics.series import Series
-from raftchaos.core.ports.analyst_report import LatestComponents
-from raftchaos.errors import NotFound, RaftchaosError
-from raftchaos.model.api.analytics import Insight, NoInsightReason
-from raftchaos.model.recorded_metrics import (
+from raftchaos.analytics.results.analyst_report import LatestComponents
+from raftchaos.analytics.results.recorded_metrics import (
     EXHAUSTIBLE_RESOURCES,
     FORECAST_METRICS,
     TRAFFIC_METRICS,
@@ -35,6 +31,10 @@ from raftchaos.model.recorded_metrics import (
     endpoint_of,
     with_endpoint,
 )
+from raftchaos.analytics.results.views import Insight, NoInsightReason
+from raftchaos.analytics.series import Series
+from raftchaos.common import limits
+from raftchaos.common.errors import NotFound, RaftchaosError
 
 _MAX_STORED_INSIGHTS: Final = 500
 _MAX_READING_AGE_SECONDS: Final = 600  # Older readings do not describe the present.

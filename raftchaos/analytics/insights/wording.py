@@ -8,8 +8,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.model.api.analytics import Insight, InsightStatus
-from raftchaos.model.recorded_metrics import base_name, endpoint_of, format_quantity, metric_label
+from raftchaos.analytics.results.recorded_metrics import base_name, endpoint_of, format_quantity, metric_label
+from raftchaos.analytics.results.views import Insight, InsightStatus
 
 _HEADLINES: Final = {
     InsightStatus.BREACHED: "Act now",

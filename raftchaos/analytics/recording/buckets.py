@@ -13,13 +13,13 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from raftchaos import limits
 from raftchaos.analytics.recording.histogram import Ints
 from raftchaos.analytics.recording.latencies import LatencyStore
 from raftchaos.analytics.recording.packing import compress_array, decompress_into
 from raftchaos.analytics.series import Floats
-from raftchaos.core.stats.histogram import MAX_COUNT, LogHistogram
-from raftchaos.core.stats.traffic_bucket import TrafficBucket
+from raftchaos.common import limits
+from raftchaos.common.counters.histogram import MAX_COUNT, LogHistogram
+from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
 
 GAUGES: Final = ("cpu_percent", "memory_percent", "disk_percent", "open_files", "oldest_request_seconds")
 """The metrics that are sampled instead of counted. A bucket reports the mean of their samples."""

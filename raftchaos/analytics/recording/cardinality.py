@@ -13,10 +13,10 @@ from typing import Final
 
 import numpy as np
 
-from raftchaos import limits
 from raftchaos.analytics.recording.histogram import Ints
 from raftchaos.analytics.series import Floats
-from raftchaos.core.stats.traffic_bucket import OTHER
+from raftchaos.common import limits
+from raftchaos.probes.traffic.traffic_bucket import OTHER
 
 _HALF_LIFE_SECONDS: Final = 3600.0
 _RESELECT_INTERVAL_SECONDS: Final = 60.0

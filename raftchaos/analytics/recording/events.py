@@ -9,10 +9,10 @@ from typing import Any, Final, NamedTuple, Self
 import numpy as np
 import numpy.typing as npt
 
-from raftchaos import limits
 from raftchaos.analytics.series import Floats
-from raftchaos.core.stats.traffic_bucket import DIMENSIONS
-from raftchaos.errors import UsageError
+from raftchaos.common import limits
+from raftchaos.common.errors import UsageError
+from raftchaos.probes.traffic.traffic_bucket import DIMENSIONS
 
 MAX_TIMESTAMP: Final = 2**35
 """The upper limit for timestamps, in seconds since the epoch. It catches timestamps given in milliseconds."""

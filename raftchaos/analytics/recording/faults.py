@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.records.record import Record
+from raftchaos.common.records.record import Record
 
 TimeRange = tuple[float, float]
 """A start and an end, in seconds since the epoch."""

@@ -1,6 +1,6 @@
 """Vectorized operations on logarithmic latency histograms, and a compact binary format for them.
 
-The histogram buckets are those of `raftchaos.core.stats.histogram`.
+The histogram buckets are those of `raftchaos.common.counters.histogram`.
 """
 
 from __future__ import annotations
@@ -13,8 +13,15 @@ import numpy as np
 import numpy.typing as npt
 
 from raftchaos.analytics.series import Floats
-from raftchaos.core.stats.histogram import BUCKET_COUNT, INDEX_SCALE, MAX_VALUE, MIN_VALUE, bucket_value, quantile_rank
-from raftchaos.errors import DataCorrupt
+from raftchaos.common.counters.histogram import (
+    BUCKET_COUNT,
+    INDEX_SCALE,
+    MAX_VALUE,
+    MIN_VALUE,
+    bucket_value,
+    quantile_rank,
+)
+from raftchaos.common.errors import DataCorrupt
 
 Ints = npt.NDArray[np.int64]
 _INDEX_OFFSET: Final = -np.log(MIN_VALUE) * INDEX_SCALE

@@ -23,8 +23,8 @@ from raftchaos.analytics.recording.columns import ERRORS, EVENTS, Columns
 from raftchaos.analytics.recording.events import Batch
 from raftchaos.analytics.recording.histogram import Ints, bucket_indices
 from raftchaos.analytics.recording.latencies import HISTOGRAM_ROWS
-from raftchaos.core.stats.histogram import BUCKET_COUNT
-from raftchaos.core.stats.traffic_bucket import ALL_ENDPOINTS, TrafficBucket
+from raftchaos.common.counters.histogram import BUCKET_COUNT
+from raftchaos.probes.traffic.traffic_bucket import ALL_ENDPOINTS, TrafficBucket
 
 _EMPTY_ARRAY: Ints = np.zeros(0, dtype=np.int64)
 # Below this many values, sorting them is faster than counting them with `np.bincount`.

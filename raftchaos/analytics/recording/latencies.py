@@ -16,9 +16,9 @@ from typing import Final
 
 import numpy as np
 
-from raftchaos import limits
 from raftchaos.analytics.recording.histogram import Ints, SparseHistogram, pack, unpack
-from raftchaos.core.stats.histogram import BUCKET_COUNT
+from raftchaos.common import limits
+from raftchaos.common.counters.histogram import BUCKET_COUNT
 
 HISTOGRAM_ROWS: Final = 1 + limits.MAX_LATENCY_ENDPOINTS
 """The number of histograms per time bucket.

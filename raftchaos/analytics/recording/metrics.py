@@ -28,10 +28,10 @@ from raftchaos.analytics.recording.buckets import GAUGES, Ring
 from raftchaos.analytics.recording.columns import ERRORS, EVENTS, Columns
 from raftchaos.analytics.recording.histogram import Ints, quantile
 from raftchaos.analytics.series import Floats
-from raftchaos.core.stats.traffic_bucket import ALL_ENDPOINTS, DIMENSIONS, REQUEST
-from raftchaos.errors import NotFound
-from raftchaos.model.state.events import EventType
-from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.common.errors import NotFound
+from raftchaos.common.events import EventType
+from raftchaos.common.runs import RunStatus
+from raftchaos.probes.traffic.traffic_bucket import ALL_ENDPOINTS, DIMENSIONS, REQUEST
 
 # An event type or a label value may contain any character.
 _METRIC_PATTERN = re.compile(r'(events\..+|[a-z0-9_]+)(?:\{(\w+)="(.*)"\})?', re.ASCII | re.DOTALL)

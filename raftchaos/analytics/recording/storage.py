@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.errors import DataCorrupt, HostEnvironmentError, UnsupportedFormat
-from raftchaos.records import formats
-from raftchaos.records.files import read_record, write_record
-from raftchaos.system.clock import Clock
+from raftchaos.common.errors import DataCorrupt, HostEnvironmentError, UnsupportedFormat
+from raftchaos.common.records import formats
+from raftchaos.common.records.files import read_record, write_record
+from raftchaos.common.system.clock import Clock
 
 _MAX_FILE_BYTES: Final = 96 * 1024 * 1024  # About ten times the usual size of a compressed recording.
 _RESOURCE_ERRORS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)

@@ -18,7 +18,6 @@ from typing import Any, Final
 import numpy as np
 import numpy.typing as npt
 
-from raftchaos import limits
 from raftchaos.analytics.recording import metrics
 from raftchaos.analytics.recording.buckets import GAUGES, RESOLUTIONS, Ring
 from raftchaos.analytics.recording.cardinality import BusiestEndpoints
@@ -28,13 +27,14 @@ from raftchaos.analytics.recording.faults import FaultHistory, KnownFault, TimeR
 from raftchaos.analytics.recording.histogram import Ints
 from raftchaos.analytics.recording.ingest import Increment, batch_increments, traffic_bucket_increment
 from raftchaos.analytics.recording.uptime import MAX_DELAY_SECONDS, Uptime
+from raftchaos.analytics.results.recorded_metrics import PER_MINUTE, unit_of
 from raftchaos.analytics.series import Floats, Series
-from raftchaos.core.stats.traffic_bucket import TrafficBucket
-from raftchaos.errors import DataCorrupt, UsageError
-from raftchaos.model.recorded_metrics import PER_MINUTE, unit_of
-from raftchaos.records import formats
-from raftchaos.records.record import from_plain, to_plain
-from raftchaos.system.clock import Clock, SystemClock
+from raftchaos.common import limits
+from raftchaos.common.errors import DataCorrupt, UsageError
+from raftchaos.common.records import formats
+from raftchaos.common.records.record import from_plain, to_plain
+from raftchaos.common.system.clock import Clock, SystemClock
+from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
 
 _MAX_PENDING_EVENTS: Final = 8_192
 """Events that are recorded individually are buffered, and counted in batches of this size."""

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from raftchaos.analytics.forecasts.outliers import find_outliers
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS, PreparedSeries, prepare
 from raftchaos.analytics.forecasts.seasonality import seasonal_means
+from raftchaos.analytics.results.views import ChangePoint, Trend, TrendDirection
 from raftchaos.analytics.series import MAD_TO_SIGMA, Floats, Mask, Series
 from raftchaos.analytics.trends import wording
 from raftchaos.analytics.trends.autocorrelation import Autocorrelation
@@ -24,7 +25,6 @@ from raftchaos.analytics.trends.regime import Regime, downsample, find_regime
 from raftchaos.analytics.trends.seasons import without_season
 from raftchaos.analytics.trends.segmentation import SegmentedLine
 from raftchaos.analytics.trends.significance import SlopeTest, drift_test, least_squares, mann_kendall, regime_test
-from raftchaos.model.api.analytics import ChangePoint, Trend, TrendDirection
 
 MIN_EFFECTIVE_SIZE = 8.0
 """The minimum effective sample size. Below it, the tests exceed their nominal false positive rate."""

@@ -8,8 +8,14 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftchaos.analytics.forecasts.wording import duration, reading_count
-from raftchaos.model.api.analytics import Trend
-from raftchaos.model.recorded_metrics import PER_MINUTE, format_number, format_quantity, metric_label, unit_of
+from raftchaos.analytics.results.recorded_metrics import (
+    PER_MINUTE,
+    format_number,
+    format_quantity,
+    metric_label,
+    unit_of,
+)
+from raftchaos.analytics.results.views import Trend
 
 _HOUR: Final = 3_600.0
 _RATE_UNITS: Final = (

@@ -21,12 +21,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos import limits
-from raftchaos.errors import DataCorrupt, HostEnvironmentError, RaftchaosError, Refused
+from raftchaos.common import limits
+from raftchaos.common.errors import DataCorrupt, HostEnvironmentError, RaftchaosError, Refused
+from raftchaos.common.system.clock import Clock
+from raftchaos.common.system.threads import shielded
 from raftchaos.faults.journal.records import Effects, JournalContents, UndoStep
 from raftchaos.faults.journal.store import UndoJournal
-from raftchaos.system.clock import Clock
-from raftchaos.system.threads import shielded
 
 _LOCK_TIMEOUT_SECONDS: Final = 5.0
 """How long the main process waits for the journal's lock, which the reaper holds while it reverts."""

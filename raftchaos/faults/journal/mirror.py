@@ -13,11 +13,11 @@ import hashlib
 from functools import cached_property
 from pathlib import Path
 
-from raftchaos.errors import HostEnvironmentError, UnsupportedFormat
+from raftchaos.common.errors import HostEnvironmentError, UnsupportedFormat
+from raftchaos.common.records.formats import UNDO_JOURNAL
+from raftchaos.common.system.files import directory_id
+from raftchaos.common.system.runtime_directory import runtime_directory
 from raftchaos.faults.journal.records import MAGIC, UndoRecord, encode_open_entry, parse_journal
-from raftchaos.records.formats import UNDO_JOURNAL
-from raftchaos.system.files import directory_id
-from raftchaos.system.runtime_directory import runtime_directory
 
 
 class JournalMirror:

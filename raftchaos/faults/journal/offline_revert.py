@@ -25,15 +25,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos import errors
-from raftchaos.errors import HostEnvironmentError, NotFound, RaftchaosError
+from raftchaos.common import errors
+from raftchaos.common.errors import HostEnvironmentError, NotFound, RaftchaosError
+from raftchaos.common.hints import decode_hint, encode_hint
+from raftchaos.common.subprocesses import spawn
+from raftchaos.common.system.files import corruption_error
 from raftchaos.faults.journal.mirror import JournalMirror
 from raftchaos.faults.journal.records import parse_journal
 from raftchaos.faults.journal.reverter import Reverter
 from raftchaos.faults.journal.store import LockTimeoutError, UndoJournal
-from raftchaos.hints import decode_hint, encode_hint
-from raftchaos.subprocesses import spawn
-from raftchaos.system.files import corruption_error
 
 RETRY_TIMEOUT_SECONDS: Final = 10.0
 """How long failed reverts are retried."""

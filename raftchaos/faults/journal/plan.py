@@ -25,11 +25,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos.errors import RevertFailed
+from raftchaos.common.errors import RevertFailed
+from raftchaos.common.records.wire import send_request
+from raftchaos.common.system.portability import short_socket_path
 from raftchaos.faults.journal.records import Effects, UndoRecord, UndoStep
 from raftchaos.faults.runtime import counters
-from raftchaos.records.wire import send_request
-from raftchaos.system.portability import short_socket_path
 
 STEP_TIMEOUT_SECONDS: Final = 0.7
 """The time that a data plane has to respond. After a timeout, the step is retried in the next pass."""

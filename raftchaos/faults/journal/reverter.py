@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from concurrent.futures import Executor, Future
 from typing import Final
 
-from raftchaos.errors import RaftchaosError
+from raftchaos.common.errors import RaftchaosError
 from raftchaos.faults.journal.plan import UndoPass, may_hang
 from raftchaos.faults.journal.records import Effects, UndoRecord
 from raftchaos.faults.journal.store import UndoJournal

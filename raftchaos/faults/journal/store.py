@@ -28,7 +28,10 @@ from collections.abc import Iterable, Iterator, Mapping, Set
 from pathlib import Path
 from typing import Final
 
-from raftchaos.errors import DataCorrupt, HostEnvironmentError
+from raftchaos.common.errors import DataCorrupt, HostEnvironmentError
+from raftchaos.common.identity.private_files import check_directory_writers
+from raftchaos.common.system import portability
+from raftchaos.common.system.files import open_lock, sync_directory, write_synced
 from raftchaos.faults.journal.mirror import JournalMirror
 from raftchaos.faults.journal.records import (
     MAGIC,
@@ -41,9 +44,6 @@ from raftchaos.faults.journal.records import (
     encode_record,
     parse_journal,
 )
-from raftchaos.identity.private_files import check_directory_writers
-from raftchaos.system import portability
-from raftchaos.system.files import open_lock, sync_directory, write_synced
 
 MAX_DONE_RECORDS: Final = 200
 """The number of done records that a compaction keeps. Their effects might not have been reported to the cluster yet."""

@@ -16,17 +16,10 @@ from ipaddress import ip_address
 from typing import Final
 from urllib.parse import urlencode
 
-from raftchaos.errors import NotFound, Refused, UsageError
-from raftchaos.faults.base import NodeContext
-from raftchaos.faults.kubernetes.patch_fault import fetch_pod
-from raftchaos.faults.runtime.blast_radius import TargetBlastRadius, find_blast_radius
-from raftchaos.faults.runtime.targets import Authorizer
-from raftchaos.hints import RunCommand
-from raftchaos.model.faults.base import Parameters
-from raftchaos.model.schema.names import FORBIDDEN_NAMESPACE, SYSTEM_NAMESPACES
-from raftchaos.model.state.impersonation import Impersonation
-from raftchaos.model.state.resolved_steps import ResolvedStep
-from raftchaos.network.kubernetes import (
+from raftchaos.common.errors import NotFound, Refused, UsageError
+from raftchaos.common.hints import RunCommand
+from raftchaos.common.identity.impersonation import Impersonation
+from raftchaos.common.network.kubernetes import (
     ACCESS_REVIEWS_PATH,
     CONSENT_ANNOTATION,
     Json,
@@ -37,6 +30,13 @@ from raftchaos.network.kubernetes import (
     in_cluster_url,
     is_allowed,
 )
+from raftchaos.common.schema.fault_type import Parameters
+from raftchaos.common.schema.names import FORBIDDEN_NAMESPACE, SYSTEM_NAMESPACES
+from raftchaos.faults.base import NodeContext
+from raftchaos.faults.kubernetes.patch_fault import fetch_pod
+from raftchaos.faults.runtime.blast_radius import TargetBlastRadius, find_blast_radius
+from raftchaos.faults.runtime.targets import Authorizer
+from raftchaos.faults.spec.resolved import ResolvedStep
 
 _NARROW_TARGET_HINT: Final = "narrow the selection"
 _STATIC_POD_ANNOTATION: Final = "kubernetes.io/config.hash"

@@ -25,9 +25,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from raftchaos import limits
-from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.errors import InjectionFailed, NotFound, Refused
+from raftchaos.common import limits
+from raftchaos.common.errors import InjectionFailed, NotFound, Refused
+from raftchaos.common.network.address import HTTPS_PREFIX, format_address, parse_service
+from raftchaos.common.network.redirect import PROXY_SOCKET_MARK
+from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.base import Host
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes import outbound_redirect
@@ -40,13 +42,11 @@ from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, Net
 from raftchaos.faults.network.nftables import install_rules
 from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
 from raftchaos.faults.runtime.target_cache import TargetCache
-from raftchaos.identity import pod_certificates
-from raftchaos.model.kubelet_probes import KubeletProbe
-from raftchaos.model.state.effects import PROXY_TARGET_PREFIX
-from raftchaos.model.state.resolved_steps import Pod
-from raftchaos.network.address import HTTPS_PREFIX, format_address, parse_service
-from raftchaos.network.redirect import PROXY_SOCKET_MARK
-from raftchaos.system.threads import run_blocking
+from raftchaos.faults.spec.resolved import Pod
+from raftchaos.proxy.results.effects import PROXY_TARGET_PREFIX
+from raftchaos.proxy.spec.kubelet_probes import KubeletProbe
+from raftchaos.proxy.spec.proxy_spec import ProxySpec
+from raftchaos.proxy.tls import pod_certificates
 
 _MANGLE_PRIORITY: Final = -150
 """The priority of the TPROXY rule, which must run before the pod's own NAT."""

@@ -1,6 +1,6 @@
 """The `node_cordon` fault, which marks a Kubernetes node as unschedulable.
 
-Its parameters are defined in `raftchaos.model.faults.host.node_cordon`.
+Its parameters are defined in `raftchaos.faults.catalog.node_cordon`.
 """
 
 from __future__ import annotations
@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TypeVar
 
-from raftchaos.errors import Refused
+from raftchaos.common.errors import Refused
+from raftchaos.common.network.kubernetes import Kubernetes
+from raftchaos.common.schema.fault_type import Parameters
 from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.catalog.node_cordon import FAULT, NodeCordonParameters
 from raftchaos.faults.kubernetes.patch_fault import PatchFault, ResourceChange
-from raftchaos.model.faults.base import Parameters
-from raftchaos.model.faults.host.node_cordon import FAULT, NodeCordonParameters
-from raftchaos.network.kubernetes import Kubernetes
 
 P = TypeVar("P", bound=Parameters)
 

@@ -1,6 +1,6 @@
 """The `node_drain` fault, which cordons a Kubernetes node and evicts its pods.
 
-Its parameters are defined in `raftchaos.model.faults.host.node_drain`.
+Its parameters are defined in `raftchaos.faults.catalog.node_drain`.
 
 An *injection* is one use of the fault, identified by a key and a target. The counter `affected` is the number of
 evicted pods. A pod that should have been evicted but is still in place at the end counts as a miss, because a real
@@ -17,16 +17,16 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from raftchaos.errors import ApiServerFailed, Refused
+from raftchaos.common.errors import ApiServerFailed, Refused
+from raftchaos.common.network.kubernetes import HTTP_NOT_FOUND, Json, Kubernetes, in_cluster_url
+from raftchaos.common.schema.names import FORBIDDEN_NAMESPACE
+from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.base import EndedInjections, Host, NodeContext
+from raftchaos.faults.catalog.node_drain import FAULT, NodeDrainParameters
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.authorization import ConsentChecker
 from raftchaos.faults.kubernetes.node_cordon import Cordon
-from raftchaos.model.faults.host.node_drain import FAULT, NodeDrainParameters
-from raftchaos.model.schema.names import FORBIDDEN_NAMESPACE
-from raftchaos.model.state.coverage import UNMATCHED_COUNTER, MissCause
-from raftchaos.network.kubernetes import HTTP_NOT_FOUND, Json, Kubernetes, in_cluster_url
-from raftchaos.system.threads import run_blocking
+from raftchaos.proxy.results.coverage import UNMATCHED_COUNTER, MissCause
 
 _EVICTION_RETRY_SECONDS: Final = 5.0
 """The delay before retrying an eviction that a PodDisruptionBudget has blocked."""

@@ -17,17 +17,17 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from raftchaos.errors import InjectionFailed
+from raftchaos.common.errors import InjectionFailed
+from raftchaos.common.network.redirect import REDIRECT_PRIORITY, new_connections, own_connections, redirect_to, to_port
+from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.network import netns as network_netns
 from raftchaos.faults.network import sock_diag
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
 from raftchaos.faults.network.ruleset import Network
 from raftchaos.faults.network.sock_diag import TcpSocket
-from raftchaos.model.state.coverage import MissCause
-from raftchaos.model.state.resolved_steps import Pod
-from raftchaos.network.redirect import REDIRECT_PRIORITY, new_connections, own_connections, redirect_to, to_port
-from raftchaos.system.threads import run_blocking
+from raftchaos.faults.spec.resolved import Pod
+from raftchaos.proxy.results.coverage import MissCause
 
 KUBELET_PODS_DIRECTORY = Path("/var/lib/kubelet/pods")
 """The directory in which the kubelet keeps the volumes of the node's pods."""

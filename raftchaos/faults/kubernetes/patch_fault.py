@@ -14,17 +14,17 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, Generic, TypeVar
 
-from raftchaos.errors import ApiServerFailed, InjectionFailed, NotFound
+from raftchaos.common.errors import ApiServerFailed, InjectionFailed, NotFound
+from raftchaos.common.hints import InspectWith
+from raftchaos.common.network.kubernetes import HTTP_NOT_FOUND, JSON_PATCH, Json, Kubernetes, in_cluster_url
+from raftchaos.common.schema.fault_type import FaultType, Parameters
+from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.base import CatalogFault, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes import remote_journal
 from raftchaos.faults.runtime.target_cache import TargetCache
+from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.stress import process_tree
-from raftchaos.hints import InspectWith
-from raftchaos.model.faults.base import FaultType, Parameters
-from raftchaos.model.state.resolved_steps import Pod
-from raftchaos.network.kubernetes import HTTP_NOT_FOUND, JSON_PATCH, Json, Kubernetes, in_cluster_url
-from raftchaos.system.threads import run_blocking
 
 P = TypeVar("P", bound=Parameters)
 ValuesByPointer = Mapping[str, Any]

@@ -1,18 +1,18 @@
 """The `pod_failure` fault, which stops pods by giving their containers an invalid image.
 
-Its parameters are defined in `raftchaos.model.faults.host.pod_failure`.
+Its parameters are defined in `raftchaos.faults.catalog.pod_failure`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from raftchaos.errors import Refused
+from raftchaos.common.errors import Refused
+from raftchaos.common.network.kubernetes import Kubernetes, long_running_containers
 from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.catalog.pod_failure import FAULT, PodFailureParameters
 from raftchaos.faults.kubernetes.patch_fault import PatchFault, ResourceChange, fetch_pod, pod_api_path
 from raftchaos.faults.kubernetes.remote_journal import INVALID_IMAGE
-from raftchaos.model.faults.host.pod_failure import FAULT, PodFailureParameters
-from raftchaos.network.kubernetes import Kubernetes, long_running_containers
 
 
 class PodFailure(PatchFault[PodFailureParameters]):

@@ -1,6 +1,6 @@
 """The `pod_kill` fault, which deletes pods.
 
-Its parameters are defined in `raftchaos.model.faults.host.pod_kill`.
+Its parameters are defined in `raftchaos.faults.catalog.pod_kill`.
 
 Pods that have the same controller, such as a ReplicaSet, are *siblings*. The fault is *one-shot*: it cannot be
 reverted, but it can be repeated. An *injection* is one use of the fault, identified by a key and a target. The counter
@@ -14,14 +14,8 @@ import random
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from raftchaos.errors import ApiServerFailed, InjectionFailed
-from raftchaos.faults.base import CatalogFault, Host, NodeContext
-from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.kubernetes.patch_fault import NOT_ON_KUBERNETES_NODE, fetch_pod
-from raftchaos.faults.runtime.target_cache import TargetCache
-from raftchaos.model.faults.host.pod_kill import FAULT, PodKillParameters
-from raftchaos.model.state.resolved_steps import Pod
-from raftchaos.network.kubernetes import (
+from raftchaos.common.errors import ApiServerFailed, InjectionFailed
+from raftchaos.common.network.kubernetes import (
     HTTP_NOT_FOUND,
     Json,
     Kubernetes,
@@ -30,7 +24,13 @@ from raftchaos.network.kubernetes import (
     in_cluster_url,
     is_pod_ready,
 )
-from raftchaos.system.threads import run_blocking
+from raftchaos.common.system.threads import run_blocking
+from raftchaos.faults.base import CatalogFault, Host, NodeContext
+from raftchaos.faults.catalog.pod_kill import FAULT, PodKillParameters
+from raftchaos.faults.journal.records import UndoStep
+from raftchaos.faults.kubernetes.patch_fault import NOT_ON_KUBERNETES_NODE, fetch_pod
+from raftchaos.faults.runtime.target_cache import TargetCache
+from raftchaos.faults.spec.resolved import Pod
 
 
 class _ResolvedPod(NamedTuple):

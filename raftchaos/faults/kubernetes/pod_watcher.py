@@ -12,13 +12,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from raftchaos.errors import ApiServerFailed, RaftchaosError
+from raftchaos.common.errors import ApiServerFailed, RaftchaosError
+from raftchaos.common.network.kubernetes import HTTP_NOT_FOUND, Kubernetes, count_restarts, in_cluster_url, is_pod_ready
+from raftchaos.common.system.clock import Clock
+from raftchaos.common.system.threads import DedicatedThread
 from raftchaos.faults.runtime.injection import Injection
-from raftchaos.model.state.effects import NOT_READY_MS_COUNTER, RESTARTS_COUNTER
-from raftchaos.model.state.resolved_steps import Pod
-from raftchaos.network.kubernetes import HTTP_NOT_FOUND, Kubernetes, count_restarts, in_cluster_url, is_pod_ready
-from raftchaos.system.clock import Clock
-from raftchaos.system.threads import DedicatedThread
+from raftchaos.faults.spec.resolved import Pod
+from raftchaos.proxy.results.effects import NOT_READY_MS_COUNTER, RESTARTS_COUNTER
 
 _POLL_SECONDS: Final = 1.0
 

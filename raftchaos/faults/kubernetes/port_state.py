@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from raftchaos.faults.kubernetes.outbound_redirect import OutboundCalls
 from raftchaos.faults.kubernetes.unredirected import UnredirectedConnections
 from raftchaos.faults.network.netns import NetNamespace
-from raftchaos.model.kubelet_probes import KubeletProbe
+from raftchaos.proxy.spec.kubelet_probes import KubeletProbe
 
 
 @dataclass(slots=True)

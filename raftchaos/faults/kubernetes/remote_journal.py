@@ -15,8 +15,8 @@ import re
 from collections.abc import Callable
 from typing import Any, Final
 
-from raftchaos.errors import ApiServerFailed, RevertFailed
-from raftchaos.network.kubernetes import HTTP_NOT_FOUND, JSON_PATCH, SERVICE_ACCOUNT, Json, Kubernetes
+from raftchaos.common.errors import ApiServerFailed, RevertFailed
+from raftchaos.common.network.kubernetes import HTTP_NOT_FOUND, JSON_PATCH, SERVICE_ACCOUNT, Json, Kubernetes
 
 _REQUEST_TIMEOUT_SECONDS: Final = 1.3
 """The timeout of each request. The three requests of a usual revert must fit into `limits.REVERT_HANG_TIMEOUT`."""

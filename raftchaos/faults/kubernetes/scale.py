@@ -1,6 +1,6 @@
 """The `scale` fault, which changes the replica count of a workload.
 
-Its parameters are defined in `raftchaos.model.faults.host.scale`.
+Its parameters are defined in `raftchaos.faults.catalog.scale`.
 """
 
 from __future__ import annotations
@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from raftchaos.errors import Refused
+from raftchaos.common.errors import Refused
+from raftchaos.common.network.kubernetes import Kubernetes, controller_of
 from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.catalog.scale import FAULT, ScaleParameters
 from raftchaos.faults.kubernetes.patch_fault import PatchFault, ResourceChange, fetch_pod
-from raftchaos.model.faults.host.scale import FAULT, ScaleParameters
-from raftchaos.network.kubernetes import Kubernetes, controller_of
 
 _RESOURCE_BY_KIND: Final = {"Deployment": "deployments", "StatefulSet": "statefulsets", "ReplicaSet": "replicasets"}
 

@@ -13,12 +13,12 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Self
 
+from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.network import netns as network_netns
 from raftchaos.faults.network import sock_diag
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 from raftchaos.faults.network.sock_diag import TcpSocket
-from raftchaos.model.state.coverage import MissCause
-from raftchaos.system.threads import run_blocking
+from raftchaos.proxy.results.coverage import MissCause
 
 log = logging.getLogger(__name__)
 

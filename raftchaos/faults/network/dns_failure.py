@@ -1,6 +1,6 @@
 """The `dns_failure` fault, which makes DNS lookups time out or fail.
 
-Its parameters are defined in `raftchaos.model.faults.host.dns_failure`.
+Its parameters are defined in `raftchaos.faults.catalog.dns_failure`.
 """
 
 from __future__ import annotations
@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.faults.base import Host
+from raftchaos.faults.catalog.dns_failure import FAULT, DnsFailureParameters
 from raftchaos.faults.network import self_isolation_check
 from raftchaos.faults.network.nft_fault import NftFault
 from raftchaos.faults.network.ruleset import PacketAction, PacketMatch, drop_action, reject_action
-from raftchaos.model.faults.host.dns_failure import FAULT, DnsFailureParameters
 
 DNS_PORTS: Final = ((53, 53), (853, 853))
 """The port ranges, as (first, last), of DNS (RFC 1035) and DNS over TLS (RFC 7858)."""

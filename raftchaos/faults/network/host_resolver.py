@@ -10,10 +10,10 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
-from raftchaos import limits
-from raftchaos.errors import NotFound, RaftchaosError
+from raftchaos.common import limits
+from raftchaos.common.errors import NotFound, RaftchaosError
 from raftchaos.faults.network.ruleset import Network
-from raftchaos.model.faults.network_base import parse_network
+from raftchaos.faults.spec.network_parameters import parse_network
 
 _MAX_ADDRESSES: Final = 1_000  # The most addresses that a `HostWatcher` accumulates for one fault.
 _REFRESH_INTERVAL_SECONDS: Final = 5.0

@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from raftchaos.errors import HostEnvironmentError
+from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.faults.network import netns, nftables, ruleset
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 

@@ -21,7 +21,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
-from raftchaos.subprocesses import spawn
+from raftchaos.common.subprocesses import spawn
 
 T = TypeVar("T")
 

@@ -1,16 +1,16 @@
 """The `network_delay` fault, which delays outgoing packets.
 
-Its parameters are defined in `raftchaos.model.faults.host.network_delay`.
+Its parameters are defined in `raftchaos.faults.catalog.network_delay`.
 """
 
 from __future__ import annotations
 
 from raftchaos.faults.base import Host
+from raftchaos.faults.catalog.network_delay import FAULT, NetworkDelayParameters
 from raftchaos.faults.network import tc
 from raftchaos.faults.network.netns import NetNamespace
 from raftchaos.faults.network.ruleset import PacketAction, classifying_statements
 from raftchaos.faults.network.tc_fault import TcFault
-from raftchaos.model.faults.host.network_delay import FAULT, NetworkDelayParameters
 
 
 class NetworkDelay(TcFault[NetworkDelayParameters]):

@@ -21,7 +21,9 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Generic, TypeVar
 
-from raftchaos.errors import InjectionFailed, NotFound, Refused, RevertFailed
+from raftchaos.common.errors import InjectionFailed, NotFound, Refused, RevertFailed
+from raftchaos.common.schema.fault_type import FaultType
+from raftchaos.common.system.threads import Batcher, run_blocking
 from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, check_discovered_target
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.network import (
@@ -39,10 +41,8 @@ from raftchaos.faults.network.nftables import NamespacedScript, install_rules, r
 from raftchaos.faults.network.ruleset import Network, PacketAction, PacketMatch
 from raftchaos.faults.runtime import counters
 from raftchaos.faults.runtime.target_cache import TargetCache
-from raftchaos.model.faults.base import FaultType
-from raftchaos.model.faults.network_base import NamespaceParameters, NetworkParameters, port_range
-from raftchaos.model.spec.safeguards import SELF_HARM
-from raftchaos.system.threads import Batcher, run_blocking
+from raftchaos.faults.spec.network_parameters import NamespaceParameters, NetworkParameters, port_range
+from raftchaos.faults.spec.safeguards import SELF_HARM
 
 P = TypeVar("P", bound=NamespaceParameters)
 

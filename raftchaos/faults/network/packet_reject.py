@@ -1,14 +1,14 @@
 """The `packet_reject` fault, which uses nftables to discard packets and return an error to their sender.
 
-Its parameters are defined in `raftchaos.model.faults.host.packet_reject`.
+Its parameters are defined in `raftchaos.faults.catalog.packet_reject`.
 """
 
 from __future__ import annotations
 
 from raftchaos.faults.base import Host
+from raftchaos.faults.catalog.packet_reject import FAULT, PacketRejectParameters
 from raftchaos.faults.network.nft_fault import PacketFilterFault
 from raftchaos.faults.network.ruleset import reject_action
-from raftchaos.model.faults.host.packet_reject import FAULT, PacketRejectParameters
 
 
 def make(host: Host) -> PacketFilterFault[PacketRejectParameters]:

@@ -1,14 +1,14 @@
 """The `partition` fault, which uses nftables to drop all packets to and from the selected hosts.
 
-Its parameters are defined in `raftchaos.model.faults.host.partition`.
+Its parameters are defined in `raftchaos.faults.catalog.partition`.
 """
 
 from __future__ import annotations
 
 from raftchaos.faults.base import Host
+from raftchaos.faults.catalog.partition import FAULT, PartitionParameters
 from raftchaos.faults.network.nft_fault import PacketFilterFault
 from raftchaos.faults.network.ruleset import drop_action
-from raftchaos.model.faults.host.partition import FAULT, PartitionParameters
 
 
 def make(host: Host) -> PacketFilterFault[PartitionParameters]:

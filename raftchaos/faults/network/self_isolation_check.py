@@ -15,10 +15,10 @@ import ipaddress
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from raftchaos.errors import Refused
+from raftchaos.common.errors import Refused
+from raftchaos.common.network.address import parse_address
 from raftchaos.faults.network.ruleset import PacketMatch, Ports
-from raftchaos.model.spec.safeguards import DISABLE_SAFEGUARD_HINT
-from raftchaos.network.address import parse_address
+from raftchaos.faults.spec.safeguards import DISABLE_SAFEGUARD_HINT
 
 _LOOPBACK: Final = (ipaddress.ip_network("127.0.0.0/8"), ipaddress.ip_network("::1/128"))
 _LOOPBACK_HOSTS: Final = (ipaddress.ip_network("127.0.0.1/32"), ipaddress.ip_network("::1/128"))

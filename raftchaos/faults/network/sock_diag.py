@@ -14,9 +14,9 @@ from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv6Address
 from typing import Final, NamedTuple
 
+from raftchaos.common.network.redirect import PROXY_SOCKET_MARK
 from raftchaos.faults.network.netlink import parse_attributes, parse_messages
 from raftchaos.faults.network.netns import COMMAND_TIMEOUT_SECONDS, CommandError
-from raftchaos.network.redirect import PROXY_SOCKET_MARK
 
 _IN_FLIGHT_SECONDS: Final = 0.25
 """Data that arrives this soon after a point in time may have been on its way already, so it does not show later use."""

@@ -13,7 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos.errors import NotFound, Refused, UsageError
+from raftchaos.common.errors import NotFound, Refused, UsageError
 from raftchaos.faults.network import netns
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 from raftchaos.faults.network.ruleset import Network
@@ -21,8 +21,8 @@ from raftchaos.faults.process import containers, pods
 from raftchaos.faults.process.procfs import iter_processes, oldest_pid
 from raftchaos.faults.process.selector import make_target_name
 from raftchaos.faults.runtime import capabilities
-from raftchaos.model.faults.network_base import Namespace, NamespaceParameters
-from raftchaos.model.state.resolved_steps import Pod
+from raftchaos.faults.spec.network_parameters import Namespace, NamespaceParameters
+from raftchaos.faults.spec.resolved import Pod
 
 _EPHEMERAL_RANGE_FILE: Final = Path("/proc/sys/net/ipv4/ip_local_port_range")
 

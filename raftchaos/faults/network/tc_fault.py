@@ -13,7 +13,9 @@ from abc import abstractmethod
 from collections.abc import Sequence
 from typing import Generic, TypeVar
 
-from raftchaos.errors import InjectionFailed, NotFound, Refused
+from raftchaos.common.errors import InjectionFailed, NotFound, Refused
+from raftchaos.common.schema.fault_type import FaultType
+from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.base import EndedInjections, Host
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.network import target_resolver, tc
@@ -21,9 +23,7 @@ from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, Net
 from raftchaos.faults.network.nft_fault import NetworkInjection, NftFault, TargetLocation, build_packet_match
 from raftchaos.faults.network.ruleset import Network, PacketMatch
 from raftchaos.faults.network.tc import ForeignQdiscError
-from raftchaos.model.faults.base import FaultType
-from raftchaos.model.faults.network_base import NetworkParameters
-from raftchaos.system.threads import run_blocking
+from raftchaos.faults.spec.network_parameters import NetworkParameters
 
 P = TypeVar("P", bound=NetworkParameters)
 

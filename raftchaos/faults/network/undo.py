@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
-from raftchaos.errors import RevertFailed
+from raftchaos.common.errors import RevertFailed
 from raftchaos.faults.network import netns, nftables, ruleset, sock_diag, tc
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 

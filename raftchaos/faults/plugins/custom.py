@@ -4,7 +4,7 @@ An *injection* is one use of the fault, identified by a key and a target. Its *u
 reaper (a watchdog process) run `revert` if the peer dies. The counter `affected` is the number of items
 that the plug-in reports as affected.
 
-The fault's parameters are defined in `raftchaos.model.faults.host.custom`.
+The fault's parameters are defined in `raftchaos.faults.catalog.custom`.
 """
 
 from __future__ import annotations
@@ -12,17 +12,17 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from raftchaos.errors import InjectionFailed, NotFound, Refused
+from raftchaos.common.errors import InjectionFailed, NotFound, Refused
+from raftchaos.common.subprocesses import spawn
+from raftchaos.common.subprocesses.plugin_files import validate_executable
+from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.base import CatalogFault, Host, NodeContext
+from raftchaos.faults.catalog.custom import FAULT, CustomParameters
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.plugins import executables
 from raftchaos.faults.runtime import counters
 from raftchaos.faults.runtime.injection import undo_parameters
 from raftchaos.faults.stress import process_tree
-from raftchaos.model.faults.host.custom import FAULT, CustomParameters
-from raftchaos.subprocesses import spawn
-from raftchaos.subprocesses.plugin_files import validate_executable
-from raftchaos.system.threads import run_blocking
 
 TARGET_PREFIX = "plugin:"
 _MAX_OUTPUT_BYTES = 4096

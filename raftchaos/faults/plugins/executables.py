@@ -21,11 +21,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos.errors import RevertFailed
+from raftchaos.common.errors import RevertFailed
+from raftchaos.common.subprocesses import spawn
+from raftchaos.common.subprocesses.plugin_files import validate_executable
+from raftchaos.common.system import syscalls
 from raftchaos.faults.stress import process_tree
-from raftchaos.subprocesses import spawn
-from raftchaos.subprocesses.plugin_files import validate_executable
-from raftchaos.system import syscalls
 
 REVERT_TIMEOUT_SECONDS: Final = 1.2
 """How long `revert` may run.

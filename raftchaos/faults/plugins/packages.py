@@ -16,11 +16,11 @@ from collections.abc import Callable
 from importlib.metadata import EntryPoint, entry_points
 from typing import TYPE_CHECKING, Any, Final
 
-from raftchaos.errors import RevertFailed
+from raftchaos.common.errors import RevertFailed
 from raftchaos.faults import PLUGIN_MODULES
 
 if TYPE_CHECKING:
-    from raftchaos.model.faults.base import FaultType
+    from raftchaos.common.schema.fault_type import FaultType
 
 ENTRY_POINT_GROUP: Final = "raftchaos.faults"
 log = logging.getLogger(__name__)
@@ -32,7 +32,7 @@ def load() -> dict[str, str]:
     Returns:
         The error message for each plug-in that failed to load, by entry point name.
     """
-    from raftchaos.model.faults.catalog import FAULTS
+    from raftchaos.faults.spec.registry import FAULTS
 
     errors: dict[str, str] = {}
     for entry_point in sorted(entry_points(group=ENTRY_POINT_GROUP)):
@@ -61,9 +61,9 @@ def find_undo_handler(fault: str) -> Callable[[dict[str, Any]], dict[str, int]]:
 
 
 def _load_fault_type(entry_point: EntryPoint) -> FaultType:
+    from raftchaos.common.schema.fault_type import FaultType
     from raftchaos.faults.runtime.capabilities import REQUIREMENTS
-    from raftchaos.model.faults.base import FaultType
-    from raftchaos.model.faults.catalog import FAULTS
+    from raftchaos.faults.spec.registry import FAULTS
 
     module = importlib.import_module(entry_point.value)
     fault_type = module.FAULT

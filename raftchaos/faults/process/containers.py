@@ -10,9 +10,9 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
-from raftchaos.errors import NotFound, Refused
+from raftchaos.common.errors import NotFound, Refused
+from raftchaos.common.network.container_engine import ENGINE_SOCKETS, RunningContainer, list_engine_containers
 from raftchaos.faults.process.procfs import ProcessStatus
-from raftchaos.network.container_engine import ENGINE_SOCKETS, RunningContainer, list_engine_containers
 
 _ID_PREFIX_PATTERN: Final = re.compile(r"[0-9a-f]{12,64}")
 _FULL_ID_PATTERN: Final = re.compile(r"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")

@@ -12,11 +12,11 @@ import re
 from pathlib import Path
 from typing import Final
 
-from raftchaos.errors import NotFound
+from raftchaos.common.errors import NotFound
+from raftchaos.common.hints import InspectWith
 from raftchaos.faults.process.containers import read_cgroup_file
 from raftchaos.faults.process.procfs import oldest_pid
-from raftchaos.hints import InspectWith
-from raftchaos.model.state.resolved_steps import Pod
+from raftchaos.faults.spec.resolved import Pod
 
 _POD_UID_PATTERN: Final = re.compile(r"pod([0-9a-f]{8}(?:[-_][0-9a-f]{4}){3}[-_][0-9a-f]{12}|[0-9a-f]{32})(?![0-9a-f])")
 """Matches a pod's UID in a cgroup path.

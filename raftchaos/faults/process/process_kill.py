@@ -3,7 +3,7 @@
 An *injection* is one use of the fault, identified by a key and a target. A *selection* matches processes, for example
 by name or port. The counter `affected` is the number of affected processes.
 
-The fault's parameters are defined in `raftchaos.model.faults.host.process_kill`.
+The fault's parameters are defined in `raftchaos.faults.catalog.process_kill`.
 """
 
 from __future__ import annotations
@@ -15,17 +15,17 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
-from raftchaos.errors import InjectionFailed, NotFound
+from raftchaos.common.errors import InjectionFailed, NotFound
+from raftchaos.common.text import join_names
 from raftchaos.faults.base import CatalogFault, Host, NodeContext, check_discovered_target
+from raftchaos.faults.catalog.process_kill import FAULT, ProcessKillParameters
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.process import selector, signals
 from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, read_process
 from raftchaos.faults.process.replacement import ProcessSnapshot
 from raftchaos.faults.runtime.target_cache import TargetCache
-from raftchaos.model.faults.host.process_kill import FAULT, ProcessKillParameters
-from raftchaos.model.state.coverage import MissCause
-from raftchaos.model.state.resolved_steps import Pod
-from raftchaos.model.text import join_names
+from raftchaos.faults.spec.resolved import Pod
+from raftchaos.proxy.results.coverage import MissCause
 
 PID_TARGET: Final = "process"
 """The prefix of a `process:<pid>` target, which stands for exactly one process."""

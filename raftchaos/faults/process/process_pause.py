@@ -3,7 +3,7 @@
 An *injection* is one use of the fault on one process, identified by a key and a target. Its *effect* is a set of
 counters, of which `affected` is 1 if the process was paused and 0 otherwise.
 
-The fault's parameters are defined in `raftchaos.model.faults.host.process_pause`.
+The fault's parameters are defined in `raftchaos.faults.catalog.process_pause`.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ import time
 from dataclasses import dataclass
 from typing import Final
 
-from raftchaos.errors import InjectionFailed, Refused
+from raftchaos.common.errors import InjectionFailed, Refused
 from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext
+from raftchaos.faults.catalog.process_pause import FAULT, ProcessPauseParameters
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.process import selector, undo
 from raftchaos.faults.process.procfs import ProcessHandle, read_process
-from raftchaos.model.faults.host.process_pause import FAULT, ProcessPauseParameters
 
 _STOP_TIMEOUT_SECONDS: Final = 0.5
 """How long to wait for a process to stop. Its threads must first finish any work in the kernel."""

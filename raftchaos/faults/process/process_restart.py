@@ -4,7 +4,7 @@ A successful command does not prove that the service was restarted. A process co
 exited, and the counter `affected` is the number of such processes. An *injection* is one use of the fault, identified
 by a key and a target.
 
-The fault's parameters are defined in `raftchaos.model.faults.host.process_restart`.
+The fault's parameters are defined in `raftchaos.faults.catalog.process_restart`.
 """
 
 from __future__ import annotations
@@ -17,18 +17,18 @@ from pathlib import Path
 from subprocess import DEVNULL
 from typing import Final
 
-from raftchaos.errors import InjectionFailed, Refused
+from raftchaos.common.errors import InjectionFailed, Refused
+from raftchaos.common.hints import InspectWith
+from raftchaos.common.subprocesses import spawn
+from raftchaos.common.subprocesses.plugin_files import plugin_executable
+from raftchaos.common.system import syscalls
 from raftchaos.faults.base import CatalogFault, Host, NodeContext
+from raftchaos.faults.catalog.process_restart import FAULT, ProcessRestartParameters
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.process import selector, systemd
 from raftchaos.faults.process.procfs import ProcessStatus
 from raftchaos.faults.process.replacement import ProcessSnapshot
 from raftchaos.faults.runtime import capabilities
-from raftchaos.hints import InspectWith
-from raftchaos.model.faults.host.process_restart import FAULT, ProcessRestartParameters
-from raftchaos.subprocesses import spawn
-from raftchaos.subprocesses.plugin_files import plugin_executable
-from raftchaos.system import syscalls
 
 _COMMAND_TIMEOUT_SECONDS: Final = 60.0
 

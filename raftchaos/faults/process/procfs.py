@@ -16,10 +16,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from raftchaos.errors import Refused
+from raftchaos.common.errors import Refused
+from raftchaos.common.system import syscalls
 from raftchaos.faults.process.scan_cache import SharedScan
 from raftchaos.faults.reaper.pid_watch import read_stat
-from raftchaos.system import syscalls
 
 _PF_KTHREAD: Final = 0x0020_0000
 """The flag of a kernel thread in /proc/PID/stat (see linux/sched.h)."""

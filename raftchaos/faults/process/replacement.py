@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from raftchaos.errors import RaftchaosError
+from raftchaos.common.errors import RaftchaosError
 from raftchaos.faults.process.procfs import ProcessStatus, listeners_by_pid
 
 

@@ -15,17 +15,17 @@ from typing import Final
 
 import psutil
 
-from raftchaos import limits
-from raftchaos.errors import NotFound, Refused
+from raftchaos.common import limits
+from raftchaos.common.errors import NotFound, Refused
+from raftchaos.common.hints import InspectWith
+from raftchaos.common.schema.safe_regex import matches_shell_pattern
+from raftchaos.common.subprocesses import spawn
+from raftchaos.common.system.files import read_regular_file
 from raftchaos.faults.process import containers, pods, procfs
 from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, iter_processes, oldest_pid, read_process
+from raftchaos.faults.spec.process_selector import ProcessSelection
+from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.stress import process_tree
-from raftchaos.hints import InspectWith
-from raftchaos.model.faults.process_selector import ProcessSelection
-from raftchaos.model.safe_regex import matches_shell_pattern
-from raftchaos.model.state.resolved_steps import Pod
-from raftchaos.subprocesses import spawn
-from raftchaos.system.files import read_regular_file
 
 _MAX_TARGET_LENGTH: Final = 2 * limits.MAX_NAME_LENGTH
 """The longest target name that the cluster accepts."""

@@ -6,11 +6,11 @@ import subprocess
 from collections.abc import Collection
 from typing import Final
 
-from raftchaos.errors import NotFound, Refused
+from raftchaos.common.errors import NotFound, Refused
+from raftchaos.common.hints import InspectWith
+from raftchaos.common.subprocesses import spawn
 from raftchaos.faults.process.containers import read_cgroup_file
 from raftchaos.faults.process.procfs import ProcessStatus, iter_processes
-from raftchaos.hints import InspectWith
-from raftchaos.subprocesses import spawn
 
 _SYSTEMCTL_TIMEOUT_SECONDS: Final = 5.0
 _PROPERTIES: Final = ("LoadState", "ControlGroup")

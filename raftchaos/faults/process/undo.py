@@ -8,7 +8,7 @@ from __future__ import annotations
 import signal
 from typing import Any
 
-from raftchaos.errors import RevertFailed
+from raftchaos.common.errors import RevertFailed
 from raftchaos.faults.process.procfs import ProcessHandle
 
 

@@ -26,16 +26,16 @@ from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos import limits
-from raftchaos.errors import DataCorrupt, HostEnvironmentError, RaftchaosError, UnsupportedFormat
+from raftchaos.common import limits
+from raftchaos.common.errors import DataCorrupt, HostEnvironmentError, RaftchaosError, UnsupportedFormat
+from raftchaos.common.system import logs, portability
+from raftchaos.common.system.clock import Backoff
+from raftchaos.common.system.files import open_lock
 from raftchaos.faults.journal.records import UndoRecord
 from raftchaos.faults.journal.reverter import Reverter
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.reaper.pid_watch import WatchedProcess, process_start_time
 from raftchaos.faults.reaper.protocol import ControlSocket, ReaperMessage
-from raftchaos.system import logs, portability
-from raftchaos.system.clock import Backoff
-from raftchaos.system.files import open_lock
 
 log = logging.getLogger("raftchaos.reaper")
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from raftchaos.system import portability, syscalls
+from raftchaos.common.system import portability, syscalls
 
 # Positions among the fields of /proc/PID/stat that follow the process's name.
 _FLAGS_INDEX: Final = 6

@@ -2,7 +2,7 @@
 
 The reaper is the server, and the main process is the client.
 
-Messages are framed by `raftchaos.records.wire`. There are four requests:
+Messages are framed by `raftchaos.common.records.wire`. There are four requests:
 
 - `hello` returns the reaper's `pid`, the PID and start time of the main process that it watches (`main_pid` and
   `main_start`), and the current `lease_end`.
@@ -22,8 +22,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos.records.wire import FrameDecoder, decode, encode
-from raftchaos.system.portability import short_socket_path
+from raftchaos.common.records.wire import FrameDecoder, decode, encode
+from raftchaos.common.system.portability import short_socket_path
 
 SOCKET_NAME: Final = "reaper.sock"
 _MAX_CLIENTS: Final = 16

@@ -16,15 +16,15 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
+from raftchaos.common.records.wire import FrameDecoder, decode, encode
+from raftchaos.common.subprocesses import spawn
+from raftchaos.common.system.clock import Backoff, Clock
+from raftchaos.common.system.files import is_locked
+from raftchaos.common.system.portability import short_socket_path
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.reaper.main import read_pid_file
 from raftchaos.faults.reaper.pid_watch import WatchedProcess, process_start_time
 from raftchaos.faults.reaper.protocol import SOCKET_NAME
-from raftchaos.records.wire import FrameDecoder, decode, encode
-from raftchaos.subprocesses import spawn
-from raftchaos.system.clock import Backoff, Clock
-from raftchaos.system.files import is_locked
-from raftchaos.system.portability import short_socket_path
 
 log = logging.getLogger(__name__)
 

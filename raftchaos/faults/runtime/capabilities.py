@@ -17,8 +17,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from raftchaos.network.kubernetes import SERVICE_ACCOUNT
-from raftchaos.subprocesses import spawn
+from raftchaos.common.network.kubernetes import SERVICE_ACCOUNT
+from raftchaos.common.subprocesses import spawn
 
 CHECK_TIMEOUT_SECONDS: Final = 5.0
 _CAPABILITY_BITS: Final = {"CAP_KILL": 5, "CAP_NET_ADMIN": 12, "CAP_SYS_ADMIN": 21}
@@ -228,4 +228,4 @@ REQUIREMENTS: Final[dict[str, Requirement]] = {
         Requirement("faketime", "libfaketime", "install the package libfaketime", _check_faketime),
     )
 }
-"""All requirements, by the names that the faults in `raftchaos.model.faults.catalog` use."""
+"""All requirements, by the names that the faults in `raftchaos.faults.spec.registry` use."""

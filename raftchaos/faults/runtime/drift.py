@@ -17,13 +17,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
 from typing import Final
 
-from raftchaos import limits
-from raftchaos.errors import RaftchaosError, Refused
+from raftchaos.common import limits
+from raftchaos.common.errors import RaftchaosError, Refused
 from raftchaos.faults.base import Fault
 from raftchaos.faults.journal.records import UndoRecord
+from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
 from raftchaos.faults.runtime.injection import Injection
-from raftchaos.model.api.observed_faults import ObservedFault
 
 log = logging.getLogger(__name__)
 

@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
-from raftchaos.errors import HostEnvironmentError, RaftchaosError
+from raftchaos.common.errors import HostEnvironmentError, RaftchaosError
 
 if TYPE_CHECKING:
     from raftchaos.faults.base import Fault

@@ -26,16 +26,18 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Final, Protocol
 
-from raftchaos import limits
-from raftchaos.core.fsm import early_end_reasons
-from raftchaos.core.ports.run_executor import RevertResult
-from raftchaos.errors import ApiServerFailed, Conflict, InjectionFailed, NotFound, RaftchaosError, Refused
+from raftchaos.common import limits
+from raftchaos.common.errors import ApiServerFailed, Conflict, InjectionFailed, NotFound, RaftchaosError, Refused
+from raftchaos.common.system.clock import Clock
+from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Fault, Host
 from raftchaos.faults.journal.async_store import AsyncUndoJournal
 from raftchaos.faults.journal.records import Effects
 from raftchaos.faults.kubernetes.authorization import build_authorizer
 from raftchaos.faults.kubernetes.pod_watcher import PodWatcher
+from raftchaos.faults.results import early_end_reasons
+from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.faults.runtime import counters
 from raftchaos.faults.runtime.drift import take_inventory
 from raftchaos.faults.runtime.error_guard import build_supported_faults, wrap_unexpected_errors
@@ -51,15 +53,13 @@ from raftchaos.faults.runtime.injection import (
     run_kind,
     total_effects,
 )
+from raftchaos.faults.runtime.interface import RevertResult
 from raftchaos.faults.runtime.monitor import ReplacementMonitor, find_ended_faults, track_targets, wait_for_recovery
 from raftchaos.faults.runtime.pulse import beats
 from raftchaos.faults.runtime.targets import DecodedFault, TargetResolver
-from raftchaos.model.api.observed_faults import ObservedFault
-from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.model.faults.proxy import INTERNAL_FAULTS
-from raftchaos.model.state.resolved_steps import ResolvedStep
-from raftchaos.system.clock import Clock
-from raftchaos.system.threads import run_blocking
+from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.faults.spec.resolved import ResolvedStep
+from raftchaos.proxy.catalog import INTERNAL_FAULTS
 
 _CLOCK_POLL_SECONDS: Final = 0.5
 """How often the clock is read while waiting for the next beat of a pulse."""
@@ -82,7 +82,7 @@ class ReaperState(Protocol):
 
 
 class FaultExecutor:
-    """Injects, monitors and reverts runs. This implements `raftchaos.core.ports.run_executor.RunExecutor`.
+    """Injects, monitors and reverts runs. This implements `raftchaos.faults.runtime.interface.RunExecutor`.
 
     The constructor raises `DataCorrupt` if the undo journal is damaged.
     """

@@ -19,20 +19,20 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from raftchaos import limits
-from raftchaos.errors import InjectionFailed, RaftchaosError, Refused, RevertFailed
+from raftchaos.common import limits
+from raftchaos.common.errors import InjectionFailed, RaftchaosError, Refused, RevertFailed
+from raftchaos.common.schema.fault_type import TIMING_PARAMETERS, Parameters
+from raftchaos.common.text import join_names
 from raftchaos.faults.base import CURRENT_PERMISSION_CHECK, Fault, PermissionCheck
 from raftchaos.faults.journal.records import Effects, UndoStep
 from raftchaos.faults.runtime import counters
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
 from raftchaos.faults.runtime.pulse import IMMEDIATE_BEAT, Beat
-from raftchaos.model.catalog_text import explain_no_effect
-from raftchaos.model.faults.base import TIMING_PARAMETERS, Parameters
-from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.model.reasons.coverage_text import describe_misses
-from raftchaos.model.state.coverage import Coverage
-from raftchaos.model.state.resolved_steps import MAX_SEED
-from raftchaos.model.text import join_names
+from raftchaos.faults.spec.catalog_text import explain_no_effect
+from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.faults.spec.resolved import MAX_SEED
+from raftchaos.proxy.results.coverage import Coverage
+from raftchaos.proxy.results.coverage_text import describe_misses
 
 _PERMIT_POLL_SECONDS: Final = 0.1
 """How often an injection in progress checks whether it is still permitted."""

@@ -18,19 +18,19 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from raftchaos import limits
-from raftchaos.core.fsm import early_end_reasons
-from raftchaos.errors import NotFound, RaftchaosError, Refused
+from raftchaos.common import limits
+from raftchaos.common.errors import NotFound, RaftchaosError, Refused
+from raftchaos.common.runs import RunId
+from raftchaos.common.system.clock import Clock
+from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.base import EndedInjections, Fault
 from raftchaos.faults.process import pods
 from raftchaos.faults.process.procfs import ProcessStatus, oldest_pid, read_process
+from raftchaos.faults.results import early_end_reasons
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
 from raftchaos.faults.runtime.injection import Injection
-from raftchaos.model.state.effects import AWAY_MS_COUNTER
-from raftchaos.model.state.resolved_steps import Pod, ResolvedStep
-from raftchaos.model.state.run_ids import RunId
-from raftchaos.system.clock import Clock
-from raftchaos.system.threads import run_blocking
+from raftchaos.faults.spec.resolved import Pod, ResolvedStep
+from raftchaos.proxy.results.effects import AWAY_MS_COUNTER
 
 log = logging.getLogger(__name__)
 

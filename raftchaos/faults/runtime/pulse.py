@@ -10,7 +10,7 @@ import random
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from raftchaos.model.faults.base import Every, Pulse
+from raftchaos.common.schema.fault_type import Every, Pulse
 
 
 class Beat(NamedTuple):

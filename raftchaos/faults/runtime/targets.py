@@ -12,15 +12,15 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple, TypeVar
 
-from raftchaos import limits
-from raftchaos.core.ports.proxy_control import ProxyControl
-from raftchaos.errors import NotFound, Refused
+from raftchaos.common import limits
+from raftchaos.common.errors import NotFound, Refused
+from raftchaos.common.schema.fault_type import Parameters
 from raftchaos.faults.base import Fault, NodeContext
-from raftchaos.faults.proxy.managed import find_tls_passthrough_proxies
+from raftchaos.faults.proxy_adapter.managed import find_tls_passthrough_proxies
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
 from raftchaos.faults.runtime.injection import TargetReporter
-from raftchaos.model.faults.base import Parameters
-from raftchaos.model.state.resolved_steps import ResolvedStep
+from raftchaos.faults.spec.resolved import ResolvedStep
+from raftchaos.proxy.control.interface import ProxyControl
 
 T = TypeVar("T")
 

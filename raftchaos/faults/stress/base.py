@@ -23,17 +23,17 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, Generic, TypeVar
 
-from raftchaos.errors import InjectionFailed, NotFound, Refused
+from raftchaos.common.errors import InjectionFailed, NotFound, Refused
+from raftchaos.common.schema.fault_type import FaultType, Parameters
+from raftchaos.common.subprocesses import spawn
+from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.process import pods, selector
 from raftchaos.faults.process.procfs import ProcessStatus, oldest_pid, read_process
 from raftchaos.faults.runtime.target_cache import TargetCache
+from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.stress import cgroups, process_tree, progress_file, undo
-from raftchaos.model.faults.base import FaultType, Parameters
-from raftchaos.model.state.resolved_steps import Pod
-from raftchaos.subprocesses import spawn
-from raftchaos.system.threads import run_blocking
 
 _GRACE_PERIOD_SECONDS: Final = 0.6  # A worker that takes longer to stop is killed.
 

@@ -1,7 +1,7 @@
 """The `clock_offset` fault, which uses libfaketime to run a command with a shifted clock.
 
 The command is started by a *stressor*, code that runs in a worker process until the fault ends. The fault's parameters
-are defined in `raftchaos.model.faults.host.clock_offset`.
+are defined in `raftchaos.faults.catalog.clock_offset`.
 """
 
 from __future__ import annotations
@@ -9,12 +9,12 @@ from __future__ import annotations
 import os
 from typing import Any
 
+from raftchaos.common.subprocesses.plugin_files import plugin_executable
 from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.catalog.clock_offset import FAULT, ClockOffsetParameters
 from raftchaos.faults.process.selector import make_target_name
 from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.stress.base import StressorFault
-from raftchaos.model.faults.host.clock_offset import FAULT, ClockOffsetParameters
-from raftchaos.subprocesses.plugin_files import plugin_executable
 
 
 class ClockOffset(StressorFault[ClockOffsetParameters]):

@@ -1,7 +1,7 @@
 """The `cpu_load` fault, which keeps CPUs busy.
 
 The load comes from the *stressor*, a group of busy processes that are separate from the peer. The fault's
-parameters are defined in `raftchaos.model.faults.host.cpu_load`.
+parameters are defined in `raftchaos.faults.catalog.cpu_load`.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ import os
 from typing import Any
 
 from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.catalog.cpu_load import FAULT, CpuLoadParameters
+from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.stress import headroom
 from raftchaos.faults.stress.base import StressorFault, resource_target
-from raftchaos.model.faults.host.cpu_load import FAULT, CpuLoadParameters
-from raftchaos.model.state.resolved_steps import Pod
 
 
 class CpuLoad(StressorFault[CpuLoadParameters]):

@@ -1,7 +1,7 @@
 """The `disk_fill` fault, which fills a file system.
 
 The *stressor* is the code that takes up the space, by growing a file from a worker process. The *floor* is the space
-that must stay free. The fault's parameters are defined in `raftchaos.model.faults.host.disk_fill`.
+that must stay free. The fault's parameters are defined in `raftchaos.faults.catalog.disk_fill`.
 """
 
 from __future__ import annotations
@@ -10,14 +10,14 @@ import contextlib
 from collections.abc import Iterator
 from typing import Any, Final
 
-from raftchaos import limits
-from raftchaos.errors import Refused
+from raftchaos.common import limits
+from raftchaos.common.errors import Refused
 from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.catalog.disk_fill import FAULT, DiskFillParameters
+from raftchaos.faults.spec.safeguards import DISABLE_SAFEGUARD_HINT, SELF_HARM
 from raftchaos.faults.stress import filesystems
 from raftchaos.faults.stress.base import StressorFault
 from raftchaos.faults.stress.sizes import format_bytes
-from raftchaos.model.faults.host.disk_fill import FAULT, DiskFillParameters
-from raftchaos.model.spec.safeguards import DISABLE_SAFEGUARD_HINT, SELF_HARM
 
 _DEFAULT_FILL_BYTES: Final = 1024 * 1024 * 1024
 

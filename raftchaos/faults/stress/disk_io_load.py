@@ -1,20 +1,20 @@
 """The `disk_io_load` fault, which keeps a disk busy.
 
 The processes that generate the I/O form the *stressor*. The fault's parameters are defined in
-`raftchaos.model.faults.host.disk_io_load`.
+`raftchaos.faults.catalog.disk_io_load`.
 """
 
 from __future__ import annotations
 
 from typing import Any
 
-from raftchaos import limits
-from raftchaos.errors import Refused
+from raftchaos.common import limits
+from raftchaos.common.errors import Refused
 from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.catalog.disk_io_load import FAULT, DiskIoLoadParameters
 from raftchaos.faults.stress import filesystems, headroom
 from raftchaos.faults.stress.base import StressorFault
 from raftchaos.faults.stress.sizes import format_bytes
-from raftchaos.model.faults.host.disk_io_load import FAULT, DiskIoLoadParameters
 
 
 class DiskIoLoad(StressorFault[DiskIoLoadParameters]):

@@ -4,7 +4,7 @@ An *injection* is one use of the fault on one cgroup. It is identified by `key`,
 experiment, and by `target`, which names the cgroup and the disk. An injection's *effect* is a dictionary of counters.
 The counter `affected` estimates the number of throttled operations.
 
-The fault's parameters are defined in `raftchaos.model.faults.host.disk_throttle`.
+The fault's parameters are defined in `raftchaos.faults.catalog.disk_throttle`.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from raftchaos.errors import InjectionFailed, NotFound, Refused
+from raftchaos.common.errors import InjectionFailed, NotFound, Refused
 from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext
+from raftchaos.faults.catalog.disk_throttle import FAULT, DiskThrottleParameters
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.process import selector
 from raftchaos.faults.process.containers import read_cgroup_file
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.stress import cgroups, undo
-from raftchaos.model.faults.host.disk_throttle import FAULT, DiskThrottleParameters
 
 
 @dataclass(frozen=True, slots=True)

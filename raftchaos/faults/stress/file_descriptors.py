@@ -4,7 +4,7 @@ The fault either lowers the RLIMIT_NOFILE of selected processes or runs a *stres
 descriptors. An *injection* is one use of the fault on one target. Its *undo step* is plain data from which any process
 can revert the injection.
 
-The fault's parameters are defined in `raftchaos.model.faults.host.file_descriptors`.
+The fault's parameters are defined in `raftchaos.faults.catalog.file_descriptors`.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ import resource
 from dataclasses import dataclass
 from typing import Any, Final
 
-from raftchaos.errors import InjectionFailed, Refused
+from raftchaos.common.errors import InjectionFailed, Refused
+from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.base import EndedInjections, Host, NodeContext
+from raftchaos.faults.catalog.file_descriptors import FAULT, FileDescriptorsParameters
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.process import selector
 from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, read_process
 from raftchaos.faults.stress import headroom, process_tree, undo
 from raftchaos.faults.stress.base import StressorFault
-from raftchaos.model.faults.host.file_descriptors import FAULT, FileDescriptorsParameters
-from raftchaos.system.threads import run_blocking
 
 _HOST_TARGET: Final = "descriptors"
 

@@ -16,12 +16,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from raftchaos import limits
-from raftchaos.errors import NotFound, Refused
+from raftchaos.common import limits
+from raftchaos.common.errors import NotFound, Refused
 from raftchaos.faults.process import pods
 from raftchaos.faults.reaper.pid_watch import read_stat
+from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.stress import headroom
-from raftchaos.model.state.resolved_steps import Pod
 
 _IN_MEMORY_TYPES: Final = ("tmpfs", "ramfs", "devtmpfs")
 _USAGE_COMPARISONS: Final = 3

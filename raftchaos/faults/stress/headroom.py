@@ -22,8 +22,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from raftchaos import limits
-from raftchaos.errors import Refused
+from raftchaos.common import limits
+from raftchaos.common.errors import Refused
 from raftchaos.faults.stress import cgroups
 
 _MEMORY_FLOOR_DIVISOR: Final = 20

@@ -2,21 +2,21 @@
 
 The *stressor* is the code that holds the memory, in a worker process. *Headroom* is the amount of memory that the
 stressor can take without endangering the machine. The fault's parameters are defined in
-`raftchaos.model.faults.host.memory_pressure`.
+`raftchaos.faults.catalog.memory_pressure`.
 """
 
 from __future__ import annotations
 
 from typing import Any
 
-from raftchaos.errors import Refused
+from raftchaos.common.errors import Refused
 from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.catalog.memory_pressure import FAULT, MemoryPressureParameters
+from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.stress import headroom
 from raftchaos.faults.stress.base import StressorFault, resource_target
 from raftchaos.faults.stress.sizes import format_bytes
 from raftchaos.faults.stress.stressors.memory import MIN_CHUNK_BYTES
-from raftchaos.model.faults.host.memory_pressure import FAULT, MemoryPressureParameters
-from raftchaos.model.state.resolved_steps import Pod
 
 
 class MemoryPressure(StressorFault[MemoryPressureParameters]):

@@ -19,7 +19,7 @@ from collections.abc import Container
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos.errors import RevertFailed
+from raftchaos.common.errors import RevertFailed
 from raftchaos.faults.process.procfs import ProcessHandle, find_descendants
 from raftchaos.faults.stress import cgroups, process_tree, progress_file
 

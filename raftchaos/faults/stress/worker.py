@@ -28,11 +28,11 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
+from raftchaos.common.system import syscalls
 from raftchaos.faults.stress import cgroups
 from raftchaos.faults.stress.progress_file import ProgressWriter, StressorProgress
 from raftchaos.faults.stress.stressors import Stressor, StressorError, make_stressor
 from raftchaos.faults.stress.stressors.workers import die_with_parent
-from raftchaos.system import syscalls
 
 _PROGRESS_INTERVAL_SECONDS: Final = 0.1
 _STDIN_FD: Final = 0

@@ -9,5 +9,5 @@ is held only by the voting peers. Alternatively the user supplies certificates f
 - `join` is the client side of joining a cluster with a join token.
 - `access` issues tokens and certificates for the API, and checks the requests of joining peers.
 
-The cryptographic primitives are in `raftchaos.identity`.
+The cryptographic primitives are in `raftchaos.common.identity`.
 """

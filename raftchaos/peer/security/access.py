@@ -12,21 +12,27 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass
 
-from raftchaos import limits
-from raftchaos.agent.context import PeerContext
-from raftchaos.core.fsm.commands import CreateJoinToken, CreateToken, RevokeToken, SpendJoinToken, TrustAuthority
-from raftchaos.errors import HostEnvironmentError, Refused
-from raftchaos.identity.certificates import (
+from raftchaos.cluster.messages.access import IssuedToken
+from raftchaos.cluster.messages.cluster import JoinBody
+from raftchaos.cluster.state_machine.commands import (
+    CreateJoinToken,
+    CreateToken,
+    RevokeToken,
+    SpendJoinToken,
+    TrustAuthority,
+)
+from raftchaos.common import limits
+from raftchaos.common.errors import HostEnvironmentError, Refused
+from raftchaos.common.identity.certificates import (
     CertificateAuthority,
     certificate_to_pem,
     public_key_digest,
     public_key_from_csr,
     subject_alt_names,
 )
-from raftchaos.identity.subjects import Subject
-from raftchaos.identity.tokens import new_api_token, new_join_token
-from raftchaos.model.api.access import IssuedToken
-from raftchaos.model.api.cluster import JoinBody
+from raftchaos.common.identity.subjects import Subject
+from raftchaos.common.identity.tokens import new_api_token, new_join_token
+from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.security.identity import PeerIdentity
 
 

@@ -16,19 +16,19 @@ import functools
 import logging
 from typing import Final
 
-from raftchaos.agent.context import PeerContext
-from raftchaos.agent.wakeups import wait_for_event
-from raftchaos.core.fsm.commands import Command, DropAuthority, ReportIdentity, SignWith, TrustAuthority
-from raftchaos.errors import RaftchaosError
-from raftchaos.identity.certificates import (
+from raftchaos.cluster.state_machine.commands import Command, DropAuthority, ReportIdentity, SignWith, TrustAuthority
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.identity.certificates import (
     CertificateAuthority,
     certificate_to_pem,
     cluster_of,
     key_to_pem,
     load_certificates,
 )
+from raftchaos.common.records.record import PeerMessage, Texts
+from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.wakeups import wait_for_event
 from raftchaos.peer.security.identity import PeerIdentity
-from raftchaos.records.record import PeerMessage, Texts
 
 LOGGER = logging.getLogger(__name__)
 POLL_INTERVAL_SECONDS: Final = 1.0

@@ -14,9 +14,8 @@ from typing import Final
 
 from cryptography import x509
 
-from raftchaos.config import PeerSettings
-from raftchaos.errors import DataCorrupt, HostEnvironmentError, Refused
-from raftchaos.identity.certificates import (
+from raftchaos.common.errors import DataCorrupt, HostEnvironmentError, Refused
+from raftchaos.common.identity.certificates import (
     CertificateAuthority,
     Validity,
     certificate_to_pem,
@@ -27,14 +26,15 @@ from raftchaos.identity.certificates import (
     load_certificates,
     validity_of,
 )
-from raftchaos.identity.keystore import Keystore
-from raftchaos.identity.private_files import check_private_file
-from raftchaos.identity.subjects import PEER, Subject
-from raftchaos.identity.tls import PeerTlsContexts
-from raftchaos.identity.tokens import JoinToken
-from raftchaos.network.address import is_wildcard, parse_address
+from raftchaos.common.identity.keystore import Keystore
+from raftchaos.common.identity.private_files import check_private_file
+from raftchaos.common.identity.subjects import PEER, Subject
+from raftchaos.common.identity.tls import PeerTlsContexts
+from raftchaos.common.identity.tokens import JoinToken
+from raftchaos.common.network.address import is_wildcard, parse_address
+from raftchaos.common.system.clock import Clock
+from raftchaos.peer.config import PeerSettings
 from raftchaos.peer.security.join import load_join_token
-from raftchaos.system.clock import Clock
 
 LOGGER = logging.getLogger(__name__)
 MIN_RENEWAL_INTERVAL_SECONDS: Final = 60.0

@@ -16,17 +16,17 @@ from typing import Final
 
 import msgspec
 
-from raftchaos import limits
-from raftchaos.client.http import ConnectError, IncompleteResponseError, PeerConnection
-from raftchaos.errors import NotFound, Refused, Unreachable, UsageError, error_from_problem
-from raftchaos.identity.certificates import certificate_to_pem, fingerprint_of, load_certificates
-from raftchaos.identity.joining import HANDSHAKE_TIMEOUT_SECONDS, fetch_pinned_ca
-from raftchaos.identity.private_files import check_private_file
-from raftchaos.identity.tls import explain_tls_error, peer_context
-from raftchaos.identity.tokens import JoinToken, parse_join_token
-from raftchaos.model.api.cluster import JoinBody, JoinResponse
-from raftchaos.network.address import format_address, is_loopback, parse_address
-from raftchaos.network.blocking_http import HttpEndpoint
+from raftchaos.cluster.client.http import ConnectError, IncompleteResponseError, PeerConnection
+from raftchaos.cluster.messages.cluster import JoinBody, JoinResponse
+from raftchaos.common import limits
+from raftchaos.common.errors import NotFound, Refused, Unreachable, UsageError, error_from_problem
+from raftchaos.common.identity.certificates import certificate_to_pem, fingerprint_of, load_certificates
+from raftchaos.common.identity.joining import HANDSHAKE_TIMEOUT_SECONDS, fetch_pinned_ca
+from raftchaos.common.identity.private_files import check_private_file
+from raftchaos.common.identity.tls import explain_tls_error, peer_context
+from raftchaos.common.identity.tokens import JoinToken, parse_join_token
+from raftchaos.common.network.address import format_address, is_loopback, parse_address
+from raftchaos.common.network.blocking_http import HttpEndpoint
 
 _MAX_RESPONSE_BYTES: Final = 1024 * 1024
 

@@ -7,13 +7,13 @@ import re
 from html.parser import HTMLParser
 from typing import Final
 
-from raftchaos import limits
-from raftchaos.model.http_requests import Capture
-from raftchaos.model.json_paths import find_all
-from raftchaos.model.state.probe_failures import JsonBodyTooLarge
-from raftchaos.probes.base import ProbeUnavailableError
+from raftchaos.common import limits
+from raftchaos.common.schema.json_paths import find_all
 from raftchaos.probes.http.cookies import CookieStore
-from raftchaos.probes.response import HttpResponse
+from raftchaos.probes.http.response import HttpResponse
+from raftchaos.probes.probers.base import ProbeUnavailableError
+from raftchaos.probes.results.probe_failures import JsonBodyTooLarge
+from raftchaos.probes.spec.http_requests import Capture
 
 CapturedValue = str | int | float | bool
 

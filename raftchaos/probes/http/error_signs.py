@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from raftchaos.model.state.response_shapes import ErrorSignKind
+from raftchaos.probes.results.response_shapes import ErrorSignKind
 
 _JSON_OBJECT: Final = msgspec.json.Decoder(dict[str, msgspec.Raw])
 _EMPTY_JSON_VALUE: Final = re.compile(rb'null|false|0|"0?"|\[\s*\]|\{\s*\}')

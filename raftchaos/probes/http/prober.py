@@ -5,15 +5,15 @@ from __future__ import annotations
 import contextlib
 import json
 
-from raftchaos.model.json_paths import find_all
-from raftchaos.model.probes.http import HttpExpected, HttpParameters
-from raftchaos.model.state.probe_failures import PendingOperation, ProbeFailure, ResponseTimeout
-from raftchaos.probes.base import ProbeAccess, Prober, call_with_cpu_limit
+from raftchaos.common.schema.json_paths import find_all
+from raftchaos.probes.catalog.http import HttpExpected, HttpParameters
+from raftchaos.probes.http.response import HttpResponse
 from raftchaos.probes.http.response_checks import ResponseChecker, check_latency
 from raftchaos.probes.http.sequence import ExpectationCheck
+from raftchaos.probes.http.service_client import fetch_secrets
 from raftchaos.probes.http.session import HttpSession, Iteration
-from raftchaos.probes.response import HttpResponse
-from raftchaos.probes.service_client import fetch_secrets
+from raftchaos.probes.probers.base import ProbeAccess, Prober, call_with_cpu_limit
+from raftchaos.probes.results.probe_failures import PendingOperation, ProbeFailure, ResponseTimeout
 
 
 class HttpProber(Prober):

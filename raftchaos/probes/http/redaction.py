@@ -11,8 +11,8 @@ from urllib.parse import quote, quote_plus
 from msgspec.structs import asdict, replace
 from multidict import CIMultiDict
 
-from raftchaos.model.state.probe_failures import ELLIPSIS, BodyPartlySearched, ProbeFailure, RedirectChanged
-from raftchaos.probes.response import HttpResponse
+from raftchaos.probes.http.response import HttpResponse
+from raftchaos.probes.results.probe_failures import ELLIPSIS, BodyPartlySearched, ProbeFailure, RedirectChanged
 
 FailureT = TypeVar("FailureT", bound=ProbeFailure)
 

@@ -21,12 +21,14 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
-from raftchaos import limits
-from raftchaos.model.http_requests import BodyExpected, ResponseExpected
-from raftchaos.model.json_paths import find_all
-from raftchaos.model.probes.http import HttpExpected
-from raftchaos.model.safe_regex import Glob
-from raftchaos.model.state.probe_failures import (
+from raftchaos.common import limits
+from raftchaos.common.schema.json_paths import find_all
+from raftchaos.common.schema.safe_regex import Glob
+from raftchaos.probes.catalog.http import HttpExpected
+from raftchaos.probes.http import response_shape
+from raftchaos.probes.http.response import HttpResponse
+from raftchaos.probes.probers.base import ProbeUnavailableError, call_with_cpu_limit, check_text
+from raftchaos.probes.results.probe_failures import (
     BodyPartlySearched,
     CompletenessUnknown,
     HeaderMismatch,
@@ -40,10 +42,8 @@ from raftchaos.model.state.probe_failures import (
     UnexpectedStatus,
     excerpt,
 )
-from raftchaos.model.state.response_shapes import ResponseBaseline, ResponseShape, merge_baselines
-from raftchaos.probes.base import ProbeUnavailableError, call_with_cpu_limit, check_text
-from raftchaos.probes.http import response_shape
-from raftchaos.probes.response import HttpResponse
+from raftchaos.probes.results.response_shapes import ResponseBaseline, ResponseShape, merge_baselines
+from raftchaos.probes.spec.http_requests import BodyExpected, ResponseExpected
 
 Expectation = ResponseExpected | HttpExpected
 

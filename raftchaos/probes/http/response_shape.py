@@ -1,6 +1,6 @@
 """Derives the shape of an HTTP response, and compares a response with the shape of earlier ones.
 
-A *shape* holds the properties that good responses have in common (see `raftchaos.model.state.response_shapes`). It
+A *shape* holds the properties that good responses have in common (see `raftchaos.probes.results.response_shapes`). It
 ignores content, so a fallback page or a shorter list has the same shape as the usual response. A redirect to a login
 page, an error message or half a response does not.
 
@@ -17,9 +17,11 @@ from typing import Final
 
 import msgspec
 
-from raftchaos.model.sse import JSON_LINES_TYPES
-from raftchaos.model.state.probe_failures import ErrorInResponse, IncompleteBody, MediaTypeChanged
-from raftchaos.model.state.response_shapes import (
+from raftchaos.common.network.sse import JSON_LINES_TYPES
+from raftchaos.probes.http.error_signs import ErrorSign, signs_in_json, signs_in_page, signs_in_text
+from raftchaos.probes.http.response import HttpResponse
+from raftchaos.probes.results.probe_failures import ErrorInResponse, IncompleteBody, MediaTypeChanged
+from raftchaos.probes.results.response_shapes import (
     MAX_FINGERPRINT_LENGTH,
     MAX_LABEL_LENGTH,
     BodyShape,
@@ -27,8 +29,6 @@ from raftchaos.model.state.response_shapes import (
     ResponseShape,
     matches_label,
 )
-from raftchaos.probes.http.error_signs import ErrorSign, signs_in_json, signs_in_page, signs_in_text
-from raftchaos.probes.response import HttpResponse
 
 REDIRECT_STATUSES: Final = frozenset({301, 302, 303, 307, 308})
 

@@ -29,10 +29,20 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos import limits
-from raftchaos.model.http_requests import RequestPlan, ResponseExpected, SequenceRequest
-from raftchaos.model.reasons.probe_failure_text import describe_failure
-from raftchaos.model.state.probe_failures import (
+from raftchaos.common import limits
+from raftchaos.probes.http.response import HttpResponse, read_and_drain_response, read_response
+from raftchaos.probes.http.response_checks import check_response
+from raftchaos.probes.http.sequence import ClientState, ResponseCheck, Sender, SequenceRun
+from raftchaos.probes.http.service_client import (
+    PROBE_HEADERS,
+    ConnectionReuse,
+    HttpRequest,
+    ResponseReader,
+    ServiceClient,
+)
+from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError
+from raftchaos.probes.results.probe_failure_text import describe_failure
+from raftchaos.probes.results.probe_failures import (
     LoginFailed,
     MeasurementTimeout,
     ProbeFailure,
@@ -41,16 +51,7 @@ from raftchaos.model.state.probe_failures import (
     SequenceFailed,
     SlowResponse,
 )
-from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
-from raftchaos.probes.http.response_checks import check_response
-from raftchaos.probes.http.sequence import (
-    ClientState,
-    ResponseCheck,
-    Sender,
-    SequenceRun,
-)
-from raftchaos.probes.response import HttpResponse, read_and_drain_response, read_response
-from raftchaos.probes.service_client import PROBE_HEADERS, ConnectionReuse, HttpRequest, ResponseReader, ServiceClient
+from raftchaos.probes.spec.http_requests import RequestPlan, ResponseExpected, SequenceRequest
 
 log = logging.getLogger(__name__)
 

@@ -16,12 +16,15 @@ from typing import Final, NamedTuple
 import aiohttp
 from msgspec.structs import replace
 
-from raftchaos import limits
-from raftchaos.model.http_requests import ResponseExpected, SequenceRequest, split_origin
-from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.probes.base import SecretReference
-from raftchaos.model.spec.write_audit import RECORD_PLACEHOLDER
-from raftchaos.model.state.probe_failures import (
+from raftchaos.common import limits
+from raftchaos.probes.catalog.base import SecretReference
+from raftchaos.probes.http.response import HttpResponse, drain_response
+from raftchaos.probes.http.response_checks import ResponseChecker, check_response
+from raftchaos.probes.http.sequence import ExpectationCheck
+from raftchaos.probes.http.service_client import HttpRequest, ServiceClient, fetch_secrets
+from raftchaos.probes.http.session import HttpSession
+from raftchaos.probes.probers.base import ProbeAccess
+from raftchaos.probes.results.probe_failures import (
     AmbiguousReadStatus,
     RequestFailure,
     SequenceFailed,
@@ -29,12 +32,9 @@ from raftchaos.model.state.probe_failures import (
     StoreRequestFailed,
     UnexpectedStatus,
 )
-from raftchaos.probes.base import ProbeAccess
-from raftchaos.probes.http.response_checks import ResponseChecker, check_response
-from raftchaos.probes.http.sequence import ExpectationCheck
-from raftchaos.probes.http.session import HttpSession
-from raftchaos.probes.response import HttpResponse, drain_response
-from raftchaos.probes.service_client import HttpRequest, ServiceClient, fetch_secrets
+from raftchaos.probes.spec.http_requests import ResponseExpected, SequenceRequest, split_origin
+from raftchaos.probes.spec.load_parameters import LoadParameters
+from raftchaos.probes.spec.write_audit import RECORD_PLACEHOLDER
 
 _MAX_RESPONSE_BYTES: Final = 64 * 1024 * 1024
 _MAX_CONCURRENT_READS: Final = 10  # This is a typical size of a connection pool.

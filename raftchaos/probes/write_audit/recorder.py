@@ -13,9 +13,12 @@ import secrets
 from collections.abc import Callable
 from typing import Final
 
-from raftchaos import limits
-from raftchaos.core.stats.write_audit import WriteAuditFindings, WriteAuditRequest, WriteAuditStatus, WriteLog
-from raftchaos.model.state.probe_failures import (
+from raftchaos.common import limits
+from raftchaos.common.network.http_client import describe_connect_error
+from raftchaos.probes.http.response_checks import ResponseChecker
+from raftchaos.probes.http.service_client import request_failure
+from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError
+from raftchaos.probes.results.probe_failures import (
     NewestRecordsMissing,
     NoRecordsListed,
     NothingToVerify,
@@ -31,10 +34,7 @@ from raftchaos.model.state.probe_failures import (
     StoreRequestFailed,
     TooManyWrites,
 )
-from raftchaos.network.http_client import describe_connect_error
-from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
-from raftchaos.probes.http.response_checks import ResponseChecker
-from raftchaos.probes.service_client import request_failure
+from raftchaos.probes.results.write_audit import WriteAuditFindings, WriteAuditRequest, WriteAuditStatus, WriteLog
 from raftchaos.probes.write_audit.http import StoreOperationError, open_http_stores
 
 _STORE_ERRORS: Final = (

@@ -5,15 +5,15 @@ from __future__ import annotations
 import hashlib
 from typing import Any, Final, NamedTuple, Protocol
 
-from raftchaos.model.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.protocols.http1.parser import RequestHead
+from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 
 _CONTENT_HASH_BYTES: Final = 16
 
 
 class CallDescription(NamedTuple):
-    """The properties of a call that are known when it begins. `raftchaos.model.calls` explains the fields."""
+    """The properties of a call that are known when it begins. `raftchaos.proxy.results.calls` explains the fields."""
 
     protocol: CallProtocol
     name: str

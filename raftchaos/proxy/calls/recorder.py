@@ -6,12 +6,12 @@ import hmac
 import itertools
 from typing import Final
 
-from raftchaos import limits
-from raftchaos.model.calls import Call, CallKind, CallProtocol, ProxyClient, RecordedCalls
-from raftchaos.model.faults.proxy_base import ProxyParameters
+from raftchaos.common import limits
 from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.calls.sql_literals import without_literals
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
+from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, ProxyClient, RecordedCalls
+from raftchaos.proxy.spec.fault_parameters import ProxyParameters
 
 _DIGEST_BYTES: Final = 8  # This is enough to tell the requests of one scan apart.
 _MAX_LIBRARY_BYTES: Final = 100

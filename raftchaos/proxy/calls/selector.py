@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from raftchaos.model.faults.proxy_base import CallSelection
-from raftchaos.model.safe_regex import Glob
+from raftchaos.common.schema.safe_regex import Glob
+from raftchaos.proxy.spec.fault_parameters import CallSelection
 
 
 class _NamePattern:

@@ -17,11 +17,11 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Final
 
-from raftchaos import limits
-from raftchaos.model.calls import CallOutcome
+from raftchaos.common import limits
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.engine.commands import UPSTREAM
 from raftchaos.proxy.engine.toxic import Toxic, TrafficFault
+from raftchaos.proxy.results.calls import CallOutcome
 
 # The whole process shares these counters, so that the traces of several proxies can be merged.
 _CALL_IDS: Final = itertools.count(1)

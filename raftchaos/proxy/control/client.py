@@ -22,24 +22,18 @@ from typing import Any, Self, TypeVar
 
 from msgspec import ValidationError, convert, to_builtins
 
-from raftchaos import limits
-from raftchaos.core.ports.proxy_control import HasFileno
-from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.core.ports.scan_messages import ScanCommand, ScanReply
-from raftchaos.errors import FaultRefused, ProxyUnavailable, Refused
-from raftchaos.model.proxy_statistics import ProxyStatistics
-from raftchaos.proxy.control.messages import (
-    ControlRequest,
-    ControlResponse,
-    LeaseExtension,
-    ProcessInfo,
-    Telemetry,
-)
+from raftchaos.common import limits
+from raftchaos.common.errors import FaultRefused, ProxyUnavailable, Refused
+from raftchaos.common.records.record import from_plain
+from raftchaos.common.records.wire import FrameDecoder, FrameError, decode, encode
+from raftchaos.common.system.portability import receive_with_fds, short_socket_path
+from raftchaos.proxy.control.interface import HasFileno
+from raftchaos.proxy.control.messages import ControlRequest, ControlResponse, LeaseExtension, ProcessInfo, Telemetry
 from raftchaos.proxy.control.protocol import ANCILLARY_BUFFER_BYTES
-from raftchaos.proxy.stats.effects import Effects
-from raftchaos.records.record import from_plain
-from raftchaos.records.wire import FrameDecoder, FrameError, decode, encode
-from raftchaos.system.portability import receive_with_fds, short_socket_path
+from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
+from raftchaos.proxy.measurement.effects import Effects
+from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
+from raftchaos.proxy.spec.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 
 _READ_BYTES = 65536
 T = TypeVar("T")

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftchaos.core.ports.proxy_spec import NODE_LEASE, BootTime, LeaseName, ProxySpec
-from raftchaos.records.record import Record
+from raftchaos.common.records.record import Record
+from raftchaos.proxy.spec.proxy_spec import NODE_LEASE, BootTime, LeaseName, ProxySpec
 
 
 class ControlMessage(Record, frozen=True, forbid_unknown_fields=False):

@@ -1,6 +1,6 @@
 """The control protocol, through which other processes manage the proxy process over a Unix socket.
 
-Each frame (`raftchaos.records.wire`) holds a `ControlRequest` or its `ControlResponse`, and may carry file descriptors
+Each frame (`raftchaos.common.records.wire`) holds a `ControlRequest` or its `ControlResponse`, and may carry file descriptors
 (SCM_RIGHTS). `call_all` is a blocking client for callers that have no event loop. DESIGN.md lists the operations.
 """
 
@@ -13,10 +13,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from raftchaos import limits
-from raftchaos.errors import ProxyUnavailable, Refused
-from raftchaos.records.wire import FrameError, send_request
-from raftchaos.system.portability import short_socket_path
+from raftchaos.common import limits
+from raftchaos.common.errors import ProxyUnavailable, Refused
+from raftchaos.common.records.wire import FrameError, send_request
+from raftchaos.common.system.portability import short_socket_path
 
 ANCILLARY_BUFFER_BYTES = socket.CMSG_SPACE(limits.MAX_CONTROL_FDS * array.array("i").itemsize)
 

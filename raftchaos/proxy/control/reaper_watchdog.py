@@ -12,10 +12,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from raftchaos import limits
+from raftchaos.common import limits
+from raftchaos.common.subprocesses import spawn
+from raftchaos.common.system.files import is_locked
 from raftchaos.proxy.runtime.fault_table import FaultTable
-from raftchaos.subprocesses import spawn
-from raftchaos.system.files import is_locked
 
 _RESTART_INTERVAL_SECONDS: Final = 2.0  # This is the minimum time between two attempts to start a reaper.
 

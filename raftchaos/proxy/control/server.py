@@ -21,24 +21,18 @@ from typing import Any, Final, get_type_hints
 
 from msgspec import ValidationError
 
-from raftchaos import limits
 from raftchaos._version import VERSION
-from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.core.ports.scan_messages import ScanCommand
-from raftchaos.errors import HostEnvironmentError, RaftchaosError, UsageError
+from raftchaos.common import limits
+from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, UsageError
+from raftchaos.common.records.record import from_plain
+from raftchaos.common.records.wire import FrameError
+from raftchaos.common.system import logs
+from raftchaos.common.system.portability import private_socket_credentials, short_socket_path
 from raftchaos.proxy.control.client import ControlChannel, close_all
-from raftchaos.proxy.control.messages import (
-    ControlRequest,
-    ControlResponse,
-    LeaseExtension,
-    ProcessInfo,
-    Telemetry,
-)
+from raftchaos.proxy.control.messages import ControlRequest, ControlResponse, LeaseExtension, ProcessInfo, Telemetry
+from raftchaos.proxy.control.scan_messages import ScanCommand
 from raftchaos.proxy.runtime.data_plane import DataPlane
-from raftchaos.records.record import from_plain
-from raftchaos.records.wire import FrameError
-from raftchaos.system import logs
-from raftchaos.system.portability import private_socket_credentials, short_socket_path
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 
 _MAX_CLIENTS: Final = 16
 

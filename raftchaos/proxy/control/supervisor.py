@@ -23,20 +23,20 @@ from typing import Any, Final, Self, TypeVar, cast
 
 from msgspec import structs
 
-from raftchaos import limits
 from raftchaos._version import VERSION
-from raftchaos.core.ports.proxy_control import HasFileno
-from raftchaos.core.ports.proxy_spec import LEASES, NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.core.ports.scan_messages import ScanCommand, ScanReply
-from raftchaos.core.stats.traffic_totals import TrafficTotals
-from raftchaos.errors import HostEnvironmentError, ProxyUnavailable, RaftchaosError
-from raftchaos.model.proxy_statistics import ProxyStatistics
+from raftchaos.common import limits
+from raftchaos.common.errors import HostEnvironmentError, ProxyUnavailable, RaftchaosError
+from raftchaos.common.subprocesses import spawn
+from raftchaos.common.system import portability
+from raftchaos.common.system.clock import Backoff, Clock
+from raftchaos.common.system.threads import shielded
+from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 from raftchaos.proxy.control.client import ProxyClient
-from raftchaos.proxy.stats.effects import Effects, merge_effects
-from raftchaos.subprocesses import spawn
-from raftchaos.system import portability
-from raftchaos.system.clock import Backoff, Clock
-from raftchaos.system.threads import shielded
+from raftchaos.proxy.control.interface import HasFileno
+from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
+from raftchaos.proxy.measurement.effects import Effects, merge_effects
+from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
+from raftchaos.proxy.spec.proxy_spec import LEASES, NODE_LEASE, FaultSpec, ProxySpec
 
 _START_TIMEOUT_SECONDS: Final = 30.0  # This is long enough even for an overloaded machine.
 _MAX_RESTART_BACKOFF_SECONDS: Final = 2.0  # This caps the pause between restarts of a process that keeps failing.
@@ -154,7 +154,7 @@ class ProxyProcessHandle:
 
 
 class ProxySupervisor:
-    """Implements `raftchaos.core.ports.proxy_control.ProxyControl` with a real proxy process.
+    """Implements `raftchaos.proxy.control.interface.ProxyControl` with a real proxy process.
 
     The process is pinged regularly. One that hangs is killed and replaced. One that is merely busy is left alone,
     because a restart would break the connections of real clients. When a process is *lost* (it has exited or hangs),

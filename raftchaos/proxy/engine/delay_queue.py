@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
-from raftchaos import limits
+from raftchaos.common import limits
 from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.protocols.http1.framing import Exchange
 

@@ -24,17 +24,17 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
-from raftchaos import limits
-from raftchaos.model.calls import CONNECT_CALL, CallKind, CallProtocol
+from raftchaos.common import limits
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, CloseMode, Command, Connect, Reset, Send, Wake
 from raftchaos.proxy.engine.delay_queue import NEVER, BufferBudget
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import ShapeFunction, TimedChunks, Toxic, TrafficFault
 from raftchaos.proxy.engine.toxic_chain import ToxicChain
+from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.http1.filter import Http1Filter
 from raftchaos.proxy.protocols.opaque import OpaqueExchangeTimer
-from raftchaos.proxy.stats.counters import ProxyCounters
+from raftchaos.proxy.results.calls import CONNECT_CALL, CallKind, CallProtocol
 
 _CONNECT: Final = CallDescription(CallProtocol.TCP, CONNECT_CALL, CallKind.CONNECT, is_idempotent=True)
 

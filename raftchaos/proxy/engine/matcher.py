@@ -14,12 +14,12 @@ from functools import lru_cache
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote, unquote_to_bytes
 
-from raftchaos.model.faults import proxy_base
-from raftchaos.model.faults.proxy_base import BodyRange, ConnectionMatch
-from raftchaos.model.faults.sql_base import StatementMatch
-from raftchaos.model.safe_regex import Glob
+from raftchaos.common.schema.safe_regex import Glob
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.protocols.http1.parser import RequestHead
+from raftchaos.proxy.spec import fault_parameters
+from raftchaos.proxy.spec.fault_parameters import BodyRange, ConnectionMatch
+from raftchaos.proxy.spec.sql_parameters import StatementMatch
 
 _TRACEPARENT: Final = re.compile(r"(?!ff)[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-[0-9a-f]{16}-[0-9a-f]{2}(?:-|$)")
 _PERCENT_SIGN: Final = ord("%")
@@ -214,7 +214,7 @@ class ClientKey:
 class ClientSampler:
     """A share of the clients, selected by hashing their keys. The same seed selects the same clients on every node."""
 
-    def __init__(self, spec: proxy_base.Sample, seed: int) -> None:
+    def __init__(self, spec: fault_parameters.Sample, seed: int) -> None:
         self._fraction = spec.percent / 100
         self.key = ClientKey(spec.by)
         # Each fault has its own seed, but all faults should select the same traces, so sampling by trace uses a fixed

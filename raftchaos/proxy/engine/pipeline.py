@@ -23,9 +23,9 @@ from raftchaos.proxy.calls.tracker import CallTracker
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command, Pause, Resume, Send, Shutdown
 from raftchaos.proxy.engine.delay_queue import NEVER, BufferBudget, DelayQueue
 from raftchaos.proxy.engine.toxic import ShapeFunction, TimedChunks, Toxic
+from raftchaos.proxy.measurement.command_timer import CommandTimer
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.opaque import OpaqueExchangeTimer
-from raftchaos.proxy.stats.command_timer import CommandTimer
 
 DIRECTIONS = (UPSTREAM, DOWNSTREAM)
 _EOF_CHUNK = b""

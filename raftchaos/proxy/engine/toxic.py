@@ -23,15 +23,11 @@ from typing import Any, ClassVar, Final, NamedTuple, Protocol, Self
 
 from msgspec import Struct, convert
 
-from raftchaos import limits
-from raftchaos.core.stats.histogram import LogHistogram
-from raftchaos.model.calls import CONNECT_CALL, OPAQUE_CALL, TLS_HANDSHAKE_CALL, CallKind, CallProtocol
-from raftchaos.model.faults.proxy import proxy_fault_type
-from raftchaos.model.faults.proxy_base import ProxyParameters
-from raftchaos.model.kubelet_probes import KubeletProbe
-from raftchaos.model.state.coverage import CALL_COUNTERS, UNMATCHED_COUNTER, MissCause
+from raftchaos.common import limits
+from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.calls.selector import CallSelector
+from raftchaos.proxy.catalog import proxy_fault_type
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.hash_random import draw
@@ -40,6 +36,10 @@ from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.rewrite import Edit
 from raftchaos.proxy.protocols.http2.stream import Http2Stream, StreamAction
 from raftchaos.proxy.protocols.websocket.codec import FrameSlice
+from raftchaos.proxy.results.calls import CONNECT_CALL, OPAQUE_CALL, TLS_HANDSHAKE_CALL, CallKind, CallProtocol
+from raftchaos.proxy.results.coverage import CALL_COUNTERS, UNMATCHED_COUNTER, MissCause
+from raftchaos.proxy.spec.fault_parameters import ProxyParameters
+from raftchaos.proxy.spec.kubelet_probes import KubeletProbe
 
 DIRECTIONS: Final = {"downstream": (DOWNSTREAM,), "upstream": (UPSTREAM,), "both": (UPSTREAM, DOWNSTREAM)}
 """The directions that each value of the parameter `direction` stands for."""
@@ -103,7 +103,7 @@ class EffectCounters:
     """The named counters of what a fault has done, together called its *effect*.
 
     Every fault has the counter `affected`: the number of connections, requests or bytes that it actually affected. Any
-    other counter is a miss, unless `raftchaos.model.state.coverage` declares it to be something else.
+    other counter is a miss, unless `raftchaos.proxy.results.coverage` declares it to be something else.
     """
 
     __slots__ = ("_counts", "connections_seen", "counts_calls", "delays", "on_call_affected")

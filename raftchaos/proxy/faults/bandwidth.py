@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos import limits
-from raftchaos.core.stats.traffic_bucket import SHAPED
-from raftchaos.model.faults.proxy.bandwidth import BandwidthParameters
+from raftchaos.common import limits
+from raftchaos.probes.traffic.traffic_bucket import SHAPED
+from raftchaos.proxy.catalog.bandwidth import BandwidthParameters
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.protocols.http1.framing import Exchange

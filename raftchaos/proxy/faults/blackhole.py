@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos import limits
-from raftchaos.model.faults.proxy.blackhole import BlackholeParameters
+from raftchaos.common import limits
+from raftchaos.proxy.catalog.blackhole import BlackholeParameters
 from raftchaos.proxy.engine.commands import CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks

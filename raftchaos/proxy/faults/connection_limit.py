@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos.model.faults.proxy.connection_limit import ConnectionLimitParameters
+from raftchaos.proxy.catalog.connection_limit import ConnectionLimitParameters
 from raftchaos.proxy.engine.commands import CloseMode
 from raftchaos.proxy.engine.toxic import ClientInfo
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic

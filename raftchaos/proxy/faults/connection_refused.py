@@ -12,12 +12,12 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos.model.faults.proxy.connection_refused import ConnectionRefusedParameters
-from raftchaos.model.state.coverage import MissCause
+from raftchaos.proxy.catalog.connection_refused import ConnectionRefusedParameters
 from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.protocols.http1.framing import Exchange
+from raftchaos.proxy.results.coverage import MissCause
 
 
 class ConnectionRefusedToxic(ConnectionToxic["ConnectionRefused"]):

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos.model.faults.proxy.corrupt import CorruptParameters
+from raftchaos.proxy.catalog.corrupt import CorruptParameters
 from raftchaos.proxy.engine.hash_random import ByteCorruptor, draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic

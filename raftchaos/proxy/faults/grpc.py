@@ -10,15 +10,15 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos.model.calls import CallProtocol
-from raftchaos.model.faults.proxy.grpc import DEFAULT_DELAY_MS, GrpcParameters, grpc_status_number
 from raftchaos.proxy.calls.call import CallDescription
+from raftchaos.proxy.catalog.grpc import DEFAULT_DELAY_MS, GrpcParameters, grpc_status_number
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, Toxic
 from raftchaos.proxy.faults.base.http import HttpFault
 from raftchaos.proxy.protocols.http1.rewrite import FAULT_NAME_HEADER
 from raftchaos.proxy.protocols.http2.codec import HeaderList
 from raftchaos.proxy.protocols.http2.stream import Http2Stream, StreamAction
+from raftchaos.proxy.results.calls import CallProtocol
 
 
 class GrpcAction(StreamAction):

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos import limits
+from raftchaos.common import limits
 from raftchaos.proxy.engine.commands import CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic

@@ -11,8 +11,7 @@ from __future__ import annotations
 
 from typing import ClassVar, Final
 
-from raftchaos.model.faults.provider_errors import provider_error_event
-from raftchaos.model.faults.proxy.http_abort import HttpAbortParameters
+from raftchaos.proxy.catalog.http_abort import HttpAbortParameters
 from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic
@@ -21,6 +20,7 @@ from raftchaos.proxy.protocols.http1.events import EventCountdown, ResponseScann
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.parser import RequestHead, ResponseHead, is_event_stream
 from raftchaos.proxy.protocols.http1.rewrite import DecodingEdit, Edit, content_codings
+from raftchaos.proxy.spec.provider_errors import provider_error_event
 
 _CLOSE_MODES: Final = {"reset": CloseMode.FLUSH_AND_RESET, "close": CloseMode.CLOSE}
 

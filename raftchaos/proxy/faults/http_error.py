@@ -10,8 +10,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos.model.faults.provider_errors import ProviderErrorResponse, provider_error_response
-from raftchaos.model.faults.proxy.http_error import HttpErrorParameters
+from raftchaos.proxy.catalog.http_error import HttpErrorParameters
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.lru import LruTable
 from raftchaos.proxy.engine.matcher import ClientKey
@@ -20,6 +19,7 @@ from raftchaos.proxy.faults.base.http import PLAIN_TEXT, HttpFault, HttpToxic
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.parser import RequestHead
 from raftchaos.proxy.protocols.http2.stream import Http2Stream
+from raftchaos.proxy.spec.provider_errors import ProviderErrorResponse, provider_error_response
 
 _DEFAULT_BODY = "raftchaos: this error was injected by an experiment\n"
 

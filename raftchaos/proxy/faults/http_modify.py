@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos.model.faults.proxy.http_modify import HttpModifyParameters
+from raftchaos.proxy.catalog.http_modify import HttpModifyParameters
 from raftchaos.proxy.engine.toxic import DIRECTIONS
 from raftchaos.proxy.faults.base.http_edit import EditSpec, HttpEditFault
 

@@ -13,10 +13,9 @@ from __future__ import annotations
 
 from typing import ClassVar, Final
 
-from raftchaos.model.calls import CallProtocol
-from raftchaos.model.faults.proxy.kafka_error import KafkaErrorParameters, KafkaMatch
-from raftchaos.model.safe_regex import Glob
+from raftchaos.common.schema.safe_regex import Glob
 from raftchaos.proxy.calls.call import CallDescription
+from raftchaos.proxy.catalog.kafka_error import KafkaErrorParameters, KafkaMatch
 from raftchaos.proxy.engine.commands import UPSTREAM
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic, TrafficFault
 from raftchaos.proxy.faults.base.refusal import count_non_http_traffic
@@ -26,6 +25,7 @@ from raftchaos.proxy.protocols.kafka.codec import TAGGED_FIELDS, FieldValues, Sc
 from raftchaos.proxy.protocols.kafka.filter import TOPIC_NAMES, KafkaToxic, RequestChange
 from raftchaos.proxy.protocols.kafka.messages import Api, DecodedMessage, RequestHeader
 from raftchaos.proxy.protocols.request_response import ProtocolError
+from raftchaos.proxy.results.calls import CallProtocol
 
 _WRITE_APIS: Final = (kafka.PRODUCE,)
 _READ_APIS: Final = (kafka.FETCH, kafka.LIST_OFFSETS)

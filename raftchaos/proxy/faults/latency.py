@@ -14,11 +14,10 @@ import itertools
 import math
 from typing import ClassVar
 
-from raftchaos import limits
-from raftchaos.core.stats.traffic_bucket import SHAPED
-from raftchaos.model.faults.proxy.latency import LatencyParameters
-from raftchaos.model.state.coverage import MissCause
+from raftchaos.common import limits
+from raftchaos.probes.traffic.traffic_bucket import SHAPED
 from raftchaos.proxy.calls.call import CallDescription
+from raftchaos.proxy.catalog.latency import LatencyParameters
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, FaultResponse, TimedChunks, Toxic
@@ -27,6 +26,7 @@ from raftchaos.proxy.faults.base.http import HttpFault, HttpToxic
 from raftchaos.proxy.protocols.http1.events import ResponseScanner, has_events
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.rewrite import DecodingEdit, Edit, MutableHead, content_codings
+from raftchaos.proxy.results.coverage import MissCause
 
 _PARETO_SHAPE = 3.0  # The smallest integer shape with a finite standard deviation.
 _PARETO_MEAN = _PARETO_SHAPE / (_PARETO_SHAPE - 1)

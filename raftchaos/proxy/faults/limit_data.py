@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos.model.faults.proxy.limit_data import LimitDataParameters
+from raftchaos.proxy.catalog.limit_data import LimitDataParameters
 from raftchaos.proxy.engine.commands import CloseMode
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks, Toxic
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic

@@ -15,9 +15,8 @@ from __future__ import annotations
 from functools import partial
 from typing import Any, ClassVar, Final, NamedTuple
 
-from raftchaos.model.calls import CallKind, CallProtocol
-from raftchaos.model.faults.proxy.mongodb_error import MongoDbErrorParameters
 from raftchaos.proxy.calls.call import CallDescription
+from raftchaos.proxy.catalog.mongodb_error import MongoDbErrorParameters
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic, TrafficFault
 from raftchaos.proxy.faults.base.refusal import count_non_http_traffic
@@ -26,6 +25,7 @@ from raftchaos.proxy.protocols.mongodb import codec
 from raftchaos.proxy.protocols.mongodb.calls import MongoDbCommand
 from raftchaos.proxy.protocols.mongodb.codec import Document
 from raftchaos.proxy.protocols.mongodb.filter import STREAM_POLL_SECONDS, CommandChange, MongoDbToxic
+from raftchaos.proxy.results.calls import CallKind, CallProtocol
 
 
 class _ServerError(NamedTuple):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import ClassVar, Final
 
-from raftchaos.model.faults.proxy.mysql_error import ERROR_NUMBERS, MySqlErrorParameters
+from raftchaos.proxy.catalog.mysql_error import ERROR_NUMBERS, MySqlErrorParameters
 from raftchaos.proxy.faults.base.sql import StatementFault
 from raftchaos.proxy.protocols.mysql.codec import error_payload, read_only_error
 from raftchaos.proxy.protocols.mysql.filter import MySqlRequest

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import ClassVar, Final, NamedTuple
 
-from raftchaos.model.faults.proxy.postgresql_error import SQLSTATE_CODES, PostgreSqlErrorParameters
+from raftchaos.proxy.catalog.postgresql_error import SQLSTATE_CODES, PostgreSqlErrorParameters
 from raftchaos.proxy.faults.base.sql import StatementFault
 from raftchaos.proxy.protocols.postgres.codec import encode_error_response
 from raftchaos.proxy.protocols.postgres.filter import PostgresRequest

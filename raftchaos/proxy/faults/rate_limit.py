@@ -11,8 +11,8 @@ from __future__ import annotations
 import math
 from typing import ClassVar
 
-from raftchaos.core.stats.traffic_bucket import RATE_LIMITED
-from raftchaos.model.faults.proxy.rate_limit import RateLimitParameters
+from raftchaos.probes.traffic.traffic_bucket import RATE_LIMITED
+from raftchaos.proxy.catalog.rate_limit import RateLimitParameters
 from raftchaos.proxy.engine.lru import LruTable
 from raftchaos.proxy.engine.matcher import ClientKey, path_of
 from raftchaos.proxy.engine.toxic import ClientInfo, FaultResponse, Toxic

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos import limits
-from raftchaos.model.faults.proxy.reset_peer import ResetPeerParameters
+from raftchaos.common import limits
+from raftchaos.proxy.catalog.reset_peer import ResetPeerParameters
 from raftchaos.proxy.engine.commands import CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks

@@ -16,16 +16,16 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import ClassVar, Final
 
-from raftchaos import limits
-from raftchaos.core.ports.scan_messages import ScanCommand, ScanReply
-from raftchaos.errors import FaultRefused
-from raftchaos.model.faults.proxy.scan import ScanParameters
-from raftchaos.model.reasons.scan_obstacles import ScanClientLost, ScanDisturbed, ScanObstacle, ScanTraceLost
-from raftchaos.model.scan.trials import Trace, TrialFault, merge_traces
-from raftchaos.model.state.effects import AFFECTED_COUNTER, TRIAL_FAULTS_COUNTER
+from raftchaos.common import limits
+from raftchaos.common.errors import FaultRefused
 from raftchaos.proxy.calls.recorder import CallRecorder
+from raftchaos.proxy.catalog.scan import ScanParameters
+from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.toxic import FAULTS, ClientInfo, Toxic, TrafficFault
+from raftchaos.proxy.results.effects import AFFECTED_COUNTER, TRIAL_FAULTS_COUNTER
+from raftchaos.proxy.results.scan_obstacles import ScanClientLost, ScanDisturbed, ScanObstacle, ScanTraceLost
+from raftchaos.proxy.spec.trials import Trace, TrialFault, merge_traces
 
 _DIGEST_KEY_BYTES: Final = 16
 

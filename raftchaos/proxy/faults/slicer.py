@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from typing import ClassVar, Final
 
-from raftchaos import limits
-from raftchaos.core.stats.traffic_bucket import SHAPED
-from raftchaos.model.faults.proxy.slicer import SlicerParameters
+from raftchaos.common import limits
+from raftchaos.probes.traffic.traffic_bucket import SHAPED
+from raftchaos.proxy.catalog.slicer import SlicerParameters
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos.core.stats.traffic_bucket import SHAPED
-from raftchaos.model.faults.proxy.slow_close import SlowCloseParameters
+from raftchaos.probes.traffic.traffic_bucket import SHAPED
+from raftchaos.proxy.catalog.slow_close import SlowCloseParameters
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
 

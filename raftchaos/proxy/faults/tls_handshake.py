@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import ClassVar, Final
 
-from raftchaos.model.faults.proxy.tls_handshake import TlsHandshakeParameters
+from raftchaos.proxy.catalog.tls_handshake import TlsHandshakeParameters
 from raftchaos.proxy.engine.toxic import ClientInfo
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
 

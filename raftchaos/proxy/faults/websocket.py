@@ -8,8 +8,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos.model.faults.proxy.websocket import WebsocketParameters
-from raftchaos.model.state.coverage import MissCause
+from raftchaos.proxy.catalog.websocket import WebsocketParameters
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode
 from raftchaos.proxy.engine.hash_random import ByteCorruptor, draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, DirectedChunks, TimedChunks, Toxic
@@ -17,6 +16,7 @@ from raftchaos.proxy.faults.base.http import HttpFault, HttpToxic
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.rewrite import Edit, MutableHead
 from raftchaos.proxy.protocols.websocket.codec import FrameSlice, close_frame
+from raftchaos.proxy.results.coverage import MissCause
 
 
 class DisableCompression(Edit):

@@ -11,9 +11,9 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from raftchaos.model.state.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.pipeline import Pipeline
+from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.amqp.codec import PROTOCOL_HEADER as AMQP_HEADER
 from raftchaos.proxy.protocols.amqp.filter import AmqpFilter
 from raftchaos.proxy.protocols.base import ProtocolFilter
@@ -26,7 +26,7 @@ from raftchaos.proxy.protocols.mysql.filter import MySqlFilter
 from raftchaos.proxy.protocols.postgres.filter import PostgresFilter
 from raftchaos.proxy.protocols.redis.codec import starts_with_inline_command
 from raftchaos.proxy.protocols.redis.filter import RedisFilter
-from raftchaos.proxy.stats.counters import ProxyCounters
+from raftchaos.proxy.results.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, MissCause
 
 _TLS_HANDSHAKE_PREFIX = b"\x16\x03"  # The start of a handshake record in any TLS version.
 _HTTP2_PREFACE_PREFIX = b"PRI * HTTP/2"

@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from raftchaos.model.calls import CallKind, CallProtocol
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.calls.tracker import CallTracker
 from raftchaos.proxy.engine.matcher import path_of
+from raftchaos.proxy.measurement.counters import endpoint_of
 from raftchaos.proxy.protocols.http1.parser import RequestHead
-from raftchaos.proxy.stats.counters import endpoint_of
+from raftchaos.proxy.results.calls import CallKind, CallProtocol
 
 _SAFE_METHODS: Final = frozenset({"GET", "HEAD", "OPTIONS", "TRACE", "QUERY", "PROPFIND", "REPORT", "SEARCH"})
 _IDEMPOTENT_METHODS: Final = _SAFE_METHODS | {"PUT", "DELETE"}  # RFC 9110, 9.2.2

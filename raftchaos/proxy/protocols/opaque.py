@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from raftchaos.proxy.stats.counters import SecondCounters
+from raftchaos.proxy.measurement.counters import SecondCounters
 
 _LARGE_READ_BYTES: Final = 4 * 1024
 """A read of at least this size suggests that the client is still sending its request, as in an upload.

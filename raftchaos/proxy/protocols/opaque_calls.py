@@ -12,10 +12,10 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from raftchaos.model.calls import OPAQUE_CALL, TLS_HANDSHAKE_CALL, CallKind, CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.calls.tracker import CallTracker
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.results.calls import OPAQUE_CALL, TLS_HANDSHAKE_CALL, CallKind, CallProtocol
 
 _TLS_RECORD: Final = re.compile(rb"[\x14-\x17]\x03[\x00-\x04]..", re.DOTALL)
 """The header of a TLS record: its type, the version, and two bytes of length."""

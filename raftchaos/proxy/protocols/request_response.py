@@ -17,13 +17,13 @@ from typing import Any, ClassVar, Protocol
 
 from msgspec import Struct
 
-from raftchaos.model.state.call_units import CallUnit
-from raftchaos.model.state.coverage import MissCause
+from raftchaos.probes.traffic.call_units import CallUnit
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.measurement.command_timer import CommandTimer
 from raftchaos.proxy.protocols.base import ProtocolFilter
-from raftchaos.proxy.stats.command_timer import CommandTimer
+from raftchaos.proxy.results.coverage import MissCause
 
 
 class ProtocolError(Exception):

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from raftchaos.core.stats.operations import OTHER_OPERATIONS
-from raftchaos.model.calls import CallKind, CallProtocol
+from raftchaos.probes.traffic.operations import OTHER_OPERATIONS
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.protocols.sql_names import statement_name
+from raftchaos.proxy.results.calls import CallKind, CallProtocol
 
 _MAX_KEPT_BYTES: Final = 4096
 _KIND_BY_VERB: Final = {

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.errors import UsageError
-from raftchaos.network.address import is_loopback, is_wildcard, parse_address, parse_port_range, parse_service
+from raftchaos.common.errors import UsageError
+from raftchaos.common.network.address import is_loopback, is_wildcard, parse_address, parse_port_range, parse_service
+from raftchaos.proxy.spec.proxy_spec import ProxySpec
 
 
 def bypasses_proxies(servers: Sequence[str], proxy: ProxySpec, listen: str) -> bool:

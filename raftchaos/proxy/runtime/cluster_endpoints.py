@@ -18,9 +18,8 @@ from typing import Any, Final, cast
 
 from aiohappyeyeballs import AddrInfoType
 
-from raftchaos.core.ports.proxy_spec import AnnouncedServers, ClusterSpec
-from raftchaos.errors import RaftchaosError, UnsupportedFormat
-from raftchaos.network.address import (
+from raftchaos.common.errors import RaftchaosError, UnsupportedFormat
+from raftchaos.common.network.address import (
     format_address,
     is_host,
     is_link_local,
@@ -29,14 +28,15 @@ from raftchaos.network.address import (
     parse_address,
     parse_port_range,
 )
+from raftchaos.common.records import formats
+from raftchaos.common.records.files import read_record, write_record
 from raftchaos.proxy.protocols.address_rewrite import AddressRewriter, HostPort
 from raftchaos.proxy.protocols.kafka.address_rewrite import KafkaAddressRewriter
 from raftchaos.proxy.protocols.mongodb import codec as mongodb_codec
 from raftchaos.proxy.protocols.mongodb.address_rewrite import MongoDbAddressRewriter
 from raftchaos.proxy.protocols.redis.address_rewrite import RedisAddressRewriter
 from raftchaos.proxy.runtime.endpoints import SocketEndpoint, is_raw_transport
-from raftchaos.records import formats
-from raftchaos.records.files import read_record, write_record
+from raftchaos.proxy.spec.proxy_spec import AnnouncedServers, ClusterSpec
 
 _MAX_REPORTED_PROBLEMS: Final = 16  # A server may keep announcing new addresses forever.
 _HOST_ALIASES: Final = {"localhost": "127.0.0.1"}

@@ -20,9 +20,7 @@ import contextlib
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from raftchaos import limits
-from raftchaos.identity.tls_termination import RejectionDetectingSSLObject
-from raftchaos.identity.tls_upstream import UpstreamTls
+from raftchaos.common import limits
 from raftchaos.proxy.engine.commands import (
     DOWNSTREAM,
     UPSTREAM,
@@ -39,6 +37,8 @@ from raftchaos.proxy.engine.commands import (
 )
 from raftchaos.proxy.engine.engine import Engine
 from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.measurement.calls import CallDetector
+from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.runtime.endpoints import (
     PAUSED_BY_UNREAD_RESPONSES,
     PAUSED_BY_WRITE_BUFFER,
@@ -49,9 +49,9 @@ from raftchaos.proxy.runtime.endpoints import (
 from raftchaos.proxy.runtime.fast_path import ExchangeBatch, FastPath
 from raftchaos.proxy.runtime.splice import ConnectionSplicer, SplicePoller
 from raftchaos.proxy.runtime.timers import ScheduledTimer, TimerHeap
-from raftchaos.proxy.stats.calls import CallDetector
-from raftchaos.proxy.stats.counters import ProxyCounters
 from raftchaos.proxy.tls.pinning import TlsClientKey
+from raftchaos.proxy.tls.termination import RejectionDetectingSSLObject
+from raftchaos.proxy.tls.upstream import UpstreamTls
 
 # These bits are reasons to pause reading from a socket. The endpoints and the splicer use the other bits.
 _PAUSED_BY_ENGINE = 2  # The engine has returned a Pause command.

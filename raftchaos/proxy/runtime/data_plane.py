@@ -18,15 +18,19 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from raftchaos import limits
-from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.core.ports.scan_messages import ScanCommand, ScanReply
-from raftchaos.errors import UnsupportedFormat, UsageError
-from raftchaos.model.faults.proxy.scan import is_proxy_group
-from raftchaos.model.proxy_statistics import ProxyStatistics
+from raftchaos.common import limits
+from raftchaos.common.errors import UnsupportedFormat, UsageError
+from raftchaos.common.system import portability
+from raftchaos.common.system.clock import Clock
+from raftchaos.proxy.catalog.scan import is_proxy_group
+from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
 from raftchaos.proxy.engine.delay_queue import BufferBudget
 from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.faults.scan import Scan
+from raftchaos.proxy.measurement.aggregator import TrafficAggregator
+from raftchaos.proxy.measurement.calls import take_call_log
+from raftchaos.proxy.measurement.effects import Effects
+from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap
 from raftchaos.proxy.runtime.fast_path import ExchangeBatch
 from raftchaos.proxy.runtime.fault_table import FaultTable
@@ -35,12 +39,8 @@ from raftchaos.proxy.runtime.proxy import ProxyServer
 from raftchaos.proxy.runtime.scans import ScanTarget, execute_scan_command
 from raftchaos.proxy.runtime.splice import SplicePoller
 from raftchaos.proxy.runtime.timers import create_timer_heap
-from raftchaos.proxy.stats.aggregator import TrafficAggregator
-from raftchaos.proxy.stats.calls import take_call_log
-from raftchaos.proxy.stats.effects import Effects
+from raftchaos.proxy.spec.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.proxy.tls.sni import PassthroughRelay
-from raftchaos.system import portability
-from raftchaos.system.clock import Clock
 
 _MAX_BUCKET_BYTES_PER_RESPONSE: Final = limits.MAX_CONTROL_FRAME_BYTES - limits.MAX_BUCKET_BYTES
 """Once a response has reached this size, it takes no more traffic buckets: another could exceed the frame limit."""

@@ -11,9 +11,9 @@ from typing import Final, Protocol
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.engine.engine import Engine
 from raftchaos.proxy.engine.toxic import ShapeFunction, TimedChunks
+from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.parser import RequestHead, match_complete_request, match_complete_response
-from raftchaos.proxy.stats.counters import ProxyCounters
 
 MAX_FAST_PATH_BYTES: Final = 16 * 1024
 """Only reads below this size take a fast path. Such a read fits into the buffer of every toxic."""

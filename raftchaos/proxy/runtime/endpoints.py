@@ -23,11 +23,11 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, Protocol, cast
 
-from raftchaos import limits
-from raftchaos.identity.tls_termination import RejectionDetectingSSLObject
+from raftchaos.common import limits
+from raftchaos.common.subprocesses.sandbox import SANDBOX_UID
+from raftchaos.common.system.portability import open_socket_of
 from raftchaos.proxy.runtime.work_budget import MIN_SLICE_BYTES, SocketEvent, WorkBudget
-from raftchaos.subprocesses.sandbox import SANDBOX_UID
-from raftchaos.system.portability import open_socket_of
+from raftchaos.proxy.tls.termination import RejectionDetectingSSLObject
 
 PAUSED_BY_WRITE_BUFFER: Final = 1
 """The pause reason for a full write buffer at the opposite socket."""

@@ -23,10 +23,10 @@ from typing import Final, Protocol
 
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.engine import Engine
+from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.http1.parser import match_complete_request, match_complete_response
 from raftchaos.proxy.protocols.opaque import OpaqueExchangeTimer
 from raftchaos.proxy.runtime.delay_path import MAX_FAST_PATH_BYTES, DelayFastPath, DelayPathOwner
-from raftchaos.proxy.stats.counters import ProxyCounters
 
 MAX_BATCH_PAIRS: Final = 32  # Parsing a batch of this size takes about 0.1 ms.
 

@@ -19,14 +19,14 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from raftchaos import limits
-from raftchaos.core.ports.proxy_spec import LEASES, NODE_LEASE, FaultSpec
-from raftchaos.core.stats.histogram import LogHistogram
-from raftchaos.errors import FaultRefused
-from raftchaos.model.faults.base import Pulse
-from raftchaos.model.faults.proxy.scan import is_proxy_group
+from raftchaos.common import limits
+from raftchaos.common.counters.histogram import LogHistogram
+from raftchaos.common.errors import FaultRefused
+from raftchaos.common.schema.fault_type import Pulse
+from raftchaos.proxy.catalog.scan import is_proxy_group
 from raftchaos.proxy.engine.toxic import TrafficFault
-from raftchaos.proxy.stats.effects import Effects, merge_effects
+from raftchaos.proxy.measurement.effects import Effects, merge_effects
+from raftchaos.proxy.spec.proxy_spec import LEASES, NODE_LEASE, FaultSpec
 
 _MIN_SWITCH_DELAY_SECONDS = 0.001  # This keeps rounding errors from making a timer fire repeatedly.
 

@@ -10,7 +10,7 @@ import re
 from typing import Final
 from urllib.parse import unquote_to_bytes
 
-from raftchaos.model.faults.proxy.http_modify import HttpModifyParameters
+from raftchaos.proxy.catalog.http_modify import HttpModifyParameters
 from raftchaos.proxy.faults.base.http_edit import EditSpec
 from raftchaos.proxy.faults.http_modify import HttpModify
 from raftchaos.proxy.protocols.http1.parser import RequestHead

@@ -19,11 +19,11 @@ from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any, Final, Protocol
 
-from raftchaos import limits
-from raftchaos.identity.tls_listener import guard_protocol_factory
-from raftchaos.identity.tls_termination import TlsTermination
+from raftchaos.common import limits
+from raftchaos.common.identity.tls_listener import guard_protocol_factory
+from raftchaos.common.system import portability
 from raftchaos.proxy.runtime.endpoints import LINGER_RESET
-from raftchaos.system import portability
+from raftchaos.proxy.tls.termination import TlsTermination
 
 _ERRNOS_WITH_CLIENT: Final = (errno.ECONNABORTED, errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 """The accept(2) errors that mean that a client has arrived but could not be accepted."""

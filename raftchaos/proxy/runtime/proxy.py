@@ -29,16 +29,20 @@ from typing import Final, Protocol, cast
 
 from aiohappyeyeballs import AddrInfoType
 
-from raftchaos import limits
-from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.errors import RaftchaosError
-from raftchaos.identity.tls_termination import TlsTermination, defective_certificate_path
-from raftchaos.identity.tls_upstream import UpstreamTls
-from raftchaos.model.proxy_statistics import ProxyStatistics
-from raftchaos.model.state.coverage import MissCause
-from raftchaos.network.address import HTTPS_PREFIX, format_address, is_wildcard_domain, matches_host, parse_service
-from raftchaos.network.forward_proxy import ForwardProxy, forward_proxy_url
-from raftchaos.network.own_addresses import Listener, on_all_addresses, reaches_listener
+from raftchaos.common import limits
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.network.address import (
+    HTTPS_PREFIX,
+    format_address,
+    is_wildcard_domain,
+    matches_host,
+    parse_service,
+)
+from raftchaos.common.network.forward_proxy import ForwardProxy, forward_proxy_url
+from raftchaos.common.network.own_addresses import Listener, on_all_addresses, reaches_listener
+from raftchaos.common.system import portability
+from raftchaos.common.system.clock import Clock
+from raftchaos.common.system.portability import open_socket_of
 from raftchaos.proxy.engine.commands import Command
 from raftchaos.proxy.engine.delay_queue import BufferBudget
 from raftchaos.proxy.engine.engine import Engine
@@ -46,6 +50,10 @@ from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.faults.blackhole import Blackhole
 from raftchaos.proxy.faults.connection_refused import ConnectionRefused
 from raftchaos.proxy.faults.tls_handshake import TlsHandshake
+from raftchaos.proxy.measurement.aggregator import TrafficAggregator
+from raftchaos.proxy.measurement.counters import ProxyCounters
+from raftchaos.proxy.results.coverage import MissCause
+from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.runtime.announcements import bypasses_proxies
 from raftchaos.proxy.runtime.cluster_endpoints import AddressRewritingLayer, ClusterPortMap
 from raftchaos.proxy.runtime.connection import ProxyConnection
@@ -64,16 +72,14 @@ from raftchaos.proxy.runtime.upstream import (
     open_original_destination,
     open_socket,
 )
-from raftchaos.proxy.stats.aggregator import TrafficAggregator
-from raftchaos.proxy.stats.counters import ProxyCounters
+from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from raftchaos.proxy.tls.alpn import connect_with_alpn
 from raftchaos.proxy.tls.mysql_upstream import MySqlUpstreamTls
 from raftchaos.proxy.tls.pinning import PinningDetector, TlsClientKey
 from raftchaos.proxy.tls.sni import PassthroughRelay, peek_client_hello
 from raftchaos.proxy.tls.starttls import POSTGRESQL_ALPN, StartTlsProtocol, StartTlsSession
-from raftchaos.system import portability
-from raftchaos.system.clock import Clock
-from raftchaos.system.portability import open_socket_of
+from raftchaos.proxy.tls.termination import TlsTermination, defective_certificate_path
+from raftchaos.proxy.tls.upstream import UpstreamTls
 
 _HTTPS_PORT: Final = 443
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
-from raftchaos import limits
-from raftchaos.core.ports.scan_messages import ScanCommand, ScanReply
-from raftchaos.errors import FaultRefused, UsageError
-from raftchaos.model.scan.trials import merge_traces
+from raftchaos.common import limits
+from raftchaos.common.errors import FaultRefused, UsageError
+from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
 from raftchaos.proxy.faults.scan import Scan
+from raftchaos.proxy.spec.trials import merge_traces
 
 
 class ScanTarget(NamedTuple):

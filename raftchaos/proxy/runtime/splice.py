@@ -19,12 +19,12 @@ import select
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from raftchaos import limits
+from raftchaos.common import limits
+from raftchaos.common.system import portability
 from raftchaos.proxy.engine.commands import UPSTREAM
 from raftchaos.proxy.engine.engine import Engine
+from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.runtime.endpoints import PAUSED_FOR_FAIRNESS, SocketEndpoint, is_raw_transport
-from raftchaos.proxy.stats.counters import ProxyCounters
-from raftchaos.system import portability
 
 _PIPE_BYTES: Final = 512 * 1024  # This much data of one direction can wait in the kernel.
 _MAX_SPLICES: Final = 64  # This many pipes use half of the pipe memory that the kernel allows one user.

@@ -16,7 +16,7 @@ import os
 from collections.abc import Callable
 from typing import Final
 
-from raftchaos.system import portability
+from raftchaos.common.system import portability
 
 _COMPACTION_THRESHOLD: Final = 1_000
 """Cancelled timers are purged when there are more than this many and they make up more than half of the heap."""

@@ -21,12 +21,12 @@ from typing import Any, Final
 
 from aiohappyeyeballs import AddrInfoType, start_connection
 
-from raftchaos import limits
-from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.network.address import parse_service
-from raftchaos.network.forward_proxy import ForwardProxy
-from raftchaos.network.redirect import destination_before_nat
-from raftchaos.system.portability import nonblocking_unix_socket, short_socket_path
+from raftchaos.common import limits
+from raftchaos.common.network.address import parse_service
+from raftchaos.common.network.forward_proxy import ForwardProxy
+from raftchaos.common.network.redirect import destination_before_nat
+from raftchaos.common.system.portability import nonblocking_unix_socket, short_socket_path
+from raftchaos.proxy.spec.proxy_spec import ProxySpec
 
 _SIOCGSKNS: Final = 0x894C
 """The ioctl that returns a descriptor for the network namespace of a socket (linux/sockios.h)."""

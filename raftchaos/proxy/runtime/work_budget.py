@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from raftchaos import limits
+from raftchaos.common import limits
 
 MIN_SLICE_BYTES: Final = 4 * 1024
 """Reads up to this size are never divided. Even as 150 short commands, they take only about a millisecond."""

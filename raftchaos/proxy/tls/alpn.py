@@ -11,7 +11,7 @@ import ssl
 from collections.abc import Awaitable, Callable
 from typing import Final, cast
 
-from raftchaos.identity.tls_upstream import UpstreamTls
+from raftchaos.proxy.tls.upstream import UpstreamTls
 
 TlsConnector = Callable[[Callable[[], asyncio.Protocol], ssl.SSLContext], Awaitable[None]]
 """A function that opens a TLS connection to the server, given an asyncio protocol factory and an SSL context."""

@@ -14,9 +14,9 @@ import ssl
 from collections.abc import Callable
 from typing import Any, Final, cast
 
-from raftchaos import limits
-from raftchaos.identity.tls_upstream import unverified_client_context
+from raftchaos.common import limits
 from raftchaos.proxy.tls.starttls import MYSQL_CLIENT_FLAG_INDEX, MYSQL_CLIENT_SSL, StartTlsSession
+from raftchaos.proxy.tls.upstream import unverified_client_context
 
 _CONTEXT: Final = unverified_client_context()
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final, TypeVar
 
-from raftchaos import limits
+from raftchaos.common import limits
 
 TlsClientKey = tuple[str, int]
 """The identity of a client: its IP address and its `ClientHello.fingerprint` (a hash of its TLS settings).

@@ -15,8 +15,8 @@ import socket
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
 
-from raftchaos import limits
-from raftchaos.identity.tls_listener import wait_readable
+from raftchaos.common import limits
+from raftchaos.common.identity.tls_listener import wait_readable
 from raftchaos.proxy.runtime.endpoints import LINGER_RESET
 
 _MAX_CLIENT_HELLO_BYTES: Final = 16 * 1024

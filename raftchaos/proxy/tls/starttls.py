@@ -15,7 +15,7 @@ import ssl
 from collections.abc import Callable
 from typing import Any, Final, cast
 
-from raftchaos import limits
+from raftchaos.common import limits
 from raftchaos.proxy.runtime.endpoints import SocketEndpoint
 
 _POSTGRESQL_SSL_REQUEST: Final = b"\0\0\0\x08\x04\xd2\x16\x2f"

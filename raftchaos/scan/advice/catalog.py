@@ -8,8 +8,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.model.api.finding_details import FindingDetails
-from raftchaos.model.calls import CallProtocol
+from raftchaos.experiments.results.finding_details import FindingDetails
+from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.advice import java, node, python
 from raftchaos.scan.advice.model import Advice, Library
 from raftchaos.scan.results import Dependency, Finding, Problem

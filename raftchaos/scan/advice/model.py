@@ -5,7 +5,7 @@ from __future__ import annotations
 import textwrap
 from dataclasses import dataclass
 
-from raftchaos.model.calls import CallProtocol
+from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.results import Problem
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.model.calls import CallProtocol
+from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.advice.model import Advice, Library, snippet
 from raftchaos.scan.results import Problem
 

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.report.text import format_duration
+from raftchaos.experiments.report.text import format_duration
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import NotTested
 from raftchaos.scan.check import DeploymentCheck, Judgment, Weakness, on_development_server
-from raftchaos.scan.history.deployments import (
-    DeploymentEvent,
-    RestartHistory,
-)
+from raftchaos.scan.history.deployments import DeploymentEvent, RestartHistory
 from raftchaos.scan.planning.deployments import SWEEP_FACTOR
-from raftchaos.scan.report.wording import request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.wording.sentences import request_label, without_backticks
 
 _MAY_RESUME_LATER: Final = NotTested(
     "may_resume_later",

@@ -9,21 +9,21 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.calls import CallKind, CallOutcome, CallProtocol
-from raftchaos.model.scan.trials import TrialFault
-from raftchaos.records.record import Text
+from raftchaos.common.records.record import Text
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
+from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.history.writes import may_write
+from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Stage, Trial
-from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 
 _NAME: Final = "cache_fallback"
 _NOT_A_LOOKUP: Final = NotApplicable("not_a_lookup", "the call does not read from Redis")

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from raftchaos.model.api.scan_report import Severity
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import DeploymentCheck, Judgment, Weakness
 from raftchaos.scan.history.deployments import DeploymentHistory
-from raftchaos.scan.report.wording import describe_outcome, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.wording.sentences import describe_outcome, without_backticks
 
 
 def judge(history: DeploymentHistory, settings: ScanSettings) -> Judgment:

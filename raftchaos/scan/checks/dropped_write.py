@@ -8,15 +8,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.report.text import format_duration
+from raftchaos.experiments.report.text import format_duration
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import NotApplicable, NotTested
 from raftchaos.scan.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.writes import may_be_essential
-from raftchaos.scan.report.workers import queue_label
 from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.settings import WorkerSettings
+from raftchaos.scan.wording.workers import queue_label
 
 _NO_FAILED_WRITE: Final = NotApplicable("no_failed_write", "the trial does not reject a write of a job")
 _MAY_BE_BEST_EFFORT: Final = NotTested(

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from raftchaos.model.api.scan_report import Severity
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import Gap, NotApplicable
 from raftchaos.scan.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerTrialResult
-from raftchaos.scan.report.workers import describe_trials, share_of_jobs
 from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.settings import WorkerSettings
+from raftchaos.scan.wording.workers import describe_trials, share_of_jobs
 
 
 def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:

@@ -9,9 +9,9 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.calls import Call, CallKind, CallOutcome, CallProtocol
-from raftchaos.records.record import Count
+from raftchaos.common.records.record import Count
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import normal_transactions
@@ -23,8 +23,8 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Procedure
 from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.report.wording import format_times, paragraph, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.wording.sentences import format_times, paragraph, request_label, without_backticks
 
 MAY_BE_REPEATABLE: Final = NotTested(
     "may_be_repeatable",

@@ -12,26 +12,22 @@ from __future__ import annotations
 from http import HTTPStatus
 from typing import Final
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.calls import AMQP_PUBLISH_CALL, Call, CallKind, CallProtocol
-from raftchaos.records.record import Text
+from raftchaos.common.records.record import Text
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import AMQP_PUBLISH_CALL, Call, CallKind, CallProtocol
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import Effects, count_calls, names_of
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
-from raftchaos.scan.history.writes import (
-    BACKGROUND_WORK_SECONDS,
-    commit_points,
-    surely_writes,
-)
+from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, commit_points, surely_writes
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Stage, Trial
 from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.report.wording import request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.wording.sentences import request_label, without_backticks
 
 _MESSAGE_CALLS: Final = frozenset({AMQP_PUBLISH_CALL, "produce", "lpush", "rpush", "xadd", "publish", "spublish"})
 """The calls that hand a message to AMQP, Kafka or Redis, in lower case."""

@@ -10,10 +10,10 @@ from dataclasses import replace
 from http import HTTPStatus
 from typing import Final
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.calls import CallKind, CallProtocol
-from raftchaos.records.record import Count, Integer
-from raftchaos.report.text import count_of
+from raftchaos.common.records.record import Count, Integer
+from raftchaos.experiments.report.text import count_of
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import CallKind, CallProtocol
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.content import Content, StableContent
@@ -24,8 +24,8 @@ from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
 from raftchaos.scan.planning.trials import Procedure, Stage, Trial
-from raftchaos.scan.report.wording import request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.wording.sentences import request_label, without_backticks
 
 _NAME: Final = "empty_result"
 _TRUNCATED_BYTES: Final = 1

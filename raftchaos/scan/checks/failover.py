@@ -9,22 +9,23 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.calls import CallKind, CallOutcome, CallProtocol
-from raftchaos.model.scan.trials import TrialFault
-from raftchaos.records.record import Count, Finite
-from raftchaos.report.text import count_of, format_duration
+from raftchaos.common.records.record import Count, Finite
+from raftchaos.experiments.report.text import count_of, format_duration
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
+from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.history.writes import NOT_A_WRITE, may_write
+from raftchaos.scan.history.transactions import may_write
+from raftchaos.scan.history.writes import NOT_A_WRITE
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
 from raftchaos.scan.planning.trials import Procedure, Stage, Trial
 from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 
 _NAME: Final = "failover"
 _MIN_REFUSALS: Final = 3

@@ -5,7 +5,7 @@ Damaged data stays damaged, so a repetition would prove nothing. The control is 
 
 from __future__ import annotations
 
-from raftchaos.model.api.scan_report import Severity
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import Outcome
@@ -15,8 +15,8 @@ from raftchaos.scan.history.verification import NO_INVARIANT
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
-from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 
 
 class InvariantBroken(Evidence, frozen=True, tag="invariant_broken"):

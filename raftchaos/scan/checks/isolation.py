@@ -8,9 +8,9 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.explanations import format_names
-from raftchaos.records.record import Count, Finite, Texts
+from raftchaos.common.records.record import Count, Finite, Texts
+from raftchaos.experiments.results.explanations import format_names
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import Gap, NotTested
 from raftchaos.scan.check import SERVICE_EXITED, WHOLE_DEPENDENCY, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
@@ -18,8 +18,8 @@ from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
 from raftchaos.scan.planning.trials import Procedure
-from raftchaos.scan.report.wording import format_times, precise_duration, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.wording.sentences import format_times, precise_duration, request_label, without_backticks
 
 NO_INDEPENDENT_REQUEST: Final = NotTested(
     "no_independent_request", "add a request that does not use the dependency, such as a health check"

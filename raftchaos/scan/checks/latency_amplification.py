@@ -11,11 +11,11 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.calls import Call, CallKind
-from raftchaos.model.scan.trials import TrialFault
-from raftchaos.records.record import Count, Finite, Text
-from raftchaos.report import fixes
+from raftchaos.common.records.record import Count, Finite, Text
+from raftchaos.experiments.report import fixes
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import Call, CallKind
+from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import WHOLE_DEPENDENCY, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
@@ -23,8 +23,8 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
 from raftchaos.scan.planning.trials import Stage, Trial
 from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.report.wording import precise_duration, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.wording.sentences import precise_duration, request_label, without_backticks
 
 _MIN_SEQUENTIAL_CALLS: Final = 20
 """The length of a sequence that makes a finding. Ordinary requests that use an ORM make up to about 15 calls."""

@@ -8,10 +8,10 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.calls import CallKind
-from raftchaos.records.record import Count, Finite
-from raftchaos.report.text import count_of, format_duration
+from raftchaos.common.records.record import Count, Finite
+from raftchaos.experiments.report.text import count_of, format_duration
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import Outcome
@@ -21,8 +21,8 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
 from raftchaos.scan.planning.trials import Procedure, Stage
 from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 
 _NAME: Final = "leak"
 _MIN_LEAKED_CONNECTIONS: Final = 32

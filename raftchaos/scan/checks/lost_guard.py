@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.explanations import format_names
-from raftchaos.records.record import Texts
+from raftchaos.common.records.record import Texts
+from raftchaos.experiments.results.explanations import format_names
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import Gap, NotApplicable
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import Effects, names_of, normal_transactions
@@ -19,8 +19,8 @@ from raftchaos.scan.planning import interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.report.wording import request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.wording.sentences import request_label, without_backticks
 
 _NO_GUARD: Final = NotApplicable("no_guard", "the call is not between WATCH and EXEC")
 

@@ -8,25 +8,21 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.explanations import format_names
-from raftchaos.records.record import Texts
+from raftchaos.common.records.record import Texts
+from raftchaos.experiments.results.explanations import format_names
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import Effects, count_calls, left_behind, normal_transactions
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
-from raftchaos.scan.history.writes import (
-    BACKGROUND_WORK_SECONDS,
-    stored_writes,
-    surely_writes,
-)
+from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, stored_writes, surely_writes
 from raftchaos.scan.planning import interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
-from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 
 MAY_BE_INTENDED: Final = NotTested(
     "may_be_intended",

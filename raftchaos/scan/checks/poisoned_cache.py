@@ -9,11 +9,11 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.calls import CallKind, CallOutcome, CallProtocol
-from raftchaos.model.scan.trials import TrialFault
-from raftchaos.records.record import Finite
-from raftchaos.report.text import format_duration
+from raftchaos.common.records.record import Finite
+from raftchaos.experiments.report.text import format_duration
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
+from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import Outcome
@@ -23,8 +23,8 @@ from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, Occurrence, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Procedure, Stage
-from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 
 _NAME: Final = "poisoned_cache"
 NOT_COMPARABLE: Final = NotTested("not_comparable", "the later responses do not show whether the failure was cached")

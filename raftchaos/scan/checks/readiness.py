@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from raftchaos.model.api.scan_report import Criticality, Severity
-from raftchaos.report.text import format_duration
+from raftchaos.experiments.report.text import format_duration
+from raftchaos.experiments.results.scan_report import Criticality, Severity
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import DeploymentCheck, Judgment, Weakness
-from raftchaos.scan.history.deployments import (
-    DeploymentEvent,
-    ReadinessHistory,
-    reports_ready,
-)
-from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
+from raftchaos.scan.history.deployments import DeploymentEvent, ReadinessHistory, reports_ready
 from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 
 
 def judge(history: ReadinessHistory, settings: ScanSettings) -> Judgment:

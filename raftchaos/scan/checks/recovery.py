@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.calls import CallKind, CallOutcome
-from raftchaos.records.record import Count, Finite, Integer, Text
-from raftchaos.report import fixes
-from raftchaos.report.text import count_of, format_duration
+from raftchaos.common.records.record import Count, Finite, Integer, Text
+from raftchaos.experiments.report import fixes
+from raftchaos.experiments.report.text import count_of, format_duration
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import CallKind, CallOutcome
 from raftchaos.scan.cases import Gap, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
@@ -22,14 +22,14 @@ from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
 from raftchaos.scan.planning.trials import Procedure
-from raftchaos.scan.report.wording import (
+from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.wording.sentences import (
     describe_exit,
     describe_outcome,
     precise_duration,
     request_label,
     without_backticks,
 )
-from raftchaos.scan.results import Dependency, Description, Finding, Problem
 
 _MIN_FAILED_REQUESTS: Final = 3
 """The number of later failures that make a finding. Most clients notice a broken connection only by failing once."""

@@ -9,11 +9,11 @@ from http import HTTPStatus
 from itertools import pairwise
 from typing import Final
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.calls import CONNECT_CALL, Call, CallKind, CallOutcome, CallProtocol
-from raftchaos.records.record import Count, Finite
-from raftchaos.report import fixes
-from raftchaos.report.text import format_duration
+from raftchaos.common.records.record import Count, Finite
+from raftchaos.experiments.report import fixes
+from raftchaos.experiments.report.text import format_duration
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import CONNECT_CALL, Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.cases import Gap, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
@@ -22,8 +22,8 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Stage
 from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.report.wording import precise_duration, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.wording.sentences import precise_duration, request_label, without_backticks
 
 _MIN_ATTEMPTS: Final = 8
 """The number of attempts that make a storm. Common clients try up to five times, and two layers of three make nine."""

@@ -4,16 +4,13 @@ from __future__ import annotations
 
 from http import HTTPStatus
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.report.text import format_duration
+from raftchaos.experiments.report.text import format_duration
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.check import DeploymentCheck, Judgment, Weakness, on_development_server
-from raftchaos.scan.history.deployments import (
-    DeploymentEvent,
-    StopHistory,
-)
-from raftchaos.scan.report.wording import describe_outcome, request_label
+from raftchaos.scan.history.deployments import DeploymentEvent, StopHistory
 from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.wording.sentences import describe_outcome, request_label
 
 
 def judge(history: StopHistory, settings: ScanSettings) -> Judgment:

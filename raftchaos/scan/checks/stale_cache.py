@@ -9,11 +9,11 @@ from __future__ import annotations
 from http import HTTPStatus
 from typing import Final
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.calls import CallKind, CallProtocol
-from raftchaos.model.explanations import format_names
-from raftchaos.records.record import Finite, Texts
-from raftchaos.report.text import format_duration
+from raftchaos.common.records.record import Finite, Texts
+from raftchaos.experiments.report.text import format_duration
+from raftchaos.experiments.results.explanations import format_names
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import CallKind, CallProtocol
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import Outcome
@@ -24,8 +24,8 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
 from raftchaos.scan.planning.trials import Procedure
 from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 
 NOT_VISIBLE: Final = NotTested(
     "not_visible",

@@ -5,18 +5,15 @@ The service may wait for the dependency, or exit so that its supervisor tries ag
 
 from __future__ import annotations
 
-from raftchaos.model.api.scan_report import Criticality, Severity
-from raftchaos.model.explanations import format_names
-from raftchaos.report.text import format_duration
+from raftchaos.experiments.report.text import format_duration
+from raftchaos.experiments.results.explanations import format_names
+from raftchaos.experiments.results.scan_report import Criticality, Severity
 from raftchaos.scan.check import DeploymentCheck, Judgment, Weakness
-from raftchaos.scan.history.deployments import (
-    DeploymentEvent,
-    StartHistory,
-)
+from raftchaos.scan.history.deployments import DeploymentEvent, StartHistory
 from raftchaos.scan.planning.deployments import SWEEP_FACTOR
-from raftchaos.scan.report.wording import describe_exit, describe_outcome, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.wording.sentences import describe_exit, describe_outcome, request_label, without_backticks
 
 
 def judge(history: StartHistory, settings: ScanSettings) -> Judgment:

@@ -19,20 +19,19 @@ from collections import Counter
 from http import HTTPStatus
 from typing import Final
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.calls import Call, CallProtocol
-from raftchaos.report import fixes
+from raftchaos.experiments.report import fixes
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import Call, CallProtocol
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.history.transactions import Transaction
+from raftchaos.scan.history.transactions import Transaction, may_write
 from raftchaos.scan.history.writes import (
     BACKGROUND_WORK_SECONDS,
     BOOKKEEPING_WORDS,
     commit_points,
-    may_write,
     stored_writes,
     surely_writes,
     transactions,
@@ -43,8 +42,8 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Stage
 from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.report.wording import describe_outcome, paragraph, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
 
 _REDIS_STORING_COMMANDS: Final = frozenset({"HSET", "HMSET", "LPUSH", "RPUSH", "SADD", "ZADD", "XADD"})
 """The commands that add to a collection. The others, such as SET, DEL and INCR, mostly serve caches and rate limits."""

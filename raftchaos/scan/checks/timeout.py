@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.calls import CallKind
-from raftchaos.records.record import Finite
-from raftchaos.report import fixes
-from raftchaos.report.text import format_duration
+from raftchaos.common.records.record import Finite
+from raftchaos.experiments.report import fixes
+from raftchaos.experiments.report.text import format_duration
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.cases import Gap, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import OutcomeKind
@@ -16,8 +16,8 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
 from raftchaos.scan.planning.trials import Procedure, Stage
 from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.report.wording import paragraph, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.wording.sentences import paragraph, request_label, without_backticks
 
 
 class StillWaiting(Evidence, frozen=True, tag="still_waiting"):

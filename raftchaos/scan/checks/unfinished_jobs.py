@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.calls import CallProtocol
-from raftchaos.report.text import format_duration
+from raftchaos.experiments.report.text import format_duration
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.cases import NotTested
 from raftchaos.scan.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
-from raftchaos.scan.report.workers import describe_trials, share_of_jobs, was_or_were
 from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.settings import WorkerSettings
+from raftchaos.scan.wording.workers import describe_trials, share_of_jobs, was_or_were
 
 _REDELIVERY: Final = (
     "Acknowledge a job only after it has run, and let the queue hand out unacknowledged jobs again after a time that "

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from raftchaos.model.api.scan_report import Severity
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerState, WorkerTrialResult
-from raftchaos.scan.report.wording import describe_exit
-from raftchaos.scan.report.workers import describe_trials, queue_label
 from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.settings import WorkerSettings
+from raftchaos.scan.wording.sentences import describe_exit
+from raftchaos.scan.wording.workers import describe_trials, queue_label
 
 
 def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:

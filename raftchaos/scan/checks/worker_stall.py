@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.report.text import format_duration
+from raftchaos.experiments.report.text import format_duration
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import NotTested
 from raftchaos.scan.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrial, WorkerTrialResult
-from raftchaos.scan.report.workers import describe_trials, queue_label, share_of_jobs
 from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.settings import WorkerSettings
+from raftchaos.scan.wording.workers import describe_trials, queue_label, share_of_jobs
 
 
 def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:

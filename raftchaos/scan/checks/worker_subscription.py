@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.explanations import format_names
+from raftchaos.experiments.results.explanations import format_names
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import NotApplicable, NotTested
 from raftchaos.scan.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerFault, WorkerTrialResult
-from raftchaos.scan.report.workers import describe_trials, queue_label
 from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.settings import WorkerSettings
+from raftchaos.scan.wording.workers import describe_trials, queue_label
 
 
 def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:

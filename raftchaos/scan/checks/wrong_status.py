@@ -8,9 +8,9 @@ from __future__ import annotations
 from http import HTTPStatus
 from typing import Final
 
-from raftchaos.model.api.scan_report import Severity
-from raftchaos.records.record import Integer
-from raftchaos.report import fixes
+from raftchaos.common.records.record import Integer
+from raftchaos.experiments.report import fixes
+from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import OutcomeKind
@@ -19,8 +19,8 @@ from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
 from raftchaos.scan.planning.trials import Procedure
-from raftchaos.scan.report.wording import request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.wording.sentences import request_label, without_backticks
 
 _RETRYABLE_STATUSES: Final = frozenset(
     {HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.FAILED_DEPENDENCY, HTTPStatus.TOO_MANY_REQUESTS}

@@ -8,8 +8,8 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos.model.api.finding_details import TimelineEvent
-from raftchaos.model.calls import Call, CallKind, CallOutcome
+from raftchaos.experiments.results.finding_details import TimelineEvent
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import split_transactions

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from raftchaos.model.faults.proxy.http_modify import FRAMING_HEADERS
+from raftchaos.proxy.catalog.http_modify import FRAMING_HEADERS
 
 WHOLE_BODY: Final = "$"
 """The path of the root of a JSON document, and of a body that is not JSON."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 from enum import StrEnum
 from http import HTTPStatus
 
-from raftchaos.model.api.scan_report import Criticality
-from raftchaos.records.record import Finite, Integer, Record, Text, Texts, pack
+from raftchaos.common.records.record import Finite, Integer, Record, Text, Texts, pack
+from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.scan.cases import Gap, Site
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.verification import Verification

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from raftchaos.model.calls import Call, CallOutcome
+from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import Transaction, split_transactions
 from raftchaos.scan.history.writes import stored_writes, surely_writes

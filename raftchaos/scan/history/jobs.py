@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from enum import StrEnum
 from typing import Final
 
-from raftchaos.records.record import Count, Finite, Integer, Record, Text, Texts, pack
+from raftchaos.common.records.record import Count, Finite, Integer, Record, Text, Texts, pack
 from raftchaos.scan.cases import Gap, Site
 
 RESET_COUNT: Final = 23

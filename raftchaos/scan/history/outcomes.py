@@ -8,7 +8,7 @@ from http import HTTPStatus
 
 from msgspec.structs import replace
 
-from raftchaos.records.record import Integer, Record, Text
+from raftchaos.common.records.record import Integer, Record, Text
 from raftchaos.scan.history.content import Content
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from http import HTTPStatus
 
-from raftchaos.model.calls import Call
+from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.history.aftermath import IdleAftermath, RepeatedFailures
 from raftchaos.scan.history.content import Content

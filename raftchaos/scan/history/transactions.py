@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
-from raftchaos.model.calls import Call, CallKind, CallOutcome, CallProtocol
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
 
 _DATA_KINDS: Final = frozenset({CallKind.READ, CallKind.WRITE, CallKind.UNKNOWN, CallKind.BLOCKING})
 

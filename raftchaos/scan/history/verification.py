@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.records.record import Record
+from raftchaos.common.records.record import Record
 from raftchaos.scan.cases import NotApplicable, NotTested
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from raftchaos.model.calls import Call, CallKind, CallOutcome
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested
-from raftchaos.scan.history.transactions import may_write as may_write
-from raftchaos.scan.history.transactions import split_transactions
+from raftchaos.scan.history.transactions import may_write, split_transactions
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.protocols import traits_of
 

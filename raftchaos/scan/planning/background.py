@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
-from raftchaos.model.calls import Call, CallKind, CallOutcome
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.planning.learning import CallKey, call_key
 
 _SUBSCRIPTION_BY_CANCELLATION: Final = {

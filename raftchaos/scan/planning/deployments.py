@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 from http import HTTPStatus
 from typing import Final
 
-from raftchaos.model.api.scan_report import Criticality
+from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.scan.cases import Exemption, NotApplicable, NotTested, Site
 from raftchaos.scan.history.deployments import DeploymentEvent, DeploymentTrial
 from raftchaos.scan.history.writes import words_of

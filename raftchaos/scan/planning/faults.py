@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
-from raftchaos.model.calls import AMQP_PUBLISH_CALL, CallKind, CallProtocol
-from raftchaos.model.scan.trials import TrialFault
+from raftchaos.proxy.results.calls import AMQP_PUBLISH_CALL, CallKind, CallProtocol
+from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.planning.learning import DistinctCall, Occurrence, RequestProfile
 from raftchaos.scan.planning.trials import Preparation, Procedure, Stage, Trial

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
-from raftchaos.model.calls import Call, CallKind, CallProtocol
+from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.cases import Exemption, Gap
 from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.outcomes import OutcomeKind

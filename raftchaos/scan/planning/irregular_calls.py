@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from raftchaos.model.calls import CONNECT_CALL, Call, CallKind, CallProtocol
+from raftchaos.proxy.results.calls import CONNECT_CALL, Call, CallKind, CallProtocol
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning.learning import (
     SETUP_KINDS,

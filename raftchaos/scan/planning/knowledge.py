@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass, field
 
-from raftchaos.model.calls import Call
+from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.history.effects import left_behind
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History

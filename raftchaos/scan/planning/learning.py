@@ -16,7 +16,7 @@ from enum import Enum, auto
 from functools import cached_property
 from typing import Final
 
-from raftchaos.model.calls import Call, CallKind, CallProtocol
+from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.history.content import StableContent
 from raftchaos.scan.history.outcomes import Outcome
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from raftchaos.model.api.scan_report import Criticality
-from raftchaos.model.calls import CallKind, CallProtocol
+from raftchaos.experiments.results.scan_report import Criticality
+from raftchaos.proxy.results.calls import CallKind, CallProtocol
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.planning.faults import outage
 from raftchaos.scan.planning.knowledge import Knowledge, PastTrial

@@ -15,8 +15,8 @@ import itertools
 from collections.abc import Hashable
 from typing import Final
 
-from raftchaos.model.calls import CallKind
-from raftchaos.scan.history.writes import may_write
+from raftchaos.proxy.results.calls import CallKind
+from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.planning.knowledge import Knowledge, PastTrial
 from raftchaos.scan.planning.learning import DistinctCall, Occurrence, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Stage, Trial

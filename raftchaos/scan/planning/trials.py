@@ -8,8 +8,8 @@ from functools import cached_property
 
 import msgspec
 
-from raftchaos.model.scan.trials import TrialFault
-from raftchaos.records.record import pack
+from raftchaos.common.records.record import pack
+from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.cases import Site
 
 

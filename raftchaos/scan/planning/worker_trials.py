@@ -10,8 +10,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
-from raftchaos.model.calls import AMQP_DELIVER_CALL, Call, CallKind, CallProtocol
-from raftchaos.model.scan.trials import TrialFault
+from raftchaos.proxy.results.calls import AMQP_DELIVER_CALL, Call, CallKind, CallProtocol
+from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.cases import Gap, Site
 from raftchaos.scan.history.jobs import WorkerFault, WorkerTrial
 from raftchaos.scan.history.writes import resource_of, stored_writes

@@ -9,9 +9,9 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Se
 from functools import partial
 from typing import Final, NamedTuple
 
-from raftchaos.model.calls import CallKind
-from raftchaos.model.scan.trials import TrialFault
-from raftchaos.model.state.probe_failures import ResponseTimeout
+from raftchaos.probes.results.probe_failures import ResponseTimeout
+from raftchaos.proxy.results.calls import CallKind
+from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan import tracer as tracing
 from raftchaos.scan.history.jobs import (
     MIN_BUSY_BACKLOG,

@@ -6,7 +6,8 @@ import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
-from raftchaos.model.calls import CallOutcome
+from raftchaos.common.system.clock import Backoff
+from raftchaos.proxy.results.calls import CallOutcome
 from raftchaos.scan.cases import Gap, ScanStopped
 from raftchaos.scan.history.content import Content
 from raftchaos.scan.history.outcomes import Outcome
@@ -20,7 +21,6 @@ from raftchaos.scan.progress import ScanEvent, ServiceRestarting
 from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.tracer import Tracer, now
-from raftchaos.system.clock import Backoff
 
 _MAX_RESTARTS: Final = 100
 """A service that one fault ends needs a restart for each trial that reaches the same code."""

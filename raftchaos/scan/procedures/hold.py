@@ -17,8 +17,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from raftchaos.model.calls import Call, CallOutcome
-from raftchaos.model.scan.trials import TrialFault
+from raftchaos.proxy.results.calls import Call, CallOutcome
+from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.trials import Trial

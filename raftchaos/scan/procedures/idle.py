@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from raftchaos.model.calls import Call
+from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.history.aftermath import ChangedResponse, IdleAftermath
 from raftchaos.scan.history.content import WHOLE_BODY
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind

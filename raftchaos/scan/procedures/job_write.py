@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from raftchaos.model.calls import Call, CallOutcome
-from raftchaos.model.scan.trials import TrialFault
+from raftchaos.proxy.results.calls import Call, CallOutcome
+from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.history.jobs import FailedWrite, WorkerTrial
 from raftchaos.scan.history.writes import stored_writes
 from raftchaos.scan.planning import worker_trials

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from raftchaos.model.calls import CallKind, CallOutcome
-from raftchaos.model.scan.trials import TrialFault
+from raftchaos.proxy.results.calls import CallKind, CallOutcome
+from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.history.effects import has_abandoned_transaction
 from raftchaos.scan.history.requests import History, Response
 from raftchaos.scan.history.transactions import may_write

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from raftchaos.model.calls import Call, CallKind
+from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.planning.irregular_calls import with_cold_start, with_irregular_calls
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import (

@@ -6,7 +6,7 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
-from raftchaos.model.calls import Call, CallOutcome
+from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.scan.evidence.stacks import Snapshots, Stack, common_stacks, waiting_stacks
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning import faults

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import Final
 
-from raftchaos.model.calls import CallKind
+from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS
 from raftchaos.scan.planning.learning import RequestProfile
 from raftchaos.scan.planning.trials import Trial

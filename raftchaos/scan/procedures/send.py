@@ -10,12 +10,12 @@ from typing import Final
 
 from msgspec import structs
 
-from raftchaos.model.calls import Call, CallOutcome
-from raftchaos.model.scan.trials import TrialFault
+from raftchaos.proxy.results.calls import Call, CallOutcome
+from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.cases import Gap, ScanStopped
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History, Recovery, Response
-from raftchaos.scan.history.writes import may_write
+from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS, brief_delay, outage
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import RequestProfile

@@ -8,8 +8,8 @@ from typing import Final
 
 import aiohttp
 
-from raftchaos.jobs.commands import RunningCommand, user_command
-from raftchaos.network.http_client import describe_request_error, http_session
+from raftchaos.common.network.http_client import describe_request_error, http_session
+from raftchaos.probes.jobs.commands import RunningCommand, user_command
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.verification import Verification
 from raftchaos.scan.tracer import now

@@ -7,17 +7,17 @@ import math
 from collections.abc import Callable, Collection
 from typing import Final
 
-from raftchaos.jobs.errors import JobLedgerError, JobsNotCounted
-from raftchaos.jobs.tracker import JobTracker
-from raftchaos.model.reasons.probe_failure_text import describe_failure
-from raftchaos.model.state.probe_failures import CompletionsUnreadable
+from raftchaos.probes.jobs.errors import JobLedgerError, JobsNotCounted
+from raftchaos.probes.jobs.tracker import JobTracker
+from raftchaos.probes.results.probe_failure_text import describe_failure
+from raftchaos.probes.results.probe_failures import CompletionsUnreadable
 from raftchaos.scan.cases import Gap, ScanStopped
 from raftchaos.scan.plan import ScanNotStarted, StartProblem
 from raftchaos.scan.planning.learning import CallKey
 from raftchaos.scan.planning.worker_trials import MIN_BACKLOG, QUIET_SECONDS, WorkerSpeed
-from raftchaos.scan.report.wording import describe_exit
 from raftchaos.scan.targets.base import WorkerTarget
 from raftchaos.scan.tracer import Tracer
+from raftchaos.scan.wording.sentences import describe_exit
 
 now: Final = JobTracker.now
 """Returns the time on the ledger's clock."""

@@ -14,22 +14,22 @@ from typing import Final, TypeVar
 
 from yarl import URL
 
-from raftchaos.client import Client
-from raftchaos.compose.container import ServiceContainer
-from raftchaos.compose.docker import DockerFailed
-from raftchaos.compose.options import ComposeStep
-from raftchaos.compose.project import Project
-from raftchaos.compose.replacement import DEFAULT_GRACE_SECONDS
-from raftchaos.compose.session import ComposeCapture
-from raftchaos.compose.supervision import SidecarFailed
-from raftchaos.compose.volumes import VolumePolicy
-from raftchaos.core.ports.scan_session import ScanSession
-from raftchaos.model.scan.trials import Trace, TrialFault
-from raftchaos.network.container_engine import COMPOSE_PROJECT_LABEL
+from raftchaos.cluster.client import Client
+from raftchaos.common.network.container_engine import COMPOSE_PROJECT_LABEL
+from raftchaos.proxy.spec.trials import Trace, TrialFault
 from raftchaos.scan.cases import Gap, ScanStopped
+from raftchaos.scan.compose.container import ServiceContainer
+from raftchaos.scan.compose.docker import DockerFailed
+from raftchaos.scan.compose.options import ComposeStep
+from raftchaos.scan.compose.project import Project
+from raftchaos.scan.compose.replacement import DEFAULT_GRACE_SECONDS
+from raftchaos.scan.compose.session import ComposeCapture
+from raftchaos.scan.compose.supervision import SidecarFailed
+from raftchaos.scan.compose.volumes import VolumePolicy
 from raftchaos.scan.env_files import secrets_in_env_files
 from raftchaos.scan.evidence.redaction import secrets_in, secrets_in_command
 from raftchaos.scan.plan import ScanNotice, ScanNotStarted, ScanPlan
+from raftchaos.scan.session import ScanSession
 from raftchaos.scan.settings import ScanSettings
 from raftchaos.scan.targets.process import LoggedProgram, ScannedCommand
 from raftchaos.scan.workloads.http import readiness

@@ -8,8 +8,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Final
 
-from raftchaos.compose.replacement import Additions
-from raftchaos.model.api.finding_details import SourceLine
+from raftchaos.experiments.results.finding_details import SourceLine
+from raftchaos.scan.compose.replacement import Additions
 from raftchaos.scan.evidence.stacks import Frame, Origin, Stack
 from raftchaos.scan.targets.compose_service import ComposeService
 from raftchaos.scan.targets.process_inspector import HookFolder, command_words, hook_variables, shown_path

@@ -7,13 +7,13 @@ import time
 from collections.abc import AsyncIterator, Sequence
 from signal import Signals
 
-from raftchaos.compose.options import ComposeOptions
-from raftchaos.compose.session import project_running
+from raftchaos.scan.compose.options import ComposeOptions
+from raftchaos.scan.compose.session import project_running
 from raftchaos.scan.plan import ScanNotStarted, StartProblem
-from raftchaos.scan.report.wording import describe_exit
 from raftchaos.scan.targets.compose_service import ScannedProgram
 from raftchaos.scan.targets.development_servers import find_development_server
 from raftchaos.scan.targets.process import LoggedCommand, LoggedProgram
+from raftchaos.scan.wording.sentences import describe_exit
 from raftchaos.scan.workloads.http import readiness
 from raftchaos.scan.workloads.http.requests import HttpScanRequest
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
-from raftchaos.model.api.finding_details import SourceLine
+from raftchaos.experiments.results.finding_details import SourceLine
 from raftchaos.scan.evidence.stacks import Frame, Stack
 
 

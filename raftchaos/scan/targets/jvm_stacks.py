@@ -19,9 +19,9 @@ from typing import Final
 
 import psutil
 
+from raftchaos.common.subprocesses import spawn
+from raftchaos.common.system.portability import peer_credentials
 from raftchaos.scan.evidence.stacks import Frame, Origin, Stack
-from raftchaos.subprocesses import spawn
-from raftchaos.system.portability import peer_credentials
 
 log = logging.getLogger(__name__)
 

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, BinaryIO, Final, Protocol, Self, TypeVar
 
 import psutil
 
-from raftchaos.capture.process import ProcessOptions, SupervisedProcess, start_process
-from raftchaos.capture.unavailable import CaptureUnavailable
-from raftchaos.client import Client
+from raftchaos.cluster.client import Client
+from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess, start_process
+from raftchaos.scan.capture.unavailable import CaptureUnavailable
 from raftchaos.scan.env_files import secrets_in_env_files
 from raftchaos.scan.evidence.redaction import Redactor, secrets_in, secrets_in_command
 from raftchaos.scan.plan import CaptureSkipped, ScanNotice, ScanPlan
@@ -25,7 +25,7 @@ from raftchaos.scan.workloads.http import readiness
 from raftchaos.scan.workloads.http.sources import MAX_NAME_LENGTH
 
 if TYPE_CHECKING:
-    from raftchaos.capture.session import Capture
+    from raftchaos.scan.capture.session import Capture
 
 T = TypeVar("T")
 
@@ -283,7 +283,7 @@ class ScannedCommand(LoggedCommand):
     """The command of a scan, whose connections are captured if this machine allows that."""
 
     def __init__(self, client: Client, plan: ScanPlan, on_notice: Callable[[ScanNotice], None]) -> None:
-        from raftchaos.capture.session import Capture  # A scan without a command must not need Linux.
+        from raftchaos.scan.capture.session import Capture  # A scan without a command must not need Linux.
 
         super().__init__(plan.command, plan.ca_files)
         self.name = public_name(plan.command)

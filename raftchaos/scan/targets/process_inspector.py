@@ -24,7 +24,7 @@ from typing import Final
 import msgspec
 import psutil
 
-from raftchaos.model.api.finding_details import SourceLine
+from raftchaos.experiments.results.finding_details import SourceLine
 from raftchaos.scan.evidence.stacks import Frame, Stack
 from raftchaos.scan.targets.jvm_stacks import JvmStacks
 from raftchaos.scan.targets.process import LoggedCommand

@@ -6,8 +6,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
 from typing import Generic, Protocol, TypeVar
 
-from raftchaos.model.api.finding_details import TimelineEvent
-from raftchaos.model.calls import Call
+from raftchaos.experiments.results.finding_details import TimelineEvent
+from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.cases import AnyTrial, Exemption, Gap, Site
 from raftchaos.scan.check import BaseCheck, Judgment
 from raftchaos.scan.evidence.stacks import Stack

@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.model.api.finding_details import TimelineEvent
+from raftchaos.experiments.results.finding_details import TimelineEvent
 from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested, ScanStopped, Site
 from raftchaos.scan.check import DeploymentCheck, Judgment
 from raftchaos.scan.evidence.timeline import normal_timeline

@@ -16,12 +16,11 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos.core.ports.scan_session import ScanSession
-from raftchaos.errors import RaftchaosError, UsageError
-from raftchaos.jobs.errors import JobLedgerError
-from raftchaos.jobs.tracker import JobTracker
-from raftchaos.model.api.finding_details import TimelineEvent
-from raftchaos.model.calls import Call, CallOutcome
+from raftchaos.common.errors import RaftchaosError, UsageError
+from raftchaos.experiments.results.finding_details import TimelineEvent
+from raftchaos.probes.jobs.errors import JobLedgerError
+from raftchaos.probes.jobs.tracker import JobTracker
+from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.scan.cases import Gap, ScanStopped, Site
 from raftchaos.scan.check import JobCheck, Judgment
 from raftchaos.scan.history.jobs import (
@@ -45,6 +44,7 @@ from raftchaos.scan.procedures.backlog import WorkerTrialRunner
 from raftchaos.scan.procedures.worker import JobsRefused, Worker, now
 from raftchaos.scan.progress import ScanEvent, WorkerMeasured
 from raftchaos.scan.results import ScanResult
+from raftchaos.scan.session import ScanSession
 from raftchaos.scan.targets.base import WorkerTarget
 from raftchaos.scan.tracer import Tracer
 from raftchaos.scan.workloads.base import Workload

@@ -11,10 +11,9 @@ from typing import Final
 
 import msgspec
 
-from raftchaos.core.ports.scan_session import ScanSession
-from raftchaos.errors import FaultRefused, UsageError
-from raftchaos.model.api.finding_details import TimelineEvent
-from raftchaos.model.calls import Call, CallKind
+from raftchaos.common.errors import FaultRefused, UsageError
+from raftchaos.experiments.results.finding_details import TimelineEvent
+from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested, ScanStopped, Site
 from raftchaos.scan.check import Check, Judgment, Plan
 from raftchaos.scan.evidence.stacks import Stack
@@ -36,6 +35,7 @@ from raftchaos.scan.procedures.send import TrialRunner
 from raftchaos.scan.procedures.verify import Verifier
 from raftchaos.scan.progress import LearningFinished, ScanEvent
 from raftchaos.scan.results import Dependency, LearnedCall, Leftover, ScannedRequest, ScanResult, SkippedRequest
+from raftchaos.scan.session import ScanSession
 from raftchaos.scan.settings import ScanSettings
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.targets.inspector import Inspector

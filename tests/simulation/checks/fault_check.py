@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from raftchaos import limits
-from raftchaos.agent.run_status import LocalRunPhase
-from raftchaos.core.fsm.progress import slot_of
-from raftchaos.model.state.run_ids import RunId, RunStatus
-from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
+from raftchaos.common import limits
+from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.experiments.state.progress import slot_of
+from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus
+from raftchaos.peer.agent.run_status import LocalRunPhase
 
 if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster

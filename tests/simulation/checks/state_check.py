@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from raftchaos.core.fsm import commands as c
-from raftchaos.core.fsm.invariants import check
-from raftchaos.core.fsm.state import ClusterState
-from raftchaos.core.ports.components import CommittedEntry
-from raftchaos.errors import RaftchaosError
-from raftchaos.model.reasons.sentences import describe, describe_explanation
-from raftchaos.model.state.statuses import ConcurrencyPolicy, CoordinationMode
-from raftchaos.records.record import to_plain
+from raftchaos.cluster.replicated_log import CommittedEntry
+from raftchaos.cluster.state_machine import commands as c
+from raftchaos.cluster.state_machine.invariants import check
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.records.record import to_plain
+from raftchaos.experiments.reasons.sentences import describe, describe_explanation
+from raftchaos.experiments.state.statuses import ConcurrencyPolicy, CoordinationMode
 
 if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from raftchaos import limits
-from raftchaos.core.fsm.task_summary import decode_summary
-from raftchaos.model.state.statuses import ReasonCategory, TaskStatus, Verdict
+from raftchaos.cluster.state_machine.task_summary import decode_summary
+from raftchaos.common import limits
+from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus, Verdict
 from tests.simulation.service import PROBE, PROBE_INTERVAL_SECONDS
 
 if TYPE_CHECKING:

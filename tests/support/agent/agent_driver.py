@@ -8,27 +8,27 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from raftchaos.agent.agent import Agent
-from raftchaos.agent.context import PeerContext
-from raftchaos.agent.halts import LocalHalts
-from raftchaos.agent.revert_check import RevertChecker
-from raftchaos.core.fsm.commands import Command, LeaderStarted, PlanRuns, RegisterNode, SubmitTask, encode
-from raftchaos.core.fsm.log_clock import LogClock
-from raftchaos.core.fsm.machine import ReplicatedState
-from raftchaos.core.fsm.state import ClusterState
-from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.core.stats.counters import Meter
-from raftchaos.errors import ProxyUnavailable
+from raftchaos.cluster.log_clock import LogClock
+from raftchaos.cluster.state_machine.commands import Command, LeaderStarted, PlanRuns, RegisterNode, SubmitTask, encode
+from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.common.counters.interface import Meter
+from raftchaos.common.errors import ProxyUnavailable
+from raftchaos.common.node_selection import TargetRule
+from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.experiments.state.resolved import ResolvedOrchestration, SafetyLimits
+from raftchaos.experiments.state.runs import Run
+from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.model.state.node_selection import TargetRule
-from raftchaos.model.state.resolved import ResolvedOrchestration, SafetyLimits
-from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
-from raftchaos.model.state.run_ids import RunId, RunStatus
-from raftchaos.model.state.runs import Run
-from raftchaos.model.state.statuses import CoordinationMode
-from raftchaos.system.clock import SystemClock
+from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
+from raftchaos.peer.agent.agent import Agent
+from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.halts import LocalHalts
+from raftchaos.peer.agent.revert_check import RevertChecker
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 

@@ -5,17 +5,17 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from raftchaos import limits
-from raftchaos.agent.context import PeerContext
-from raftchaos.agent.leader import Leader, Planner
-from raftchaos.agent.lease_renewer import LeaseRenewer
-from raftchaos.agent.registration import Registration
-from raftchaos.core.fsm.commands import Command, RegisterNode, decode
-from raftchaos.core.fsm.log_clock import LogClock
-from raftchaos.core.fsm.machine import ReplicatedState
-from raftchaos.core.fsm.state import ClusterState
-from raftchaos.core.ports.components import ProposalResult
-from raftchaos.errors import NoQuorum, OutcomeUnknown
+from raftchaos.cluster.log_clock import LogClock
+from raftchaos.cluster.replicated_log import ProposalResult
+from raftchaos.cluster.state_machine.commands import Command, RegisterNode, decode
+from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.common import limits
+from raftchaos.common.errors import NoQuorum, OutcomeUnknown
+from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.leader import Leader, Planner
+from raftchaos.peer.agent.lease_renewer import LeaseRenewer
+from raftchaos.peer.agent.registration import Registration
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 from tests.support.virtual_time import VirtualClock
 

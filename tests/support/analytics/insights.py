@@ -1,6 +1,6 @@
 """An example of an insight, for tests of the code that displays or exports one."""
 
-from raftchaos.model.api.analytics import Crossing, Insight, InsightStatus, Limit
+from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, Limit
 
 WARNING = Insight(
     metric="error_ratio",

@@ -7,7 +7,7 @@ from typing import Any
 
 import aiohttp
 
-from raftchaos.client import Client, Credentials
+from raftchaos.cluster.client import Client, Credentials
 
 API = "/api/v1"
 

@@ -16,9 +16,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from raftchaos.consensus import codec, pysyncobj_adapter
-from raftchaos.consensus.config import ReplicaConfig
-from raftchaos.consensus.entries import (
+from raftchaos.cluster.consensus import codec, pysyncobj_adapter
+from raftchaos.cluster.consensus.config import ReplicaConfig
+from raftchaos.cluster.consensus.entries import (
     APPLY_COMMAND,
     FIRST_ENTRY,
     OBSERVER_CHANGE,
@@ -27,12 +27,12 @@ from raftchaos.consensus.entries import (
     LogEntry,
     MemberChange,
 )
-from raftchaos.consensus.pysyncobj_adapter import Message
-from raftchaos.consensus.raft.node import RaftNode
-from raftchaos.consensus.storage.journal import MemoryJournal
-from raftchaos.consensus.storage.snapshot import Snapshot
-from raftchaos.consensus.transport.messages import validate
-from raftchaos.core.ports.components import CommittedEntry
+from raftchaos.cluster.consensus.pysyncobj_adapter import Message
+from raftchaos.cluster.consensus.raft.node import RaftNode
+from raftchaos.cluster.consensus.storage.journal import MemoryJournal
+from raftchaos.cluster.consensus.storage.snapshot import Snapshot
+from raftchaos.cluster.consensus.transport.messages import validate
+from raftchaos.cluster.replicated_log import CommittedEntry
 
 
 def command_entry(request_id: str, index: int, term: int) -> LogEntry:

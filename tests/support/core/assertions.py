@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftchaos.errors import error_classes_by_code
-from raftchaos.model.state.run_ids import RunStatus
+from raftchaos.common.errors import error_classes_by_code
+from raftchaos.common.runs import RunStatus
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 
 

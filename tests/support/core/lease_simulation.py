@@ -14,14 +14,14 @@ import heapq
 import random
 from collections.abc import Callable
 
-from raftchaos import limits
-from raftchaos.core.apply.dispatch import EntryContext
-from raftchaos.core.apply.dispatch import apply as core_apply
-from raftchaos.core.fsm.commands import Command, LeaderStarted, NodeFailed, RegisterNode
-from raftchaos.core.fsm.state import ClusterState
-from raftchaos.core.leases.leader_leases import LeaderLeases, Ping, WaitingPing
-from raftchaos.core.leases.node_lease import LeaseChange, NodeLease
-from raftchaos.model.state.nodes import NodeStatus
+from raftchaos.cluster.leases.leader_leases import LeaderLeases, Ping, WaitingPing
+from raftchaos.cluster.leases.node_lease import LeaseChange, NodeLease
+from raftchaos.cluster.state_machine.apply.dispatch import EntryContext
+from raftchaos.cluster.state_machine.apply.dispatch import apply as core_apply
+from raftchaos.cluster.state_machine.commands import Command, LeaderStarted, NodeFailed, RegisterNode
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.common import limits
+from raftchaos.experiments.state.nodes import NodeStatus
 
 NODE = "n1"
 TOLERANCE_SECONDS = 0.05  # A check may be late by this much.

@@ -9,31 +9,25 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
-from raftchaos.core.evaluation.samples import (
-    AssertionSource,
-    ProbeSample,
-    ProbeSource,
-    SampleSource,
-    TaskSample,
-)
-from raftchaos.core.fsm import commands as c
-from raftchaos.core.fsm.callers import Caller
-from raftchaos.core.fsm.invariants import check
-from raftchaos.core.fsm.machine import ReplicatedState
-from raftchaos.core.fsm.task_summary import FinishedTask, decode_summary
-from raftchaos.core.planning.planner import plan
-from raftchaos.core.planning.probe_assignment import assigned_nodes
-from raftchaos.core.ports.components import CommittedEntry
-from raftchaos.core.stats.traffic_bucket import NO_STATUS_COUNTS, PendingRequests, StatusCounts
-from raftchaos.model.state.node_selection import TargetRule
-from raftchaos.model.state.nodes import NodeStatus
-from raftchaos.model.state.resolved import ResolvedOrchestration, SafetyLimits
-from raftchaos.model.state.resolved_probes import ResolvedProbe
-from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
-from raftchaos.model.state.run_ids import RunId, RunStatus
-from raftchaos.model.state.runs import ANY_NODE, Run
-from raftchaos.model.state.statuses import CoordinationMode
+from raftchaos.cluster.planning.planner import plan
+from raftchaos.cluster.replicated_log import CommittedEntry
+from raftchaos.cluster.state_machine import commands as c
+from raftchaos.cluster.state_machine.invariants import check
+from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.cluster.state_machine.task_summary import FinishedTask, decode_summary
+from raftchaos.common.identity.callers import Caller
+from raftchaos.common.node_selection import TargetRule
+from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.experiments.evaluation.evaluator import SteadyStateEvaluator
+from raftchaos.experiments.evaluation.samples import AssertionSource, ProbeSample, ProbeSource, SampleSource, TaskSample
+from raftchaos.experiments.state.nodes import NodeStatus
+from raftchaos.experiments.state.probe_assignment import assigned_nodes
+from raftchaos.experiments.state.resolved import ResolvedOrchestration, SafetyLimits
+from raftchaos.experiments.state.runs import ANY_NODE, Run
+from raftchaos.experiments.state.statuses import CoordinationMode
+from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
+from raftchaos.probes.spec.resolved import ResolvedProbe
+from raftchaos.probes.traffic.traffic_bucket import NO_STATUS_COUNTS, PendingRequests, StatusCounts
 from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
 
 START_MS = 1_700_000_000_000

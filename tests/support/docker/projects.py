@@ -17,9 +17,9 @@ from typing import Any
 import msgspec
 import psutil
 
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from raftchaos.scan.results import ReportWithResult
-from raftchaos.subprocesses.ports import free_port
-from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from tests.support.processes.cluster_driver import wait_until
 
 RAFTCHAOS = str(Path(sys.executable).with_name("raftchaos"))

@@ -8,7 +8,7 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from tests.support.docker.images import PYTHON_IMAGE, REDIS_IMAGE
 from tests.support.docker.projects import RAFTCHAOS, WAIT_SECONDS, Background, ComposeProject
 from tests.support.processes.cluster_driver import wait_until

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from tests.support.docker.images import PYTHON_IMAGE, REDIS_IMAGE, with_host_programs
 from tests.support.docker.projects import ComposeProject
 from tests.support.requirements import find_program

@@ -7,10 +7,10 @@ from typing import Any
 
 from raftchaos.analytics.analyst.protocol import Query, QueryFailure, QueryResult
 from raftchaos.analytics.analyst.service import AnalystService
-from raftchaos.core.ports.analyst_report import AnalystReport
-from raftchaos.errors import error_from_code
-from raftchaos.records.record import pack, unpack
-from raftchaos.system.clock import Clock
+from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.common.errors import error_from_code
+from raftchaos.common.records.record import pack, unpack
+from raftchaos.common.system.clock import Clock
 
 
 class FakeAnalyst:

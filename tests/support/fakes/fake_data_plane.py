@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from raftchaos.core.ports.proxy_control import HasFileno
-from raftchaos.core.ports.proxy_spec import MAIN_LEASE, NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.errors import NotFound, Refused
-from raftchaos.model.proxy_statistics import ProxyStatistics
-from raftchaos.system.clock import Clock
+from raftchaos.common.errors import NotFound, Refused
+from raftchaos.common.system.clock import Clock
+from raftchaos.proxy.control.interface import HasFileno
+from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
+from raftchaos.proxy.spec.proxy_spec import MAIN_LEASE, NODE_LEASE, FaultSpec, ProxySpec
 
 
 class FakeDataPlane:

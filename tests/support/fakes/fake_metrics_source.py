@@ -7,27 +7,27 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from raftchaos.core.fsm import commands
-from raftchaos.core.fsm.commands import Command
-from raftchaos.core.fsm.machine import ReplicatedState
-from raftchaos.core.fsm.state import ClusterState, HaltRecord
-from raftchaos.core.leases.node_lease import NodeLease
-from raftchaos.core.ports.analyst_report import AnalystReport
-from raftchaos.core.ports.components import CommittedEntry, ReplicaMetrics, ReplicaStatus
-from raftchaos.core.ports.peer_health import DriftReport, PeerHealth
-from raftchaos.core.stats.health import compute_health
-from raftchaos.core.stats.traffic_totals import TrafficTotals
-from raftchaos.model.api.analytics import HealthScore
-from raftchaos.model.api.cluster import Quorum
-from raftchaos.model.api.faults import ActiveFault
-from raftchaos.model.loader import parse_submission
-from raftchaos.model.state.nodes import Node
-from raftchaos.model.state.resolved import ResolvedOrchestration
-from raftchaos.model.state.run_ids import RunId, RunStatus
-from raftchaos.model.state.runs import Run
-from raftchaos.model.state.statuses import TaskStatus
-from raftchaos.model.state.tasks import Task
-from raftchaos.telemetry.source import ProcessUsage
+from raftchaos.analytics.health import compute_health
+from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.analytics.results.views import HealthScore
+from raftchaos.cluster.leases.node_lease import NodeLease
+from raftchaos.cluster.messages.cluster import Quorum
+from raftchaos.cluster.messages.faults import ActiveFault
+from raftchaos.cluster.replicated_log import CommittedEntry, ReplicaMetrics, ReplicaStatus
+from raftchaos.cluster.state_machine import commands
+from raftchaos.cluster.state_machine.commands import Command
+from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
+from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.experiments.state.nodes import Node
+from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.state.runs import Run
+from raftchaos.experiments.state.statuses import TaskStatus
+from raftchaos.experiments.state.tasks import Task
+from raftchaos.experiments.validation.loader import parse_submission
+from raftchaos.monitoring.metrics.source import ProcessUsage
+from raftchaos.monitoring.peer_health import DriftReport, PeerHealth
+from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 
 TERM = 4
 NOW_MS = 1_700_000_000_000

@@ -10,49 +10,42 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from raftchaos.api.events import EventFeed
-from raftchaos.api.server import ApiServer
-from raftchaos.api.survey import own_warnings
-from raftchaos.client import Client, Credentials
-from raftchaos.core.fsm import commands
-from raftchaos.core.fsm.backup import Backup
-from raftchaos.core.fsm.backup import encode as encode_backup
-from raftchaos.core.fsm.callers import CALLER, Caller
-from raftchaos.core.fsm.commands import Command
-from raftchaos.core.fsm.machine import ReplicatedState
-from raftchaos.core.fsm.open_reverts import nodes_to_confirm
-from raftchaos.core.fsm.state import ClusterState, HaltRecord
-from raftchaos.core.fsm.task_history import TaskRecord
-from raftchaos.core.ports.analyst_report import AnalystReport
-from raftchaos.core.ports.api_backend import (
-    AnalystServices,
-    EventGap,
-    EventId,
-    FanoutResult,
-    ProxyRecord,
-    raise_for_result,
-)
-from raftchaos.core.ports.components import CommittedEntry, ProposalResult, ReplicaStatus
-from raftchaos.core.ports.peer_health import PeerHealth
-from raftchaos.core.ports.run_executor import DryRunDetails
-from raftchaos.core.stats.health import compute_health
-from raftchaos.core.stats.traffic_totals import TrafficTotals
-from raftchaos.errors import AnalystUnavailable, Conflict, NoQuorum, NotFound, RaftchaosError, Refused
-from raftchaos.identity.tokens import new_api_token, new_join_token
-from raftchaos.model.api.access import AuditLine, IssuedToken
-from raftchaos.model.api.analytics import HealthScore, Insight, Insights
-from raftchaos.model.api.cluster import HaltResponse, JoinBody, JoinResponse, Quorum
-from raftchaos.model.api.faults import ActiveFault
-from raftchaos.model.api.observed_faults import ObservedFault
-from raftchaos.model.api.reverts import RevertConfirmation, UnrevertedFault
-from raftchaos.model.api.scan_report import ScanReport
-from raftchaos.model.api.scans import ExchangeResponse
-from raftchaos.model.api.temporary_proxies import TemporaryProxyBody
-from raftchaos.model.proxy_statistics import ProxyStatistics
-from raftchaos.model.revert_confirmation import NodeReport, decide
-from raftchaos.model.scan.trials import Trace, TrialFault
-from raftchaos.model.state.events import Event
-from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.analytics.health import compute_health
+from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.analytics.results.views import HealthScore, Insight, Insights
+from raftchaos.cluster.client import Client, Credentials
+from raftchaos.cluster.messages.access import AuditLine, IssuedToken
+from raftchaos.cluster.messages.cluster import HaltResponse, JoinBody, JoinResponse, Quorum
+from raftchaos.cluster.messages.faults import ActiveFault
+from raftchaos.cluster.messages.reverts import RevertConfirmation, UnrevertedFault
+from raftchaos.cluster.messages.scans import ExchangeResponse
+from raftchaos.cluster.messages.temporary_proxies import TemporaryProxyBody
+from raftchaos.cluster.replicated_log import CommittedEntry, ProposalResult, ReplicaStatus
+from raftchaos.cluster.reverts.confirmation import NodeReport, decide
+from raftchaos.cluster.state_machine import commands
+from raftchaos.cluster.state_machine.backup import Backup
+from raftchaos.cluster.state_machine.backup import encode as encode_backup
+from raftchaos.cluster.state_machine.commands import Command
+from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.cluster.state_machine.open_reverts import nodes_to_confirm
+from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
+from raftchaos.cluster.state_machine.task_history import TaskRecord
+from raftchaos.common.errors import AnalystUnavailable, Conflict, NoQuorum, NotFound, RaftchaosError, Refused
+from raftchaos.common.events import Event
+from raftchaos.common.identity.callers import CALLER, Caller
+from raftchaos.common.identity.tokens import new_api_token, new_join_token
+from raftchaos.experiments.results.scan_report import ScanReport
+from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.faults.results.observed_faults import ObservedFault
+from raftchaos.faults.runtime.interface import DryRunDetails
+from raftchaos.monitoring.peer_health import PeerHealth
+from raftchaos.peer.api.events import EventFeed
+from raftchaos.peer.api.interface import AnalystServices, EventGap, EventId, FanoutResult, ProxyRecord, raise_for_result
+from raftchaos.peer.api.server import ApiServer
+from raftchaos.peer.api.survey import own_warnings
+from raftchaos.probes.traffic.traffic_totals import TrafficTotals
+from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
+from raftchaos.proxy.spec.trials import Trace, TrialFault
 
 TERM = 3
 DIRECTORY = "d" * 32

@@ -12,12 +12,12 @@ import asyncio
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from raftchaos import limits
-from raftchaos.consensus.notify import Waiters
-from raftchaos.core.ports.components import CommittedEntry, ProposalResult, ReplicaStatus, StateMachine
-from raftchaos.errors import Busy, Conflict, NoQuorum, NotFound, OutcomeUnknown, RaftchaosError, Refused
-from raftchaos.model.api.cluster import Quorum
-from raftchaos.system.clock import Clock, SystemClock
+from raftchaos.cluster.consensus.notify import Waiters
+from raftchaos.cluster.messages.cluster import Quorum
+from raftchaos.cluster.replicated_log import CommittedEntry, ProposalResult, ReplicaStatus, StateMachine
+from raftchaos.common import limits
+from raftchaos.common.errors import Busy, Conflict, NoQuorum, NotFound, OutcomeUnknown, RaftchaosError, Refused
+from raftchaos.common.system.clock import Clock, SystemClock
 
 
 class InMemoryNetwork:

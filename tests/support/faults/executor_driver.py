@@ -7,14 +7,14 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.errors import ProxyUnavailable
+from raftchaos.common.errors import ProxyUnavailable
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Fault, Host
 from raftchaos.faults.journal.reverter import Reverter
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
+from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 

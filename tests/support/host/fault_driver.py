@@ -7,12 +7,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from raftchaos.errors import RevertFailed
+from raftchaos.common.errors import RevertFailed
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.journal.plan import UndoPass
 from raftchaos.faults.journal.records import UndoRecord
-from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 
 NODE = NodeContext("here", ())

@@ -14,7 +14,7 @@ from typing import Any
 
 import aiohttp
 
-from raftchaos.network.http_client import http_session
+from raftchaos.common.network.http_client import http_session
 
 _VIRTUAL_KEY_CODES = {"Tab": 9, "Enter": 13, "Escape": 27, " ": 32, "End": 35, "ArrowLeft": 37, "ArrowDown": 40}
 _SERVER_ERROR_CODE = -32000

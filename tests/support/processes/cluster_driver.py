@@ -18,9 +18,9 @@ from typing import Any
 
 import psutil
 
-from raftchaos.identity.unix_socket import find_socket, remove_stale_socket
-from raftchaos.network.blocking_http import BlockingConnection, HttpEndpoint
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.identity.unix_socket import find_socket, remove_stale_socket
+from raftchaos.common.network.blocking_http import BlockingConnection, HttpEndpoint
+from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.http_traffic import Sampler, Upstream, probe
 
 _REPLICATED_RESOURCES = re.compile(r"/api/v1/(status|nodes|tasks|schedules|freezes|tokens|authority)\b")

@@ -12,7 +12,7 @@ from typing import Any
 import psutil
 
 from raftchaos.faults.journal.store import UndoJournal
-from raftchaos.model.spec.safeguards import SELF_HARM
+from raftchaos.faults.spec.safeguards import SELF_HARM
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, command_line_of, orchestration, wait_until
 
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from raftchaos.core.stats.traffic_bucket import TrafficBucket
-from raftchaos.model.faults.catalog import FAULTS as CATALOGUE
-from raftchaos.model.schema.validator import parse_model_or_raise
+from raftchaos.common.schema.validator import parse_model_or_raise
+from raftchaos.faults.spec.registry import FAULTS as CATALOGUE
+from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
 from raftchaos.proxy.engine.commands import (
     DOWNSTREAM,
     UPSTREAM,
@@ -25,9 +25,9 @@ from raftchaos.proxy.engine.delay_queue import NEVER, BufferBudget
 from raftchaos.proxy.engine.engine import Engine
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.faults import FAULTS
+from raftchaos.proxy.measurement.aggregator import TrafficAggregator
+from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.runtime.fast_path import ExchangeBatch, FastPath
-from raftchaos.proxy.stats.aggregator import TrafficAggregator
-from raftchaos.proxy.stats.counters import ProxyCounters
 
 OPAQUE_DATA = b"\x00" + bytes(range(1, 256)) * 40
 """Bytes that match no known protocol."""

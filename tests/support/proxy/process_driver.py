@@ -14,15 +14,15 @@ from pathlib import Path
 from typing import Any, Self
 from unittest import mock
 
-from raftchaos.agent.proxy_config import listen_on
-from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
+from raftchaos.common.schema.validator import parse_model_or_raise
+from raftchaos.common.subprocesses.ports import free_ports
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.journal.plan import StepOutcome, UndoPass
-from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.model.schema.validator import parse_model_or_raise
+from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.peer.agent.proxy_config import listen_on
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.subprocesses.ports import free_ports
-from raftchaos.system.clock import SystemClock
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from tests.support.waiting import until
 
 LEASE_SECONDS = 60.0

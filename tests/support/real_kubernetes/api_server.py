@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import yaml
 
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import ApiError, wait_until
 from tests.support.real_kubernetes.control_plane import OPERATOR_USER, ControlPlane, program
 

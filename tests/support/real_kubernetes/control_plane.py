@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from raftchaos.identity.certificates import create_server_certificate
+from raftchaos.common.identity.certificates import create_server_certificate
 from tests.applications.installation import install_server
 from tests.support.requirements import MICROMAMBA_COMMAND
 

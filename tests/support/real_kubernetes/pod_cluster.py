@@ -27,7 +27,7 @@ from raftchaos._version import VERSION
 from raftchaos.faults.network import netns
 from raftchaos.faults.process.pods import pod_pids
 from raftchaos.faults.process.procfs import oldest_pid
-from raftchaos.model.state.resolved_steps import Pod
+from raftchaos.faults.spec.resolved import Pod
 from tests.support.real_kubernetes import images
 from tests.support.real_kubernetes.api_server import DEPLOY, ROOT
 from tests.support.real_kubernetes.control_plane import missing_program_requirement

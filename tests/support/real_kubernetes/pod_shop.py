@@ -12,8 +12,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from raftchaos.common.network.blocking_http import BlockingConnection, HttpEndpoint
 from raftchaos.faults.network import netns
-from raftchaos.network.blocking_http import BlockingConnection, HttpEndpoint
 from tests.support.processes.cluster_driver import ApiError, wait_until
 from tests.support.real_kubernetes.images import RAFTCHAOS_IMAGE
 from tests.support.real_kubernetes.kubectl import Json

@@ -6,27 +6,27 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos.api.handlers.reports import merge_report
-from raftchaos.core.evaluation.samples import ProbeSample, ProbeSource, TaskSample
-from raftchaos.core.evaluation.verdict import conclude
-from raftchaos.core.fsm.progress import Progress
-from raftchaos.core.fsm.task_history import RecordedOperation, TaskWithRuns, build_record
-from raftchaos.core.fsm.task_summary import full_summary
-from raftchaos.core.ports.api_backend import FanoutResult
-from raftchaos.core.stats.histogram import LogHistogram
-from raftchaos.model.api.report import TASK_PERIODS, TaskReport
-from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.reasons.observations import FailedChecks, OutageTooLong
-from raftchaos.model.reasons.steady_state import NotRecovered
-from raftchaos.model.state.call_units import CallUnit
-from raftchaos.model.state.dependency_calls import DependencyUse, StoredDependencyCalls
-from raftchaos.model.state.evaluation import BreachLocation, Evaluation
-from raftchaos.model.state.probe_failures import ProbeFailure
-from raftchaos.model.state.resolved_probes import ResolvedProbe
-from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
-from raftchaos.model.state.run_ids import RunId, RunStatus
-from raftchaos.model.state.runs import Run
-from raftchaos.model.state.statuses import ReasonCategory, TaskStatus
+from raftchaos.cluster.state_machine.task_history import RecordedOperation, TaskWithRuns, build_record
+from raftchaos.cluster.state_machine.task_summary import full_summary
+from raftchaos.common.counters.histogram import LogHistogram
+from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.experiments.evaluation.samples import ProbeSample, ProbeSource, TaskSample
+from raftchaos.experiments.evaluation.verdict import conclude
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.reasons.observations import FailedChecks, OutageTooLong
+from raftchaos.experiments.reasons.steady_state import NotRecovered
+from raftchaos.experiments.results.report import TASK_PERIODS, TaskReport
+from raftchaos.experiments.state.dependency_calls import DependencyUse, StoredDependencyCalls
+from raftchaos.experiments.state.evaluation import BreachLocation, Evaluation
+from raftchaos.experiments.state.progress import Progress
+from raftchaos.experiments.state.runs import Run
+from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
+from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
+from raftchaos.peer.api.handlers.reports import merge_report
+from raftchaos.peer.api.interface import FanoutResult
+from raftchaos.probes.results.probe_failures import ProbeFailure
+from raftchaos.probes.spec.resolved import ResolvedProbe
+from raftchaos.probes.traffic.call_units import CallUnit
 from tests.support.report.experiment_reports import START_MS, task
 
 CHECKS_PER_PHASE = 10

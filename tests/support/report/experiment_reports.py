@@ -9,32 +9,33 @@ from functools import cache
 import msgspec
 from msgspec.structs import replace
 
-from raftchaos.api.handlers.reports import merge_report
-from raftchaos.core.evaluation.samples import ProbeSample, ProbeSource, TaskSample
-from raftchaos.core.evaluation.verdict import conclude
-from raftchaos.core.fsm import run_reasons, task_summary
-from raftchaos.core.fsm.client_traffic import TrafficSecond, TrafficSelector
-from raftchaos.core.fsm.progress import Progress
-from raftchaos.core.fsm.task_history import TaskRecord, TaskWithRuns, build_record
-from raftchaos.core.ports.api_backend import FanoutResult
-from raftchaos.core.stats.histogram import LogHistogram
-from raftchaos.model.api.analytics import Anomaly, AnomalyType
-from raftchaos.model.api.report import TaskReport
-from raftchaos.model.reasons.assertions import SuccessRate
-from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.reasons.observations import FailedChecks, FailedRequests, ProbeCouldNotRun, TooManyErrors
-from raftchaos.model.reasons.steady_state import ClientRequestCount
-from raftchaos.model.state.evaluation import BreachLocation, Evaluation, StoredAssertionResult
-from raftchaos.model.state.node_selection import TargetRule
-from raftchaos.model.state.probe_failures import UnexpectedStatus
-from raftchaos.model.state.resolved import AssertionKind, ResolvedOrchestration, SafetyLimits
-from raftchaos.model.state.resolved_probes import ResolvedProbe
-from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
-from raftchaos.model.state.run_ids import RunId, RunStatus
-from raftchaos.model.state.runs import Run
-from raftchaos.model.state.statuses import CoordinationMode, ReasonCategory, TaskStatus
-from raftchaos.model.state.tasks import Task
-from raftchaos.records.record import pack
+from raftchaos.analytics.results.views import Anomaly, AnomalyType
+from raftchaos.cluster.state_machine import task_summary
+from raftchaos.cluster.state_machine.client_traffic import TrafficSecond, TrafficSelector
+from raftchaos.cluster.state_machine.task_history import TaskRecord, TaskWithRuns, build_record
+from raftchaos.common.counters.histogram import LogHistogram
+from raftchaos.common.node_selection import TargetRule
+from raftchaos.common.records.record import pack
+from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.experiments.evaluation.samples import ProbeSample, ProbeSource, TaskSample
+from raftchaos.experiments.evaluation.verdict import conclude
+from raftchaos.experiments.reasons.assertions import SuccessRate
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.reasons.observations import FailedChecks, FailedRequests, ProbeCouldNotRun, TooManyErrors
+from raftchaos.experiments.reasons.steady_state import ClientRequestCount
+from raftchaos.experiments.results.report import TaskReport
+from raftchaos.experiments.state import run_reasons
+from raftchaos.experiments.state.evaluation import BreachLocation, Evaluation, StoredAssertionResult
+from raftchaos.experiments.state.progress import Progress
+from raftchaos.experiments.state.resolved import AssertionKind, ResolvedOrchestration, SafetyLimits
+from raftchaos.experiments.state.runs import Run
+from raftchaos.experiments.state.statuses import CoordinationMode, ReasonCategory, TaskStatus
+from raftchaos.experiments.state.tasks import Task
+from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
+from raftchaos.peer.api.handlers.reports import merge_report
+from raftchaos.peer.api.interface import FanoutResult
+from raftchaos.probes.results.probe_failures import UnexpectedStatus
+from raftchaos.probes.spec.resolved import ResolvedProbe
 from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
 
 START_MS = 1_789_000_000_000

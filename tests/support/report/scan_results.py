@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftchaos.model.api.scan_report import CaseStatus, Criticality, Severity
-from raftchaos.model.calls import CallKind
-from raftchaos.model.untouched import UntouchedDestination
+from raftchaos.experiments.results.scan_report import CaseStatus, Criticality, Severity
+from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan import results
+from raftchaos.scan.capture.untouched import UntouchedDestination
 from raftchaos.scan.cases import Case, Gap, Site
 from raftchaos.scan.check import Check, Evidence, Weakness
 from raftchaos.scan.checks.duplicate_write import WriteRepeated

@@ -11,10 +11,10 @@ from typing import Any, Self
 
 from aiohttp import web
 
-from raftchaos.model.state.probe_failures import ProbeFailure
-from raftchaos.model.state.resolved_probes import ResolvedProbe
-from raftchaos.probes.base import ProbePolicy
-from raftchaos.probes.runner import create_prober, run_probe_once
+from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.results.probe_failures import ProbeFailure
+from raftchaos.probes.runtime.runner import create_prober, run_probe_once
+from raftchaos.probes.spec.resolved import ResolvedProbe
 
 Responder = Callable[[dict[str, Any]], Awaitable[web.StreamResponse]]
 

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 from aiohttp import web
 
-from raftchaos.network.address import parse_address
+from raftchaos.common.network.address import parse_address
 
 
 @asynccontextmanager

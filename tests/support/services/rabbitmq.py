@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from tests.applications.installation import install_server
 from tests.applications.processes import ProcessGroup, SuiteError, is_listening, wait_until
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.services.real_servers import running_server
 

@@ -7,8 +7,14 @@ from pathlib import Path
 
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from raftchaos.identity.certificates import CertificateAuthority, certificate_to_pem, create_csr, key_to_pem, new_key
-from raftchaos.identity.subjects import PEER, Subject
+from raftchaos.common.identity.certificates import (
+    CertificateAuthority,
+    certificate_to_pem,
+    create_csr,
+    key_to_pem,
+    new_key,
+)
+from raftchaos.common.identity.subjects import PEER, Subject
 
 CLUSTER = "c" * 32
 

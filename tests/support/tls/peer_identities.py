@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from raftchaos.config import PeerSettings, peer_settings
-from raftchaos.identity.certificates import certificate_to_pem
+from raftchaos.common.identity.certificates import certificate_to_pem
+from raftchaos.peer.config import PeerSettings, peer_settings
 from raftchaos.peer.security.identity import PeerIdentity
 
 CLUSTER = "c" * 32

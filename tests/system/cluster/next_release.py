@@ -15,8 +15,9 @@ from typing import ClassVar
 
 from msgspec.structs import replace
 
-from raftchaos import _version, limits
-from raftchaos.records import formats
+from raftchaos import _version
+from raftchaos.common import limits
+from raftchaos.common.records import formats
 
 VERSION = "0.2.0"
 _version.VERSION = VERSION
@@ -26,13 +27,13 @@ if VARIANT == "snapshot":
 if VARIANT == "protocol":
     formats.PEER_PROTOCOL += 1  # type: ignore[misc]
 
-from raftchaos.agent.context import PeerContext  # noqa: E402 - after the version and the limits
 from raftchaos.cli.main import main  # noqa: E402
-from raftchaos.core.apply import dispatch as apply_dispatch  # noqa: E402
-from raftchaos.core.apply.transaction import Transaction  # noqa: E402
-from raftchaos.core.fsm import commands, results, snapshot, version_gate  # noqa: E402
-from raftchaos.core.fsm.results import CommandResult  # noqa: E402
-from raftchaos.core.ports.components import ProposalResult  # noqa: E402
+from raftchaos.cluster.replicated_log import ProposalResult  # noqa: E402
+from raftchaos.cluster.state_machine import commands, results, snapshot, version_gate  # noqa: E402
+from raftchaos.cluster.state_machine.apply import dispatch as apply_dispatch  # noqa: E402
+from raftchaos.cluster.state_machine.apply.transaction import Transaction  # noqa: E402
+from raftchaos.cluster.state_machine.results import CommandResult  # noqa: E402
+from raftchaos.peer.agent.context import PeerContext  # noqa: E402 - after the version and the limits
 
 
 class NoteNode(commands.Command, frozen=True):

@@ -16,10 +16,10 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.identity.unix_socket import find_peer_pid
-from raftchaos.network.address import parse_address
-from raftchaos.subprocesses.ports import free_port
-from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE
+from raftchaos.common.identity.unix_socket import find_peer_pid
+from raftchaos.common.network.address import parse_address
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from tests.support.processes.cluster_driver import call_api, orchestration, wait_until
 from tests.support.services.real_servers import redis, running_server
 from tests.support.services.redis_backed_service import REDIS_BACKED_SERVICE
@@ -171,7 +171,9 @@ def test_no_peer_starts_with_settings_that_need_explicit_consent(laptop: Laptop)
 def test_no_peer_starts_in_place_of_a_killed_one(laptop: Laptop) -> None:
     del laptop.settings["listen"], laptop.settings["raft-listen"]
     laptop.write_config()
-    cleanup = "from raftchaos.identity import unix_socket; unix_socket.remove_stale_socket(unix_socket.DEFAULT_API)"
+    cleanup = (
+        "from raftchaos.common.identity import unix_socket; unix_socket.remove_stale_socket(unix_socket.DEFAULT_API)"
+    )
     script = f"""
         ip link set lo up
         kill -9 $({RUN} --dry-run 2>&1 | grep -o "kill [0-9]*" | cut -d " " -f 2)

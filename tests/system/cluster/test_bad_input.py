@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, call_api, orchestration
 
 VALID_DOCUMENT = """

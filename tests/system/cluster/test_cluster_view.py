@@ -10,7 +10,7 @@ import psutil
 
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.system.clock import SystemClock
+from raftchaos.common.system.clock import SystemClock
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
 
 

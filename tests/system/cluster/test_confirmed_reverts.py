@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from raftchaos.identity.address_book import read_address_book
-from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE
+from raftchaos.common.identity.address_book import read_address_book
+from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
 
 

@@ -18,7 +18,7 @@ import pytest
 import yaml
 
 from raftchaos.cli.init_application import PASSWORD_VARIABLE
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.testing.chaos import Chaos
 from tests.support.doc_pages import page_section, shell_commands
 from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement

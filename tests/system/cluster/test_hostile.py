@@ -9,7 +9,7 @@ import struct
 import time
 from pathlib import Path
 
-from raftchaos import limits
+from raftchaos.common import limits
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
 
 

@@ -9,7 +9,7 @@ import time
 import psutil
 import pytest
 
-from raftchaos import limits
+from raftchaos.common import limits
 from tests.support.processes.cluster_driver import (
     Cluster,
     PeerProcess,

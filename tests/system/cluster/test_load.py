@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos import limits
+from raftchaos.common import limits
 from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage, wait_until
 from tests.support.processes.http_traffic import Upstream
 

@@ -12,7 +12,7 @@ from typing import Any
 from mcp import Client, StdioServerParameters
 
 from raftchaos import Client as Cluster
-from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE
+from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from raftchaos.testing.chaos import Chaos
 
 READ_TOOLS = {

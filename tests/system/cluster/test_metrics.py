@@ -9,7 +9,7 @@ from typing import Final
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from raftchaos.telemetry.catalog import METRICS
+from raftchaos.monitoring.metrics.catalog import METRICS
 from tests.support.processes.cluster_driver import (
     Cluster,
     PeerProcess,

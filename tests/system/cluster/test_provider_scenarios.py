@@ -95,7 +95,7 @@ def serve(terminal: UserTerminal, chat: Chat) -> Iterator[None]:
     ],
 )
 def test_a_scenario_answers_its_question(terminal: UserTerminal, scenario: str, chat: Chat, exit_code: int) -> None:
-    start_and_wait(terminal, "python3 -m raftchaos.demo.llm_stub model --port 9001")
+    start_and_wait(terminal, "python3 -m raftchaos.cli.demo.llm_stub model --port 9001")
     start_and_wait(terminal, "raftchaos peer --name node-1")
     terminal.type("raftchaos proxy add provider 127.0.0.1:9101 127.0.0.1:9001")
     terminal.type(f"raftchaos template {scenario} > scenario.yaml")

@@ -18,11 +18,11 @@ import psutil
 import pytest
 
 from raftchaos import Client
-from raftchaos.errors import InjectionFailed, InvalidDocument, OutcomeUnknown, UsageError
-from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
-from raftchaos.model.state.statuses import TaskStatus
-from raftchaos.network.address import parse_address
-from raftchaos.subprocesses.local_peer import responds_ok
+from raftchaos.common.errors import InjectionFailed, InvalidDocument, OutcomeUnknown, UsageError
+from raftchaos.common.network.address import parse_address
+from raftchaos.experiments.state.statuses import TaskStatus
+from raftchaos.peer.local_peer import responds_ok
+from raftchaos.proxy.catalog import PROXY_FAULTS, proxy_fault_type
 from raftchaos.testing.chaos import Chaos, NoEffectWarning, Proxy
 from raftchaos.testing.shared_peer import join_shared_peer
 from tests.support.processes.cluster_driver import wait_until

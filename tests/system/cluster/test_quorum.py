@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from raftchaos import limits
+from raftchaos.common import limits
 from tests.support.processes.cluster_driver import ApiError, Cluster, Shop, orchestration, outage, wait_until
 
 pytestmark = [pytest.mark.timing, pytest.mark.gate]

@@ -13,9 +13,9 @@ from typing import Any
 import msgpack
 import pytest
 
-from raftchaos.consensus.entries import APPLY_COMMAND, Call
-from raftchaos.consensus.storage import bootstrap
-from raftchaos.core.fsm import commands
+from raftchaos.cluster.consensus.entries import APPLY_COMMAND, Call
+from raftchaos.cluster.consensus.storage import bootstrap
+from raftchaos.cluster.state_machine import commands
 from tests.support.processes.cluster_driver import (
     ApiError,
     Cluster,

@@ -14,10 +14,10 @@ from pathlib import Path
 import psutil
 import pytest
 
-from raftchaos.identity import unix_socket
-from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
-from raftchaos.subprocesses.ports import free_port
-from raftchaos.system.files import is_locked
+from raftchaos.common.identity import unix_socket
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.common.system.files import is_locked
+from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.processes.cluster_driver import PeerProcess, command_line_of, run_raftchaos, wait_until
 from tests.support.processes.http_traffic import Upstream, probe
@@ -127,7 +127,7 @@ def test_a_scan_uses_the_configured_proxy_instead_of_capture(laptop: Laptop) -> 
 
 DEMO_SCAN = """
 import asyncio, sys
-from raftchaos.demo.orders_scan import scan_orders
+from raftchaos.cli.demo.orders_scan import scan_orders
 
 assert asyncio.run(scan_orders(sys.argv[1], "127.0.0.1:1", print)) is None
 """
@@ -192,8 +192,8 @@ def test_a_fault_ends_when_the_peer_freezes_and_when_it_is_killed(own_laptop: La
 
 LOCAL_CHECKS = """
 import socket
-from raftchaos.console.sessions import is_same_user
-from raftchaos.network.own_addresses import on_all_addresses, reaches_listener
+from raftchaos.peer.console.sessions import is_same_user
+from raftchaos.common.network.own_addresses import on_all_addresses, reaches_listener
 
 assert reaches_listener("0.0.0.0", 7480, on_all_addresses([7480]))
 assert not reaches_listener("203.0.113.77", 7480, on_all_addresses([7480]))

@@ -13,7 +13,7 @@ from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.system.clock import SystemClock
+from raftchaos.common.system.clock import SystemClock
 from tests.support.processes.browser_driver import Browser
 from tests.support.processes.cluster_driver import Cluster
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from tests.support.console import ConsoleLinkFactory
 from tests.support.processes.browser_driver import Browser
 from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage, wait_until

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, wait_until
 from tests.support.services.real_servers import redis
 

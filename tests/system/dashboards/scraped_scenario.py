@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.model.recorded_metrics import FORECAST_METRICS
+from raftchaos.analytics.results.recorded_metrics import FORECAST_METRICS
 from tests.support.processes.cluster_driver import Cluster, Shop, Upstream, wait_until
 from tests.support.services.webhook_receiver import SIGNING_KEY, WebhookReceiver, write_private_file
 from tests.system.dashboards.answers import Answer, answer_of

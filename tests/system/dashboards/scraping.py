@@ -12,7 +12,7 @@ from typing import Any
 
 import yaml
 
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import Cluster, wait_until
 
 SHIPPED = Path(__file__).parents[3] / "deploy" / "prometheus"

@@ -10,7 +10,7 @@ import pytest
 
 from grafana.source import kubernetes
 from grafana.source.__main__ import FOLDER
-from raftchaos.telemetry.catalog import METRICS
+from raftchaos.monitoring.metrics.catalog import METRICS
 from tests.support.dashboards import lint
 from tests.support.prometheus_rules import prometheus_rules
 from tests.support.requirements import require_programs

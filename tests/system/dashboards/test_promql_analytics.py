@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.requirements import require_programs
 

@@ -19,13 +19,13 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.model.calls import Call, CallKind, CallOutcome, CallProtocol, RecordedCalls
+from raftchaos.common.subprocesses.spawn import new_event_loop
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol, RecordedCalls
 from raftchaos.proxy.runtime.data_plane import DataPlane
-from raftchaos.subprocesses.spawn import new_event_loop
-from raftchaos.system.clock import SystemClock
+from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from raftchaos.testing.chaos import Chaos
 from tests.support.proxy.engine_driver import fault
 from tests.support.proxy.process_driver import listener, spare_ports

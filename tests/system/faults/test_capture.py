@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.subprocesses.local_peer import MARK_VARIABLE, find_marked, kill_marked, new_mark
-from raftchaos.subprocesses.ports import free_port
-from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
+from raftchaos.peer.local_peer import MARK_VARIABLE, find_marked, kill_marked, new_mark
 from tests.support.host.network_namespaces import PORT, TwoHosts
 from tests.support.processes.capture_driver import PROGRAM
 from tests.support.processes.cluster_driver import wait_until

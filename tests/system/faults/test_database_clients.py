@@ -20,7 +20,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.testing.chaos import Chaos, NoEffectWarning
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.requirements import require, require_programs

@@ -18,9 +18,9 @@ from typing import Any
 
 import pytest
 
-from raftchaos.identity.certificates import create_server_certificate
-from raftchaos.subprocesses.ports import free_port
-from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE
+from raftchaos.common.identity.certificates import create_server_certificate
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
 from tests.support.requirements import require, require_programs
 

@@ -14,11 +14,11 @@ import grpc
 import grpc.aio
 import pytest
 
-from raftchaos.agent.proxy_config import listen_on
-from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.network.address import format_address
+from raftchaos.common.network.address import format_address
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.peer.agent.proxy_config import listen_on
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.system.clock import SystemClock
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from tests.support.proxy.engine_driver import complete_parameters
 from tests.support.proxy.process_driver import boot_time
 from tests.support.services.grpc_service import GrpcCartService

@@ -16,7 +16,7 @@ from typing import Any
 import psutil
 import pytest
 
-from raftchaos import limits
+from raftchaos.common import limits
 from raftchaos.faults.runtime import capabilities
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, command_line_of, orchestration, wait_until
 from tests.support.processes.peer_failures import (

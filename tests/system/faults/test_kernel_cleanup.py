@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos import limits
+from raftchaos.common import limits
 from raftchaos.faults.runtime import capabilities
 from tests.support.host.disk_writer import DiskWriter
 from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import Cluster, orchestration, wait_until
 
 SUPERVISOR_SCRIPT = """

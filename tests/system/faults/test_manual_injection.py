@@ -21,8 +21,8 @@ from typing import Any
 import psutil
 import pytest
 
-from raftchaos import limits
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common import limits
+from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, wait_until
 
 REVERT_BOUND_SECONDS = limits.LEASE_SECONDS + limits.REVERT_BUDGET

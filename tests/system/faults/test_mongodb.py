@@ -20,10 +20,10 @@ import pymongo
 import pytest
 from pymongo.errors import NotPrimaryError, PyMongoError
 
-from raftchaos.model.reasons.coverage_text import describe_misses
-from raftchaos.model.state.coverage import Miss, MissCause
-from raftchaos.onboarding.clusters import detect_clusters
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.cli.onboarding.clusters import detect_clusters
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.proxy.results.coverage import Miss, MissCause
+from raftchaos.proxy.results.coverage_text import describe_misses
 from raftchaos.testing.chaos import Chaos, Proxy
 from tests.applications.installation import install_from_npm, install_server
 from tests.applications.processes import ProcessGroup, is_listening, wait_until

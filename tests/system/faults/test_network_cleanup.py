@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos import limits
+from raftchaos.common import limits
 from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
 from tests.support.processes.peer_failures import (

@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.runtime import capabilities
-from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.model.faults.proxy import PROXY_FAULTS
+from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.proxy.catalog import PROXY_FAULTS
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.system.clock import SystemClock
 from tests.support.host.fault_driver import INJECTION_KEY, FaultDriver
 from tests.support.host.network_namespaces import TwoHosts, missing_namespace_requirement
 from tests.support.host.target_processes import TargetProcesses

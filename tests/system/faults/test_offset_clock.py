@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.errors import InjectionFailed, Refused
+from raftchaos.common.errors import InjectionFailed, Refused
 from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.stress import process_tree
 from tests.support.host.fault_driver import FaultDriver, boot_time

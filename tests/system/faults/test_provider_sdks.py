@@ -19,8 +19,8 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from raftchaos.identity.certificates import create_server_certificate
-from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE
+from raftchaos.common.identity.certificates import create_server_certificate
+from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from tests.applications.installation import install_from_npm, install_from_pypi
 from tests.support.processes.cluster_driver import Cluster, orchestration, wait_until
 from tests.support.requirements import find_program

@@ -18,8 +18,8 @@ from typing import Any
 import pytest
 from pamqp.commands import Basic
 
-from raftchaos import limits
-from raftchaos.model.faults.proxy import PROXY_FAULTS
+from raftchaos.common import limits
+from raftchaos.proxy.catalog import PROXY_FAULTS
 from raftchaos.proxy.protocols.http2 import codec as http2_codec
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, free_port, orchestration, wait_until
 from tests.support.processes.peer_failures import HELPER_MODULES, PEER_FAILURES, kill_helper

@@ -15,8 +15,8 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from raftchaos.onboarding.clusters import detect_clusters
-from raftchaos.onboarding.experiments import plan_proxies
+from raftchaos.cli.onboarding.clusters import detect_clusters
+from raftchaos.cli.onboarding.experiments import plan_proxies
 from raftchaos.testing.chaos import Chaos
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.proxy.process_driver import spare_ports

@@ -16,9 +16,9 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.proxy.protocols.redis.codec import ReplyReader
 from raftchaos.proxy.protocols.redis.command_table import BUILT_IN_TABLE, CommandFlag, parse_command_table
-from raftchaos.subprocesses.ports import free_port
 from raftchaos.testing.chaos import Chaos
 from tests.applications.installation import install_from_npm, install_server
 from tests.support.processes.cluster_driver import wait_until

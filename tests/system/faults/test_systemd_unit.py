@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.subprocesses.ports import free_port
-from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from tests.support.host.network_namespaces import TwoHosts, missing_namespace_requirement
 from tests.support.processes.cluster_driver import call_api, orchestration, wait_until
 from tests.support.requirements import require

@@ -17,14 +17,14 @@ import grpc
 import grpc.aio
 import pytest
 
-from raftchaos import limits
-from raftchaos.agent.proxy_config import listen_on
-from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.errors import RaftchaosError
-from raftchaos.identity.tls_termination import check_certificate
-from raftchaos.network.address import format_address
+from raftchaos.common import limits
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.network.address import format_address
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.peer.agent.proxy_config import listen_on
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.system.clock import SystemClock
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
+from raftchaos.proxy.tls.termination import check_certificate
 from tests.support.proxy.engine_driver import complete_parameters
 from tests.support.proxy.process_driver import RecordingHttpService, boot_time, read_response, request
 from tests.support.tls.server_certificates import write_certificate

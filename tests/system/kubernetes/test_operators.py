@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from raftchaos.subprocesses.ports import free_port
-from raftchaos.telemetry.catalog.operator import METRICS
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.monitoring.metrics.catalog.operator import METRICS
 from tests.support.processes.cluster_driver import ApiError, wait_until
 from tests.support.real_kubernetes.api_server import CUSTOM_API_PATH, RESOURCES
 from tests.support.real_kubernetes.operator_driver import NO_TARGETS_SPEC, OperatorDriver, experiment_resource

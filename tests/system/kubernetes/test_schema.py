@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from raftchaos.errors import InvalidDocument
-from raftchaos.model.schema.validator import parse_model_or_raise
-from raftchaos.model.spec.documents import ChaosOrchestration
+from raftchaos.common.errors import InvalidDocument
+from raftchaos.common.schema.validator import parse_model_or_raise
+from raftchaos.experiments.spec.documents import ChaosOrchestration
 from raftchaos.operator.crds import build_crds
 from raftchaos.operator.webhook_config import WEBHOOK_CONFIG_PATH
 from tests.support.processes.cluster_driver import ApiError

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos import limits
+from raftchaos.common import limits
 from tests.support.processes.virtual_machine import GuestMessage
 from tests.support.requirements import require
 from tests.system.power.virtual_machine import VirtualMachine, make_disk, missing

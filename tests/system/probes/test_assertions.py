@@ -13,7 +13,7 @@ from urllib.request import urlopen
 import pytest
 import yaml
 
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import Cluster, orchestration, wait_until
 from tests.support.services.real_servers import running_server
 

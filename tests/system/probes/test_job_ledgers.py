@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.jobs.errors import JobLedgerError
-from raftchaos.model.state.probe_failures import CompletionsUnreadable
+from raftchaos.probes.jobs.errors import JobLedgerError
+from raftchaos.probes.results.probe_failures import CompletionsUnreadable
 from raftchaos.testing.chaos import Chaos
 from raftchaos.testing.job_audit import JobsFailed
 from tests.support.processes.cluster_driver import wait_until

@@ -8,12 +8,12 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from raftchaos.core.stats.traffic_bucket import TrafficBucket
-from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.state.resolved_probes import ResolvedLoad
-from raftchaos.probes.base import ProbePolicy
-from raftchaos.probes.supervisor import LoadProcess
-from raftchaos.system.clock import SystemClock
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.runtime.supervisor import LoadProcess
+from raftchaos.probes.spec.load_parameters import LoadParameters
+from raftchaos.probes.spec.resolved import ResolvedLoad
+from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.timing, pytest.mark.gate]

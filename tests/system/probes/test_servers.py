@@ -13,7 +13,9 @@ from typing import Any
 import pytest
 import yaml
 
-from raftchaos.model.state.probe_failures import (
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.results.probe_failures import (
     AlertFiring,
     AlertFlapping,
     AlertRuleMissing,
@@ -28,11 +30,9 @@ from raftchaos.model.state.probe_failures import (
     UnexpectedStatus,
     UnsupportedResultType,
 )
-from raftchaos.model.state.resolved_probes import ResolvedProbe
-from raftchaos.probes.base import ProbePolicy
-from raftchaos.probes.ipc import ProbeResult
-from raftchaos.probes.runner import create_prober, run_probe_once
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.probes.runtime.ipc import ProbeResult
+from raftchaos.probes.runtime.runner import create_prober, run_probe_once
+from raftchaos.probes.spec.resolved import ResolvedProbe
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.requirements import require_programs
 from tests.support.services.real_servers import nginx as nginx_server

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.model.api.scan_report import Criticality
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.scan.results import ScanResult
-from raftchaos.subprocesses.ports import free_port
 from tests.support.requirements import require, require_programs
 from tests.support.services.real_servers import running_server
 from tests.support.services.sample_shops.catalog import (

@@ -9,18 +9,18 @@ import psutil
 import pytest
 
 from raftchaos.cli.views.task import task_parts
-from raftchaos.client import Client, Credentials, ScanSession
-from raftchaos.errors import Forbidden, Halted, Refused, ScanEndCause, ScanEnded, UsageError
-from raftchaos.model.api.scan_report import AcceptedFinding, CaseStatus
-from raftchaos.model.scan.trials import TrialFault
-from raftchaos.model.state.effects import AFFECTED_COUNTER, TRIAL_FAULTS_COUNTER
-from raftchaos.model.state.roles import Role
-from raftchaos.model.state.statuses import TaskStatus, Verdict
-from raftchaos.report import FORMATS, render_reports
+from raftchaos.cluster.client import Client, Credentials, ScanSession
+from raftchaos.common.errors import Forbidden, Halted, Refused, ScanEndCause, ScanEnded, UsageError
+from raftchaos.common.identity.roles import Role
+from raftchaos.experiments.report import FORMATS, render_reports
+from raftchaos.experiments.results.scan_report import AcceptedFinding, CaseStatus
+from raftchaos.experiments.state.statuses import TaskStatus, Verdict
+from raftchaos.peer.local_peer import PeerProcess
+from raftchaos.proxy.results.effects import AFFECTED_COUNTER, TRIAL_FAULTS_COUNTER
+from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.cases import Case
-from raftchaos.scan.report.summary import build_scan_report
 from raftchaos.scan.results import ScanResult
-from raftchaos.subprocesses.local_peer import PeerProcess
+from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.report.scan_results import RESULT, TIMEOUT
 from tests.support.services.ok_service import get_status, ok_service
 

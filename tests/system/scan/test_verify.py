@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from raftchaos.scan.report.summary import build_scan_report
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.services.data_services.catalog import DataService, data_dependencies, run_sql
 from tests.support.services.sample_shops.scans import run_scan, running_peer
 

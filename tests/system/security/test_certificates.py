@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from cryptography import x509
 
-from raftchaos.identity.certificates import load_certificates, validity_of
+from raftchaos.common.identity.certificates import load_certificates, validity_of
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, wait_until
 from tests.support.requirements import require_programs
 from tests.support.secure_cluster import curl, write_trusted_cas

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.config import peer_settings
-from raftchaos.errors import HostEnvironmentError
-from raftchaos.peer.start import run_peer
+from raftchaos.common.errors import HostEnvironmentError
+from raftchaos.peer.config import peer_settings
+from raftchaos.peer.lifecycle.start import run_peer
 from tests.support.processes.cluster_driver import Cluster, wait_until
 
 

@@ -14,7 +14,7 @@ import itertools
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 
-from raftchaos import limits
+from raftchaos.common import limits
 from tests.system.torture.history import (
     ABSENT,
     DEADLINE,

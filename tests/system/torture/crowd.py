@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from raftchaos import limits
+from raftchaos.common import limits
 from tests.support.processes.cluster_driver import orchestration
 from tests.system.torture.history import DEADLINE
 from tests.system.torture.machines import Machine

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from raftchaos import limits
-from raftchaos.identity.tls import client_context
+from raftchaos.common import limits
+from raftchaos.common.identity.tls import client_context
 from tests.system.torture.api_client import Answer, Login, ask
 from tests.system.torture.history import ABSENT, FINAL, OK, History, now
 from tests.system.torture.machines import PROXIES, Machine, build_wall_clock

@@ -15,10 +15,10 @@ from pathlib import Path
 
 import psutil
 
-from raftchaos import limits
-from raftchaos.peer.start import JOIN_TOKEN_VARIABLE
-from raftchaos.records import checksummed
-from raftchaos.records.formats import RAFT_LOG
+from raftchaos.common import limits
+from raftchaos.common.records import checksummed
+from raftchaos.common.records.formats import RAFT_LOG
+from raftchaos.peer.lifecycle.start import JOIN_TOKEN_VARIABLE
 from tests.system.torture.api_client import API_PORT, Answer, Login, ask
 from tests.system.torture.network import Network, pids_in, run
 

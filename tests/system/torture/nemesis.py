@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from raftchaos import limits
+from raftchaos.common import limits
 from tests.system.torture.api_client import Answer
 from tests.system.torture.crowd import crowd
 from tests.system.torture.history import OK, UNKNOWN, HaltOrder, History, Operation, Span, now

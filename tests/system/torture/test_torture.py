@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos import limits
+from raftchaos.common import limits
 from tests.support.requirements import require, require_programs
 from tests.system.torture.checkers import check
 from tests.system.torture.environment import PEERS, TortureEnvironment

@@ -22,7 +22,7 @@ from typing import Any
 import msgspec
 import yaml
 
-from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE
+from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from tests.support.processes.cluster_driver import Cluster, wait_until
 from tests.support.processes.http_traffic import Sampler, probe
 from tests.support.services.real_servers import nginx, postgres, reachable

@@ -16,22 +16,22 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftchaos import limits
 from raftchaos.analytics.analyst.loop import encode_reply
 from raftchaos.analytics.analyst.niceness import NICENESS
 from raftchaos.analytics.analyst.protocol import FROM_MAIN, TO_MAIN, FaultUpdate, Query, QueryResult, TrafficUpdate
 from raftchaos.analytics.analyst.service import AnalystService
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.analytics.recording.faults import KnownFault
-from raftchaos.core.ports.analyst_report import AnalystReport
-from raftchaos.core.stats.traffic_bucket import TrafficBucket
-from raftchaos.errors import AnalystUnavailable, Busy, NotFound, TooLarge
-from raftchaos.model.state.events import Event, EventType
-from raftchaos.peer.analytics_feed import AnalyticsFeed
-from raftchaos.peer.health import NodeHealth
+from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.common import limits
+from raftchaos.common.errors import AnalystUnavailable, Busy, NotFound, TooLarge
+from raftchaos.common.events import Event, EventType
+from raftchaos.common.records.frames import frame_receiver
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.peer.health.score import NodeHealth
+from raftchaos.peer.observation.analytics_feed import AnalyticsFeed
+from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.records.frames import frame_receiver
-from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.waiting import until

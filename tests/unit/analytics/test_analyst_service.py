@@ -13,10 +13,10 @@ import pytest
 from raftchaos.analytics.analyst.protocol import FaultUpdate
 from raftchaos.analytics.analyst.service import AnalystService
 from raftchaos.analytics.recording.faults import KnownFault
-from raftchaos.core.ports.analyst_report import AnalystReport
-from raftchaos.core.stats.histogram import LogHistogram
-from raftchaos.model.api.analytics import InsightStatus, NoInsightReason
-from raftchaos.model.recorded_metrics import TRAFFIC_METRICS
+from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.analytics.results.recorded_metrics import TRAFFIC_METRICS
+from raftchaos.analytics.results.views import InsightStatus, NoInsightReason
+from raftchaos.common.counters.histogram import LogHistogram
 from tests.support.analytics import traffic
 from tests.support.analytics.arrivals import arrivals_in_a_minute
 from tests.support.analytics.traffic import record_traffic

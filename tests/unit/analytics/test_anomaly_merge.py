@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from raftchaos import limits
-from raftchaos.api.handlers.reports import anomalies_of_peers
-from raftchaos.core.stats.anomaly_merge import merge_anomalies
-from raftchaos.model.api.analytics import Anomaly, AnomalyType
-from raftchaos.records.record import to_plain
+from raftchaos.analytics.results.anomaly_merge import merge_anomalies
+from raftchaos.analytics.results.views import Anomaly, AnomalyType
+from raftchaos.common import limits
+from raftchaos.common.records.record import to_plain
+from raftchaos.peer.api.handlers.reports import anomalies_of_peers
 
 START = 1_700_000_040.0  # This is a whole minute.
 

@@ -16,8 +16,8 @@ from raftchaos.analytics.anomalies.exhaustion import ExhaustionDetector, trend_c
 from raftchaos.analytics.anomalies.incidents import CLOSE_AFTER_SECONDS
 from raftchaos.analytics.anomalies.latency import LatencyDetector
 from raftchaos.analytics.anomalies.signal import Signal
+from raftchaos.analytics.results.views import AnomalyType
 from raftchaos.analytics.series import Series
-from raftchaos.model.api.analytics import AnomalyType
 
 
 @settings(max_examples=30, deadline=None)

@@ -11,7 +11,7 @@ from raftchaos.analytics.forecasts.model import fit_model
 from raftchaos.analytics.forecasts.results import to_decomposition
 from raftchaos.analytics.forecasts.seasonality import find_periods
 from raftchaos.analytics.series import Series
-from raftchaos.errors import UsageError
+from raftchaos.common.errors import UsageError
 from tests.support.analytics.autoregressive_series import ar1
 from tests.support.analytics.seasonal_series import daily, hourly, wave
 

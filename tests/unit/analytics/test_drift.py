@@ -12,10 +12,10 @@ from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
 from raftchaos.analytics.anomalies.drift import DriftDetector, ErrorRatio, Latency
 from raftchaos.analytics.anomalies.incidents import IncidentTracker
 from raftchaos.analytics.anomalies.signal import Signal
+from raftchaos.analytics.health import MIN_HEALTHY_SCORE
 from raftchaos.analytics.recording.faults import KnownFault
+from raftchaos.analytics.results.views import Anomaly
 from raftchaos.analytics.series import Floats
-from raftchaos.core.stats.health import MIN_HEALTHY_SCORE
-from raftchaos.model.api.analytics import Anomaly
 from tests.support.analytics.traffic import START, Traffic, record_traffic
 
 DAY = 1_440

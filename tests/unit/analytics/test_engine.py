@@ -12,7 +12,7 @@ import pytest
 
 from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
 from raftchaos.analytics.recording.faults import KnownFault
-from raftchaos.errors import NotFound, UsageError
+from raftchaos.common.errors import NotFound, UsageError
 from tests.support.analytics.arrivals import arrivals_in_a_minute
 from tests.support.sweeps import sweep
 

@@ -14,7 +14,7 @@ from raftchaos.analytics.forecasts.model import MAX_HISTORY, ForecastModel, Pred
 from raftchaos.analytics.forecasts.results import to_forecast
 from raftchaos.analytics.forecasts.wording import model_name
 from raftchaos.analytics.series import Floats, Series
-from raftchaos.errors import UsageError
+from raftchaos.common.errors import UsageError
 from tests.support.analytics.autoregressive_series import ar1
 from tests.support.analytics.seasonal_series import HOUR, START, daily, hourly, wave
 

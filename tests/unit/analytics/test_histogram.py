@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftchaos.analytics.recording.histogram import SparseHistogram, bucket_indices, pack, quantile, unpack
-from raftchaos.core.stats.histogram import (
+from raftchaos.common.counters.histogram import (
     BUCKET_COUNT,
     MAX_VALUE,
     MIN_VALUE,
@@ -19,7 +19,7 @@ from raftchaos.core.stats.histogram import (
     bucket_index,
     quantile_rank,
 )
-from raftchaos.errors import DataCorrupt, UsageError
+from raftchaos.common.errors import DataCorrupt, UsageError
 
 VALUES = st.floats(min_value=MIN_VALUE * 1.0001, max_value=MAX_VALUE)
 VALUE_LISTS = st.lists(VALUES, min_size=1, max_size=200)

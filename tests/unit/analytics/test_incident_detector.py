@@ -7,12 +7,12 @@ import math
 import numpy as np
 import pytest
 
-from raftchaos import limits
 from raftchaos.analytics.anomalies import cascade
 from raftchaos.analytics.anomalies.cascade import CascadeDetector
 from raftchaos.analytics.anomalies.counts import CountDetector
 from raftchaos.analytics.incident_detector import IncidentDetector
 from raftchaos.analytics.recording.store import ChaosAnalytics
+from raftchaos.common import limits
 from tests.support.analytics.arrivals import arrivals_in_a_minute
 from tests.support.analytics.traffic import Traffic, record_traffic
 from tests.support.fakes.fake_clock import FakeClock

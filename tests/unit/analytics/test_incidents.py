@@ -11,8 +11,8 @@ from raftchaos.analytics.anomalies import incidents as module
 from raftchaos.analytics.anomalies.incidents import CLOSE_AFTER_SECONDS, SUGGESTED_ACTIONS, IncidentTracker
 from raftchaos.analytics.anomalies.signal import Signal, ratio_severity
 from raftchaos.analytics.recording.faults import AFTERMATH_SECONDS, KnownFault
-from raftchaos.model.api.analytics import Anomaly, AnomalyType
-from raftchaos.records.record import from_plain
+from raftchaos.analytics.results.views import Anomaly, AnomalyType
+from raftchaos.common.records.record import from_plain
 
 
 def signal(time: float, severity: float = 0.5, *, metric: str = "events", since: float | None = None) -> Signal:

@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.analytics.insights.wording import with_wording
-from raftchaos.model.api.analytics import InsightStatus, Limit
-from raftchaos.model.recorded_metrics import format_quantity, metric_label
+from raftchaos.analytics.results.recorded_metrics import format_quantity, metric_label
+from raftchaos.analytics.results.views import InsightStatus, Limit
 from tests.support.analytics.insights import WARNING
 
 

@@ -15,10 +15,10 @@ from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
 from raftchaos.analytics.insights.models import fit_all
 from raftchaos.analytics.insights.tracker import with_outcome
 from raftchaos.analytics.recording.faults import KnownFault
-from raftchaos.config import peer_settings
-from raftchaos.errors import UsageError
-from raftchaos.model.api.analytics import Insight, InsightStatus, Limit, NoInsightReason
-from raftchaos.model.recorded_metrics import TRAFFIC_METRICS
+from raftchaos.analytics.results.recorded_metrics import TRAFFIC_METRICS
+from raftchaos.analytics.results.views import Insight, InsightStatus, Limit, NoInsightReason
+from raftchaos.common.errors import UsageError
+from raftchaos.peer.config import peer_settings
 from tests.support.analytics.traffic import START, Traffic, record_traffic
 
 

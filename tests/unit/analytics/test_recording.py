@@ -13,15 +13,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftchaos import limits
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.events import ChaosEvent
 from raftchaos.analytics.recording.host_metrics import HostSampler
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.core.stats.histogram import LogHistogram
-from raftchaos.core.stats.traffic_bucket import TrafficBucket
-from raftchaos.errors import NotFound, RaftchaosError, UsageError
-from raftchaos.system.clock import SystemClock
+from raftchaos.common import limits
+from raftchaos.common.counters.histogram import LogHistogram
+from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
 from tests.support.fakes.fake_clock import FakeClock
 
 T0 = 1_700_000_000

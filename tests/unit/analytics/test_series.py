@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from raftchaos.analytics.series import Series
-from raftchaos.errors import UsageError
+from raftchaos.common.errors import UsageError
 
 
 def test_a_regular_series_has_equal_steps_and_can_be_cut() -> None:

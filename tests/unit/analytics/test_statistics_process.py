@@ -10,8 +10,8 @@ import psutil
 import pytest
 
 from raftchaos.analytics.analyst.statistics_process import IDLE_SECONDS, OnDemandStatistics, StatisticsProcess
-from raftchaos.errors import AnalystUnavailable, RaftchaosError, UsageError
-from raftchaos.model.recorded_metrics import parse_objectives
+from raftchaos.analytics.results.recorded_metrics import parse_objectives
+from raftchaos.common.errors import AnalystUnavailable, RaftchaosError, UsageError
 from tests.support.fakes.fake_clock import FakeClock
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.cli.main import main
-from raftchaos.core.fsm.commands import UpdateProxies
+from raftchaos.cluster.state_machine.commands import UpdateProxies
 from tests.support.api_servers import served
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner, CliResult
 from tests.support.fakes.fake_peer import ServedPeers

@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 import yaml
 
-from raftchaos import scenarios
 from raftchaos.cli.files import experiments_of, read_documents
-from raftchaos.errors import InvalidDocument
-from raftchaos.model.http_requests import ResponseExpected
-from raftchaos.model.loader import load_documents, parse_submission
-from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.common.errors import InvalidDocument
+from raftchaos.experiments import scenarios
+from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.validation.loader import load_documents, parse_submission
+from raftchaos.probes.spec.http_requests import ResponseExpected
 
 APPLICATION_FILE = Path("chaos/application.yaml")
 EXPERIMENT_FILE = Path("chaos/experiments/slow.yaml")

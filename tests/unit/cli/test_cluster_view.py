@@ -9,8 +9,8 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from raftchaos.core.fsm.commands import RegisterNode
-from raftchaos.model.api.analytics import InsightStatus
+from raftchaos.analytics.results.views import InsightStatus
+from raftchaos.cluster.state_machine.commands import RegisterNode
 from tests.support.analytics.insights import WARNING
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
 from tests.support.fakes.fake_peer import DIRECTORY, FAULTS, FakePeer, ReportingAnalyst, ServedPeers

@@ -6,15 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.config import (
-    default_name,
-    load_settings,
-    peer_settings,
-    read_config,
-)
-from raftchaos.errors import InvalidDocument, UsageError
-from raftchaos.model.schema.names import is_name
-from raftchaos.network.address import DEFAULT_API
+from raftchaos.common.errors import InvalidDocument, UsageError
+from raftchaos.common.network.address import DEFAULT_API
+from raftchaos.common.schema.names import is_name
+from raftchaos.peer.config import default_name, load_settings, peer_settings, read_config
 
 CONFIG = """\
 name: node-7

@@ -13,13 +13,13 @@ from raftchaos.cli import AUTO_PEER, local_peer
 from raftchaos.cli.commands.exec import command as exec_command
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.contexts import Login, credentials_for, write_context
-from raftchaos.client import Client
-from raftchaos.errors import HostEnvironmentError, Unreachable, UsageError
-from raftchaos.identity import unix_socket
-from raftchaos.identity.temporary_peer import startup_lock
-from raftchaos.network.address import DEFAULT_API
-from raftchaos.system.portability import short_socket_path
-from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE, runtime_directory
+from raftchaos.cluster.client import Client
+from raftchaos.common.errors import HostEnvironmentError, Unreachable, UsageError
+from raftchaos.common.identity import unix_socket
+from raftchaos.common.network.address import DEFAULT_API
+from raftchaos.common.system.portability import short_socket_path
+from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE, runtime_directory
+from raftchaos.peer.temporary_peer import startup_lock
 
 LOCAL_ADDRESS = DEFAULT_API
 REMOTE_ADDRESS = "node-1.example:7480"
@@ -151,6 +151,6 @@ def test_faults_for_a_killed_peer_do_not_go_to_another_local_one(own_peer: socke
 
 
 def test_a_command_does_not_wait_forever_for_another_to_start_a_peer(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftchaos.identity.temporary_peer._STARTUP_LOCK_SECONDS", 0.1)
+    monkeypatch.setattr("raftchaos.peer.temporary_peer._STARTUP_LOCK_SECONDS", 0.1)
     with startup_lock(runtime_directory()), pytest.raises(HostEnvironmentError, match="another raftchaos command"):
         local_peer.ensure_peer(AUTO_PEER, ())

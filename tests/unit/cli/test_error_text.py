@@ -8,8 +8,8 @@ from collections.abc import Callable
 import pytest
 
 from raftchaos.cli.error_text import complete_hint, format_error
-from raftchaos.errors import NotFound, Refused, UsageError, error_from_problem
-from raftchaos.hints import DidYouMean, Hint, InspectWith, RunCommand, ValidChoices, decode_hint
+from raftchaos.common.errors import NotFound, Refused, UsageError, error_from_problem
+from raftchaos.common.hints import DidYouMean, Hint, InspectWith, RunCommand, ValidChoices, decode_hint
 from tests.support.cli import CliResult
 
 LINES: list[tuple[Hint, str]] = [

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from raftchaos.api.task_views import reason_view
 from raftchaos.cli.hints import unreached_request_hints
-from raftchaos.model.reasons.base import NameSample
-from raftchaos.model.reasons.execution import DependencyNotUsed, FaultAffectedNothing
+from raftchaos.common.schema.reason import NameSample
+from raftchaos.experiments.reasons.execution import DependencyNotUsed, FaultAffectedNothing
+from raftchaos.peer.api.task_views import reason_view
 from tests.support.api.task_views import step, task
 
 

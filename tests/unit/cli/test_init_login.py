@@ -14,8 +14,8 @@ import pytest
 import yaml
 
 from raftchaos.cli.init_application import PASSWORD_VARIABLE
-from raftchaos.config import load_settings
-from raftchaos.system import portability
+from raftchaos.common.system import portability
+from raftchaos.peer.config import load_settings
 from tests.support.cli import CliResult
 from tests.support.services.order_service import API_TOKEN, PASSWORD, USER, OrderService, order_service
 

@@ -9,7 +9,7 @@ import threading
 import pytest
 
 from raftchaos.cli.connection import call_peer
-from raftchaos.client import Client
+from raftchaos.cluster.client import Client
 
 
 def test_a_signal_that_interrupts_no_system_call_is_noticed() -> None:

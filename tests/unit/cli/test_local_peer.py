@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from raftchaos.cli.local_peer import manual_start_reason
-from raftchaos.config import peer_settings
-from raftchaos.subprocesses.local_peer import peer_startup_error
+from raftchaos.peer.config import peer_settings
+from raftchaos.peer.local_peer import peer_startup_error
 
 
 @pytest.mark.parametrize(

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from raftchaos import limits
-from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.model.templates import TEMPLATES
+from raftchaos.common import limits
+from raftchaos.experiments.spec.templates import TEMPLATES
+from raftchaos.faults.spec.registry import FAULTS
 
 VALID_DOCUMENT = """\
 apiVersion: raftchaos.io/v1

@@ -16,12 +16,12 @@ import yaml
 
 from raftchaos.cli.commands.scan import plan_from_arguments
 from raftchaos.cli.files import read_documents
+from raftchaos.cli.onboarding import peer, ports
 from raftchaos.cli.scan_config import DEFAULT_CONFIG
-from raftchaos.config import load_settings, peer_settings, read_config
-from raftchaos.model.loader import resolve
-from raftchaos.onboarding import peer, ports
-from raftchaos.subprocesses.ports import free_port
-from raftchaos.system.files import open_lock
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.common.system.files import open_lock
+from raftchaos.experiments.validation.loader import resolve
+from raftchaos.peer.config import load_settings, peer_settings, read_config
 from tests.support.cli import CliResult
 
 INIT_OPTIONS = ("--url", "127.0.0.1:1", "--depends-on", "127.0.0.1:2", "--max-latency-ms", "500")
@@ -135,7 +135,7 @@ def test_the_peer_to_start_is_that_of_the_project(
     raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Ignore the peers of other tests.
-    monkeypatch.setattr("raftchaos.client.endpoints.local_peers", list)
+    monkeypatch.setattr("raftchaos.cluster.client.endpoints.local_peers", list)
     assert raftchaos("status", "--peer", "127.0.0.1:1").err.endswith("`raftchaos peer`\n")
     assert raftchaos("init", *INIT_OPTIONS).code == 0
     assert raftchaos("status", "--peer", "127.0.0.1:1").err.endswith("`raftchaos peer --config chaos/peer.yaml`\n")

@@ -9,11 +9,11 @@ import pytest
 from raftchaos.cli import AUTO_PEER
 from raftchaos.cli.contexts import TOKEN_VARIABLE, Login, write_context
 from raftchaos.cli.other_members import call_peer_or_members
-from raftchaos.client import Client
-from raftchaos.errors import Unreachable
-from raftchaos.identity.address_book import AddressBook, TlsFiles, write_address_book
-from raftchaos.identity.certificates import CertificateAuthority, certificate_to_pem, key_to_pem
-from raftchaos.identity.unix_socket import server_socket_path
+from raftchaos.cluster.client import Client
+from raftchaos.common.errors import Unreachable
+from raftchaos.common.identity.address_book import AddressBook, TlsFiles, write_address_book
+from raftchaos.common.identity.certificates import CertificateAuthority, certificate_to_pem, key_to_pem
+from raftchaos.common.identity.unix_socket import server_socket_path
 
 MEMBER = "192.0.2.2:7481"
 

@@ -8,8 +8,8 @@ import pytest
 
 from raftchaos.cli.main import cli
 from raftchaos.cli.views.output import as_yaml, can_redraw, text_with_peer
-from raftchaos.model.schema.errors import Problems
-from raftchaos.model.schema.yaml_loader import read_yaml
+from raftchaos.common.schema.errors import Problems
+from raftchaos.common.schema.yaml_loader import read_yaml
 
 
 @pytest.mark.parametrize(

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos import limits
 from raftchaos.cli.main import cli, main
 from raftchaos.cli.views.output import text_with_peer
-from raftchaos.core.fsm import commands
-from raftchaos.core.ports.peer_health import PeerHealth
-from raftchaos.model.api.observed_faults import ObservedFault
+from raftchaos.cluster.state_machine import commands
+from raftchaos.common import limits
+from raftchaos.faults.results.observed_faults import ObservedFault
+from raftchaos.monitoring.peer_health import PeerHealth
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
 from tests.support.fakes.fake_peer import TERM, ServedPeers, TaskDriver
 

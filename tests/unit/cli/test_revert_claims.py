@@ -8,7 +8,7 @@ import re
 
 import pytest
 
-from raftchaos.model.api.reverts import UnrevertedFault
+from raftchaos.cluster.messages.reverts import UnrevertedFault
 from tests.support.cli import AsyncCliRunner
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 from tests.support.waiting import until

@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.cli.scan_files import read_accepted, write_accepted
-from raftchaos.errors import InvalidDocument, UsageError
-from raftchaos.model.api.scan_report import AcceptedFinding
+from raftchaos.common.errors import InvalidDocument, UsageError
+from raftchaos.experiments.results.scan_report import AcceptedFinding
 from tests.support.report.scan_results import DUPLICATE_WRITE, RESULT, TIMEOUT
 
 

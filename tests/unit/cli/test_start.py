@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.cli.main import COMMANDS, cli
-from raftchaos.identity.tokens import new_api_token
+from raftchaos.common.identity.tokens import new_api_token
 
 HEAVY_MODULES = (
     "aiohttp",
@@ -37,7 +37,7 @@ UNUSED_BY_PEER_COMMANDS = (
     "psutil",
     "uvloop",
     "cryptography",
-    "raftchaos.model.api.report",
+    "raftchaos.experiments.results.report",
 )
 """The modules that a command which only calls a peer must not import."""
 
@@ -60,7 +60,7 @@ EXAMPLE = str(Path(__file__).parents[3] / "examples" / "minimal.yaml")
         (["run", EXAMPLE, "--peer", "127.0.0.1:1"], UNUSED_BY_RUN, "no peer responded"),
         (
             ["validate", EXAMPLE],
-            ("raftchaos.model.faults.host.partition", "pydantic", "aiohttp", "asyncio", "http.client", "zoneinfo"),
+            ("raftchaos.faults.catalog.partition", "pydantic", "aiohttp", "asyncio", "http.client", "zoneinfo"),
             "is valid",
         ),
     ],

@@ -7,9 +7,9 @@ from typing import cast
 import pytest
 
 from raftchaos.cli.completion import with_task_id
-from raftchaos.client import Client
-from raftchaos.errors import NotFound, UsageError
-from raftchaos.model.api.tasks import Tasks as Page
+from raftchaos.cluster.client import Client
+from raftchaos.common.errors import NotFound, UsageError
+from raftchaos.experiments.results.tasks import Tasks as Page
 from tests.support.api.task_views import task
 
 

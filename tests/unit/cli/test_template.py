@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos import scenarios
-from raftchaos.model.loader import load_documents
+from raftchaos.experiments import scenarios
+from raftchaos.experiments.validation.loader import load_documents
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner, CliResult
 
 

@@ -10,6 +10,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.analytics.results.views import Estimate, HealthFactor, HealthScore, Impact
 from raftchaos.cli.commands.analytics import format_health, format_lasting_effect, series_format
 from raftchaos.cli.commands.status import status_parts
 from raftchaos.cli.main import main, requested_output_format
@@ -26,12 +27,11 @@ from raftchaos.cli.views.progress import (
     task_progress,
 )
 from raftchaos.cli.views.task import format_active_seconds, format_affected, format_counters, task_exit_code, task_parts
-from raftchaos.errors import NoQuorum, error_classes_by_code
-from raftchaos.model.api.analytics import Estimate, HealthFactor, HealthScore, Impact
-from raftchaos.model.api.cluster import ClusterStatus, NodeCounts, NotificationCounts, Quorum
-from raftchaos.model.api.tasks import PreviewResponse
-from raftchaos.model.explanations import explain_run_reason
-from raftchaos.model.state.statuses import CoordinationMode
+from raftchaos.cluster.messages.cluster import ClusterStatus, NodeCounts, NotificationCounts, Quorum
+from raftchaos.common.errors import NoQuorum, error_classes_by_code
+from raftchaos.experiments.results.explanations import explain_run_reason
+from raftchaos.experiments.results.tasks import PreviewResponse
+from raftchaos.experiments.state.statuses import CoordinationMode
 from tests.support.api.task_views import run, step, task
 
 

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from raftchaos import limits
-from raftchaos.errors import HostEnvironmentError
+from raftchaos.common import limits
+from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.faults.journal.async_store import AsyncUndoJournal
 from raftchaos.faults.journal.store import UndoJournal
 from tests.support.fakes.fake_clock import FakeClock

@@ -14,33 +14,33 @@ from typing import Any, NoReturn, get_args
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.errors import InjectionFailed, NotFound, Refused
+from raftchaos.common.errors import InjectionFailed, NotFound, Refused
+from raftchaos.common.identity.impersonation import Impersonation
+from raftchaos.common.network.kubernetes import ACCESS_REVIEWS_PATH, CONSENT_ANNOTATION, Json, Kubernetes
+from raftchaos.common.schema.base import SpecModel, document_fields
+from raftchaos.common.schema.fault_type import Parameters
+from raftchaos.common.schema.secrets import SECRET_URL
+from raftchaos.experiments.state.resolved import HookAt, ResolvedHook
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import CURRENT_PERMISSION_CHECK, Host, NodeContext
+from raftchaos.faults.catalog.cpu_load import CpuLoadParameters
+from raftchaos.faults.catalog.dns_failure import DnsFailureParameters
 from raftchaos.faults.kubernetes import authorization
 from raftchaos.faults.process import pods
 from raftchaos.faults.runtime import blast_radius, targets
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.model.faults.base import Parameters
-from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.model.faults.host.cpu_load import CpuLoadParameters
-from raftchaos.model.faults.host.dns_failure import DnsFailureParameters
-from raftchaos.model.faults.network_base import NetworkParameters
-from raftchaos.model.faults.process_selector import ProcessSelection
-from raftchaos.model.faults.proxy import INTERNAL_FAULTS
-from raftchaos.model.http_requests import RequestPath
-from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.probes import PROBES, probe_type
-from raftchaos.model.probes.base import CONNECTS_TO_URL
-from raftchaos.model.schema.base import SpecModel, document_fields
-from raftchaos.model.schema.secrets import SECRET_URL
-from raftchaos.model.spec.write_audit import WriteAuditSpec
-from raftchaos.model.state.impersonation import Impersonation
-from raftchaos.model.state.resolved import HookAt, ResolvedHook
-from raftchaos.model.state.resolved_probes import ResolvedLoad, ResolvedProbe
-from raftchaos.model.state.resolved_steps import Pod, ResolvedFault, ResolvedStep
-from raftchaos.network.kubernetes import ACCESS_REVIEWS_PATH, CONSENT_ANNOTATION, Json, Kubernetes
-from raftchaos.peer.request_authorization import authorize_requests
+from raftchaos.faults.spec.network_parameters import NetworkParameters
+from raftchaos.faults.spec.process_selector import ProcessSelection
+from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.faults.spec.resolved import Pod, ResolvedFault, ResolvedStep
+from raftchaos.peer.kubernetes.request_authorization import authorize_requests
+from raftchaos.probes.catalog import PROBES, probe_type
+from raftchaos.probes.catalog.base import CONNECTS_TO_URL
+from raftchaos.probes.spec.http_requests import RequestPath
+from raftchaos.probes.spec.load_parameters import LoadParameters
+from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.probes.spec.write_audit import WriteAuditSpec
+from raftchaos.proxy.catalog import INTERNAL_FAULTS
 from tests.support.core.state_machine_driver import orchestration
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane

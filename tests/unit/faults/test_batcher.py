@@ -8,7 +8,7 @@ import sys
 import threading
 from collections.abc import Sequence
 
-from raftchaos.system.threads import Batcher
+from raftchaos.common.system.threads import Batcher
 
 
 def test_requests_that_arrive_during_a_batch_form_the_next_batch() -> None:
@@ -38,7 +38,7 @@ def test_requests_that_arrive_during_a_batch_form_the_next_batch() -> None:
 
 _SHUTDOWN_SCRIPT = """
 import asyncio, threading
-from raftchaos.system.threads import Batcher
+from raftchaos.common.system.threads import Batcher
 
 began = threading.Event()
 

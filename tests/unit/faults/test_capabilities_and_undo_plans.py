@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.core.stats.counters import Meter
-from raftchaos.errors import NotFound, RevertFailed, UsageError
+from raftchaos.common.counters.interface import Meter
+from raftchaos.common.errors import NotFound, RevertFailed, UsageError
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.journal import plan as journal_plan
@@ -18,9 +19,8 @@ from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.runtime.capabilities import REQUIREMENTS, Requirement
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
-from raftchaos.system.clock import SystemClock
+from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.faults.executor_driver import undo_open_records
 

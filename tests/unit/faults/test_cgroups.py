@@ -8,11 +8,11 @@ from typing import NoReturn
 
 import pytest
 
-from raftchaos.errors import Refused
+from raftchaos.common.errors import Refused
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.spec.safeguards import SELF_HARM
 from raftchaos.faults.stress import cgroups, cpu_load, disk_fill, headroom
-from raftchaos.model.spec.safeguards import SELF_HARM
-from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 
 MEBI = 1024 * 1024

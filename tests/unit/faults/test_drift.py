@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from raftchaos.errors import ProxyUnavailable
+from raftchaos.common.errors import ProxyUnavailable
+from raftchaos.common.schema.fault_type import Parameters
 from raftchaos.faults.journal.records import UndoRecord
+from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.faults.runtime.drift import take_inventory
 from raftchaos.faults.runtime.injection import Injection
-from raftchaos.model.api.observed_faults import ObservedFault
-from raftchaos.model.faults.base import Parameters
 
 RUN = "t/1/0/a/1"
 

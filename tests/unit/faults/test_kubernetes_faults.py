@@ -11,17 +11,17 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.errors import ApiServerFailed, RevertFailed
+from raftchaos.common.errors import ApiServerFailed, RevertFailed
+from raftchaos.common.network.kubernetes import Json, Kubernetes, error_from_response
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.journal.plan import UndoPass
 from raftchaos.faults.journal.records import UndoRecord
 from raftchaos.faults.kubernetes import node_cordon, node_drain, pod_failure, pod_kill, remote_journal
 from raftchaos.faults.kubernetes.pod_watcher import fetch_pod_health
-from raftchaos.model.state.coverage import Coverage, Miss, MissCause
-from raftchaos.model.state.resolved_steps import Pod
-from raftchaos.network.kubernetes import Json, Kubernetes, error_from_response
+from raftchaos.faults.spec.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.system.clock import SystemClock
+from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
 
 PODS = [{"metadata": {"name": f"web-{number}", "namespace": "shop", "uid": f"uid-{number}"}} for number in range(3)]
 ENABLED = {"raftchaos.io/chaos": "enabled"}

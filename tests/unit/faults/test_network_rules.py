@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos import limits
-from raftchaos.errors import NotFound, Refused
+from raftchaos.common import limits
+from raftchaos.common.errors import NotFound, Refused
 from raftchaos.faults.network import host_resolver, netns, self_isolation_check, tc
 from raftchaos.faults.network.host_resolver import resolve_names_blocking
 from raftchaos.faults.network.ruleset import (

@@ -14,16 +14,16 @@ from typing import Any
 
 import pytest
 
-from raftchaos.errors import InjectionFailed, NotFound, RaftchaosError, Refused
+from raftchaos.common.errors import InjectionFailed, NotFound, RaftchaosError, Refused
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults import PLUGIN_MODULES, build_fault
 from raftchaos.faults.base import Fault, Host, NodeContext
+from raftchaos.faults.catalog.custom import CustomParameters
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.plugins import executables, packages
 from raftchaos.faults.runtime.injection import Injection, build_undo_plan
+from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.stress import process_tree
-from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.model.faults.host.custom import CustomParameters
-from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.faults.executor_driver import undo_open_records
 

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.errors import InjectionFailed
+from raftchaos.common.errors import InjectionFailed
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.kubernetes import inbound_redirect
 from raftchaos.faults.kubernetes.inbound_redirect import PodRedirector
@@ -19,12 +20,11 @@ from raftchaos.faults.kubernetes.port_state import PodPort
 from raftchaos.faults.kubernetes.unredirected import UnredirectedConnections
 from raftchaos.faults.network import netns, sock_diag, target_resolver
 from raftchaos.faults.network.netns import CommandError, NetNamespace
-from raftchaos.faults.proxy.managed import build_proxy_fault
-from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFEGUARD, KubeletProbe
-from raftchaos.model.state.coverage import MissCause
-from raftchaos.model.state.resolved_steps import Pod
+from raftchaos.faults.proxy_adapter.managed import build_proxy_fault
+from raftchaos.faults.spec.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.system.clock import SystemClock
+from raftchaos.proxy.results.coverage import MissCause
+from raftchaos.proxy.spec.kubelet_probes import KUBELET_PROBES_SAFEGUARD, KubeletProbe
 from tests.support.waiting import until
 
 

@@ -16,17 +16,17 @@ from typing import Any
 
 import pytest
 
-from raftchaos import limits
-from raftchaos.errors import InvalidDocument, NotFound, Refused
+from raftchaos.common import limits
+from raftchaos.common.errors import InvalidDocument, NotFound, Refused
+from raftchaos.common.network import container_engine
+from raftchaos.common.schema.validator import parse_model_or_raise
+from raftchaos.faults.catalog.process_kill import ProcessKillParameters
 from raftchaos.faults.process import containers, pods, selector
 from raftchaos.faults.process.containers import belongs_to_container, container_ids
 from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, listening_inodes, read_process
 from raftchaos.faults.process.systemd import is_in_cgroup
 from raftchaos.faults.process.undo import resume
-from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.model.faults.host.process_kill import ProcessKillParameters
-from raftchaos.model.schema.validator import parse_model_or_raise
-from raftchaos.network import container_engine
+from raftchaos.faults.spec.registry import FAULTS
 
 NGINX = ProcessStatus(10, 1, "S", "nginx", ("nginx: master process", "/usr/sbin/nginx"))
 JAVA = ProcessStatus(11, 2, "S", "java", ("/usr/bin/java", "-jar", "checkout.jar"))

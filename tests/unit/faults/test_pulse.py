@@ -14,21 +14,21 @@ from typing import Any
 
 import pytest
 
-from raftchaos import limits
-from raftchaos.core.fsm import early_end_reasons
-from raftchaos.errors import InjectionFailed, Refused
+from raftchaos.common import limits
+from raftchaos.common.errors import InjectionFailed, Refused
+from raftchaos.common.schema.fault_type import Every, FaultParameters, OneShotParameters, Parameters, Pulse
+from raftchaos.common.schema.validator import parse_model_or_raise
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.base import EndedInjections, Host, NodeContext
+from raftchaos.faults.catalog.custom import CustomParameters
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.results import early_end_reasons
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.faults.runtime.injection import undo_parameters
 from raftchaos.faults.runtime.pulse import beats
-from raftchaos.model.faults.base import Every, FaultParameters, OneShotParameters, Parameters, Pulse
-from raftchaos.model.faults.host.custom import CustomParameters
-from raftchaos.model.schema.validator import parse_model_or_raise
-from raftchaos.model.state.effects import AWAY_MS_COUNTER
-from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
-from raftchaos.system.clock import SystemClock
+from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
+from raftchaos.proxy.results.effects import AWAY_MS_COUNTER
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.faults.executor_driver import undo_open_records
 from tests.support.waiting import until

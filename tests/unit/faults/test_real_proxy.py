@@ -13,22 +13,22 @@ from typing import Any
 
 import pytest
 
-from raftchaos.agent.proxy_manager import ProxyManager
-from raftchaos.errors import Refused
+from raftchaos.common.errors import Refused
+from raftchaos.common.network.address import parse_address
+from raftchaos.common.schema.validator import parse_model_or_raise
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.journal.offline_revert import OfflineRevertResult, revert_all
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.network import sock_diag
-from raftchaos.faults.proxy import bypass
+from raftchaos.faults.proxy_adapter import bypass
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.model.schema.validator import parse_model_or_raise
-from raftchaos.model.state.coverage import Coverage, Miss, MissCause
-from raftchaos.model.state.resolved_steps import ResolvedFault, ResolvedStep
-from raftchaos.network.address import parse_address
+from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
+from raftchaos.peer.agent.proxy_manager import ProxyManager
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.system.clock import SystemClock
+from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
 from tests.support.faults.executor_driver import undo_open_records
 from tests.support.waiting import until
 

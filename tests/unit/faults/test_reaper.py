@@ -18,11 +18,11 @@ from typing import Any
 
 import pytest
 
-from raftchaos import limits
+from raftchaos.common import limits
+from raftchaos.common.records import wire
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.reaper.main import EXIT_ALREADY_RUNNING, boot_clock
 from raftchaos.faults.reaper.pid_watch import WatchedProcess, process_start_time
-from raftchaos.records import wire
 from tests.support.fakes.fake_proxy_process import FakeProxyProcess
 
 RUN = "t/1/0/a/1"
@@ -45,7 +45,7 @@ time.sleep(60)
 """
 PATIENT_REAPER_SCRIPT = """
 import runpy
-from raftchaos import limits
+from raftchaos.common import limits
 limits.REAPER_LOCK_TIMEOUT = 60
 runpy.run_module("raftchaos.faults.reaper.main", run_name="__main__")
 """

@@ -9,16 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos import limits
-from raftchaos.core.fsm import early_end_reasons
+from raftchaos.common import limits
+from raftchaos.common.schema.fault_type import Parameters
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
+from raftchaos.faults.results import early_end_reasons
 from raftchaos.faults.runtime import executor as executor_module
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.faults.runtime.injection import Injection
 from raftchaos.faults.runtime.monitor import TrackedTargets, track_targets
-from raftchaos.model.faults.base import Parameters
-from raftchaos.model.state.resolved_steps import Pod, ResolvedFault, ResolvedStep
+from raftchaos.faults.spec.resolved import Pod, ResolvedFault, ResolvedStep
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.faults.executor_driver import SettableReaper

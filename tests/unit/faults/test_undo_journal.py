@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftchaos.errors import DataCorrupt
+from raftchaos.common.errors import DataCorrupt
 from raftchaos.faults.journal import records as journal_records
 from raftchaos.faults.journal.records import UndoRecord
 from raftchaos.faults.journal.store import MAX_DONE_RECORDS, LockTimeoutError, UndoJournal

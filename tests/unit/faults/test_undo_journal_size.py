@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.faults.journal import store as journal_store
+from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from tests.support.faults.executor_driver import STEP, ExecutorDriver, PlaceholderSocket
 
 

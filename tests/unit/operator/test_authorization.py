@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from raftchaos.errors import Refused
-from raftchaos.network.kubernetes import ACCESS_REVIEWS_PATH, Json
+from raftchaos.common.errors import Refused
+from raftchaos.common.network.kubernetes import ACCESS_REVIEWS_PATH, Json
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.operator.admission import AdmissionWebhook
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.authorization import APPLIED_BY_ANNOTATION, ExperimentAuthorizer
 from raftchaos.operator.documents import to_document
 from raftchaos.operator.policy import OperatorPolicy
-from raftchaos.system.clock import SystemClock
 
 KEY = "k" * 43
 ANN, BOB = ({"username": name, "groups": ["people"]} for name in ("ann", "bob"))

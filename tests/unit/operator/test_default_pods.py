@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from raftchaos.errors import InvalidDocument
-from raftchaos.model.loader import parse_submission
-from raftchaos.model.state.resolved import ResolvedOrchestration
-from raftchaos.model.state.resolved_steps import PodRule
-from raftchaos.network.kubernetes import Json
+from raftchaos.common.errors import InvalidDocument
+from raftchaos.common.network.kubernetes import Json
+from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.validation.loader import parse_submission
+from raftchaos.faults.spec.resolved import PodRule
 from raftchaos.operator.documents import to_document
 from raftchaos.operator.policy import risk_warnings
 

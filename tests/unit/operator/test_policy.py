@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from raftchaos.model.loader import load_documents, parse_submission, resolve
-from raftchaos.model.schema.errors import Origin, Problems
+from raftchaos.common.schema.errors import Origin, Problems
+from raftchaos.experiments.validation.loader import load_documents, parse_submission, resolve
 from raftchaos.operator.policy import OperatorPolicy, risk_warnings
 
 

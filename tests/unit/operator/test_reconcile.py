@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos import limits
+from raftchaos.common import limits
 from raftchaos.operator.reconcile import (
     FINALIZER,
     START_DEADLINE_SECONDS,

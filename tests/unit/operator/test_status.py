@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, TaskStatus
+from raftchaos.common.records.record import from_plain, to_plain
+from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, TaskStatus
 from raftchaos.operator.status import ResourcePhase, ResourceStatus
-from raftchaos.records.record import from_plain, to_plain
 
 
 def test_each_status_of_a_task_has_a_phase() -> None:

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from raftchaos.errors import ApiServerFailed, HostEnvironmentError
-from raftchaos.identity.certificates import create_server_certificate, load_certificates
-from raftchaos.network.kubernetes import Json
+from raftchaos.common.errors import ApiServerFailed, HostEnvironmentError
+from raftchaos.common.identity.certificates import create_server_certificate, load_certificates
+from raftchaos.common.network.kubernetes import Json
 from raftchaos.operator.log_dedup import DeduplicatingErrorLog
 from raftchaos.operator.webhook_config import WebhookRegistrar
 from tests.support.webhook_registry import FakeWebhookRegistry

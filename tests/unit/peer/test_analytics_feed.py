@@ -8,16 +8,16 @@ from typing import Any
 
 import pytest
 
-from raftchaos import limits
 from raftchaos.analytics.analyst.protocol import FROM_MAIN, FaultUpdate
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
-from raftchaos.core.stats.traffic_bucket import REQUEST, TrafficBucket
-from raftchaos.model.state.events import Event, EventType
-from raftchaos.peer.analytics_feed import AnalyticsFeed
-from raftchaos.peer.health import NodeHealth
+from raftchaos.common import limits
+from raftchaos.common.events import Event, EventType
+from raftchaos.common.records.frames import frame_receiver
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.peer.health.score import NodeHealth
+from raftchaos.peer.observation.analytics_feed import AnalyticsFeed
+from raftchaos.probes.traffic.traffic_bucket import REQUEST, TrafficBucket
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.records.frames import frame_receiver
-from raftchaos.system.clock import SystemClock
 
 
 async def test_a_run_that_ended_while_this_peer_was_away_is_reported_as_ended(

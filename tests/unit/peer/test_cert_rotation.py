@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
-from raftchaos.agent.context import PeerContext
-from raftchaos.core.fsm.commands import Command, RegisterNode, TrustAuthority, encode
-from raftchaos.core.fsm.log_clock import LogClock
-from raftchaos.core.fsm.machine import ReplicatedState
-from raftchaos.core.fsm.state import ClusterState
-from raftchaos.identity.certificates import CertificateAuthority, certificate_to_pem, create_csr, new_key
+from raftchaos.cluster.log_clock import LogClock
+from raftchaos.cluster.state_machine.commands import Command, RegisterNode, TrustAuthority, encode
+from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.common.identity.certificates import CertificateAuthority, certificate_to_pem, create_csr, new_key
+from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.security.cert_rotation import (
     CaKeyResponse,
     CertificateManager,

@@ -10,15 +10,15 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from raftchaos import limits
-from raftchaos.errors import Refused
-from raftchaos.model.loader import parse_submission
-from raftchaos.model.state.nodes import Node
-from raftchaos.model.state.resolved import ResolvedOrchestration
-from raftchaos.model.state.resolved_steps import Pod
-from raftchaos.network.kubernetes import CONSENT_ANNOTATION, NODE_LABEL, Json
+from raftchaos.common import limits
+from raftchaos.common.errors import Refused
+from raftchaos.common.network.kubernetes import CONSENT_ANNOTATION, NODE_LABEL, Json
+from raftchaos.experiments.state.nodes import Node
+from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.validation.loader import parse_submission
+from raftchaos.faults.spec.resolved import Pod
 from raftchaos.operator.documents import format_refusal, to_document
-from raftchaos.peer.pod_lookup import Workloads, choose_default_pods, resolve_pods
+from raftchaos.peer.kubernetes.pod_lookup import Workloads, choose_default_pods, resolve_pods
 from tests.support.core.state_machine_driver import StateMachineDriver
 
 MANIFESTS = Path(__file__).parents[3] / "deploy" / "kubernetes"

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos import limits
-from raftchaos.peer.readiness import DiskHealth
+from raftchaos.common import limits
+from raftchaos.peer.health.readiness import DiskHealth
 
 
 def make_disk_health(path: Path) -> DiskHealth:

@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 
-from raftchaos import limits
-from raftchaos.model.api.observed_faults import ObservedFault
-from raftchaos.peer.drift_check import DriftChecker
+from raftchaos.common import limits
+from raftchaos.faults.results.observed_faults import ObservedFault
+from raftchaos.peer.health.drift_check import DriftChecker
 
 
 class FakeExecutor:

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 import pytest
 
-from raftchaos import limits
-from raftchaos.peer.readiness import EventLoopLag
+from raftchaos.common import limits
+from raftchaos.peer.health.readiness import EventLoopLag
 
 
 @pytest.mark.parametrize(

@@ -11,13 +11,13 @@ from typing import Any
 
 import pytest
 
-from raftchaos import limits
-from raftchaos.core.fsm.callers import CALLER, Caller
-from raftchaos.core.ports.api_backend import FanoutResult
-from raftchaos.errors import Busy
-from raftchaos.model.state.nodes import NodeStatus
-from raftchaos.model.state.roles import Role
-from raftchaos.peer.fanout import PeerFanout
+from raftchaos.common import limits
+from raftchaos.common.errors import Busy
+from raftchaos.common.identity.callers import CALLER, Caller
+from raftchaos.common.identity.roles import Role
+from raftchaos.experiments.state.nodes import NodeStatus
+from raftchaos.peer.api.fanout import PeerFanout
+from raftchaos.peer.api.interface import FanoutResult
 
 PROBLEM = b'{"code": "busy", "detail": "not\\u001b[31m now", "status": 503}'
 

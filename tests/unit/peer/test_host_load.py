@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.peer.host_load import SlowdownMeter
+from raftchaos.peer.health.host_load import SlowdownMeter
 
 
 def write_pressure(proc: Path, cpu_seconds: float, memory_seconds: float) -> None:

@@ -6,15 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos import limits
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
-from raftchaos.core.ports.analyst_report import AnalystReport
-from raftchaos.core.stats.health import MIN_HEALTHY_SCORE
-from raftchaos.core.stats.histogram import LogHistogram
-from raftchaos.core.stats.traffic_bucket import TrafficBucket
-from raftchaos.model.state.events import Event, EventType
-from raftchaos.model.state.run_ids import RunStatus
-from raftchaos.peer.health import NodeHealth
+from raftchaos.analytics.health import MIN_HEALTHY_SCORE
+from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.common import limits
+from raftchaos.common.counters.histogram import LogHistogram
+from raftchaos.common.events import Event, EventType
+from raftchaos.common.runs import RunStatus
+from raftchaos.peer.health.score import NodeHealth
+from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
 from tests.support.fakes.fake_clock import FakeClock
 
 

@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 
-from raftchaos.model.state.nodes import Node, NodeStatus
-from raftchaos.network.kubernetes import NODE_LABEL
-from raftchaos.peer import orphan_cleanup
+from raftchaos.common.network.kubernetes import NODE_LABEL
+from raftchaos.experiments.state.nodes import Node, NodeStatus
+from raftchaos.peer.kubernetes import orphan_cleanup
 from tests.support.waiting import until
 
 

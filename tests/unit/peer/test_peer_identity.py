@@ -11,14 +11,20 @@ from typing import Any
 import pytest
 from cryptography import x509
 
-from raftchaos import limits
-from raftchaos.core.fsm.state import ClusterState
-from raftchaos.errors import DataCorrupt, HostEnvironmentError, Refused, UsageError
-from raftchaos.identity.certificates import CertificateAuthority, create_csr, fingerprint_of, new_key, public_key_digest
-from raftchaos.identity.tokens import new_join_token
-from raftchaos.model.api.cluster import JoinBody
+from raftchaos.cluster.messages.cluster import JoinBody
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.common import limits
+from raftchaos.common.errors import DataCorrupt, HostEnvironmentError, Refused, UsageError
+from raftchaos.common.identity.certificates import (
+    CertificateAuthority,
+    create_csr,
+    fingerprint_of,
+    new_key,
+    public_key_digest,
+)
+from raftchaos.common.identity.tokens import new_join_token
+from raftchaos.peer.lifecycle.start import JOIN_TOKEN_VARIABLE, run_peer
 from raftchaos.peer.security.access import AccessManager
-from raftchaos.peer.start import JOIN_TOKEN_VARIABLE, run_peer
 from tests.support.tls.peer_identities import (
     CLUSTER,
     FakeWallClock,

@@ -9,16 +9,16 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.agent.data_directory import DataDirectory, StoredIdentity
-from raftchaos.config import peer_settings
-from raftchaos.consensus.config import ReplicaConfig
-from raftchaos.consensus.entries import VOTER_CHANGE, MemberChange
-from raftchaos.core.fsm.machine import ReplicatedState
-from raftchaos.errors import HostEnvironmentError
-from raftchaos.model.state.nodes import Node
-from raftchaos.peer.membership import PeerReplica, is_admitted, open_replica
-from raftchaos.subprocesses.ports import free_port
-from raftchaos.system.clock import SystemClock
+from raftchaos.cluster.consensus.config import ReplicaConfig
+from raftchaos.cluster.consensus.entries import VOTER_CHANGE, MemberChange
+from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.common.errors import HostEnvironmentError
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.experiments.state.nodes import Node
+from raftchaos.peer.agent.data_directory import DataDirectory, StoredIdentity
+from raftchaos.peer.config import peer_settings
+from raftchaos.peer.lifecycle.membership import PeerReplica, is_admitted, open_replica
 from tests.support.consensus.virtual_cluster import append_entries
 from tests.support.waiting import until
 

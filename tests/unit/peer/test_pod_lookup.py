@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from raftchaos.errors import Refused
-from raftchaos.model.kubelet_probes import GRPC_HEALTH_PATH, KubeletProbe
-from raftchaos.model.loader import parse_submission
-from raftchaos.model.state.nodes import Node
-from raftchaos.model.state.resolved import ResolvedOrchestration
-from raftchaos.model.state.resolved_steps import PodRule
-from raftchaos.network.kubernetes import NODE_LABEL, Kubernetes
-from raftchaos.peer.pod_lookup import CONSENT_ANNOTATION, choose_pods, resolve_pods
+from raftchaos.common.errors import Refused
+from raftchaos.common.network.kubernetes import NODE_LABEL, Kubernetes
+from raftchaos.experiments.state.nodes import Node
+from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.validation.loader import parse_submission
+from raftchaos.faults.spec.resolved import PodRule
+from raftchaos.peer.kubernetes.pod_lookup import CONSENT_ANNOTATION, choose_pods, resolve_pods
+from raftchaos.proxy.spec.kubelet_probes import GRPC_HEALTH_PATH, KubeletProbe
 
 PEERS = {"worker-1": "node-1", "worker-2": "node-2"}
 CONSENTING_NAMESPACE = {"metadata": {"annotations": {CONSENT_ANNOTATION: "enabled"}}}

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.config import join_command
-from raftchaos.errors import Refused
+from raftchaos.common.errors import Refused
+from raftchaos.peer.config import join_command
 from raftchaos.peer.security.join import check_reachable
 
 

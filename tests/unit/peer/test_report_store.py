@@ -9,15 +9,15 @@ from typing import Any
 
 import pytest
 
-from raftchaos import limits
-from raftchaos.core.evaluation.samples import ProbeSample, ProbeSource, TaskSample
-from raftchaos.core.stats.histogram import LogHistogram
-from raftchaos.core.stats.traffic_bucket import LOAD, REQUEST, PendingRequests, RequestTotals, TrafficBucket
-from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.state.call_units import CallUnit
-from raftchaos.model.state.resolved_probes import ResolvedLoad, ResolvedProbe
-from raftchaos.peer import report_store
-from raftchaos.peer.report_store import ReportStore
+from raftchaos.common import limits
+from raftchaos.common.counters.histogram import LogHistogram
+from raftchaos.experiments.evaluation.samples import ProbeSample, ProbeSource, TaskSample
+from raftchaos.peer.observation import report_store
+from raftchaos.peer.observation.report_store import ReportStore
+from raftchaos.probes.spec.load_parameters import LoadParameters
+from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.probes.traffic.call_units import CallUnit
+from raftchaos.probes.traffic.traffic_bucket import LOAD, REQUEST, PendingRequests, RequestTotals, TrafficBucket
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, probe
 from tests.support.probe_results import STATUS_503
 

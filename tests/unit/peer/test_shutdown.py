@@ -14,16 +14,16 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.agent.data_directory import DataDirectory
-from raftchaos.errors import Conflict, HostEnvironmentError
-from raftchaos.model.state.nodes import Node
-from raftchaos.peer.shutdown import ShutdownMonitor
-from raftchaos.system.clock import SystemClock
+from raftchaos.common.errors import Conflict, HostEnvironmentError
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.experiments.state.nodes import Node
+from raftchaos.peer.agent.data_directory import DataDirectory
+from raftchaos.peer.lifecycle.shutdown import ShutdownMonitor
 
 _HANGING_PEER_SCRIPT = """
 import asyncio, os, signal, time
-from raftchaos import limits
-from raftchaos.peer.main import _install_signal_handlers
+from raftchaos.common import limits
+from raftchaos.peer.lifecycle.main import _install_signal_handlers
 
 limits.SHUTDOWN_TIMEOUT = 1
 

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 import yaml
 
-from raftchaos.agent.data_directory import DataDirectory
-from raftchaos.errors import HostEnvironmentError
-from raftchaos.identity.keystore import Keystore
+from raftchaos.common.errors import HostEnvironmentError
+from raftchaos.common.identity.keystore import Keystore
+from raftchaos.peer.agent.data_directory import DataDirectory
 
 DEPLOY = Path(__file__).parents[3] / "deploy"
 

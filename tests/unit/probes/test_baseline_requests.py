@@ -11,11 +11,9 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from raftchaos.core.stats.write_audit import WriteAuditRequest
-from raftchaos.model.http_requests import ResponseExpected, SequenceRequest
-from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.spec.write_audit import WriteAuditSpec
-from raftchaos.model.state.probe_failures import (
+from raftchaos.probes.load.runner import LoadRunner
+from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.results.probe_failures import (
     AmbiguousReadStatus,
     IncompleteBody,
     MediaTypeChanged,
@@ -25,13 +23,15 @@ from raftchaos.model.state.probe_failures import (
     SequenceFailed,
     UnexpectedStatus,
 )
-from raftchaos.model.state.resolved_probes import ResolvedLoad, ResolvedProbe
-from raftchaos.model.state.response_shapes import ResponseBaseline
-from raftchaos.probes.access import DirectAccess
-from raftchaos.probes.base import ProbePolicy
-from raftchaos.probes.ipc import LoadAssignment, LoadResult, ProbeAssignment, ProbeResult
-from raftchaos.probes.load_runner import LoadRunner
-from raftchaos.probes.runner import ProbeRunner
+from raftchaos.probes.results.response_shapes import ResponseBaseline
+from raftchaos.probes.results.write_audit import WriteAuditRequest
+from raftchaos.probes.runtime.access import DirectAccess
+from raftchaos.probes.runtime.ipc import LoadAssignment, LoadResult, ProbeAssignment, ProbeResult
+from raftchaos.probes.runtime.runner import ProbeRunner
+from raftchaos.probes.spec.http_requests import ResponseExpected, SequenceRequest
+from raftchaos.probes.spec.load_parameters import LoadParameters
+from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.probes.spec.write_audit import WriteAuditSpec
 from raftchaos.probes.write_audit import recorder
 from tests.support.ledgers import anomaly_ranges, write_and_verify
 from tests.support.waiting import until

@@ -12,10 +12,15 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.probes.http import HttpParameters
-from raftchaos.model.schema.validator import parse_model_or_raise
-from raftchaos.model.state.probe_failures import (
+from raftchaos.common.schema.validator import parse_model_or_raise
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.probes.catalog.http import HttpParameters
+from raftchaos.probes.http import session as http_session
+from raftchaos.probes.http.prober import HttpProber
+from raftchaos.probes.load.generator import LoadGenerator, RequestResult
+from raftchaos.probes.load.runner import LoadRunner
+from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.results.probe_failures import (
     CaptureFailed,
     LoginFailed,
     NothingToVerify,
@@ -29,17 +34,12 @@ from raftchaos.model.state.probe_failures import (
     UnexpectedStatus,
     is_rate_limited_login,
 )
-from raftchaos.model.state.resolved_probes import ResolvedLoad, ResolvedProbe
-from raftchaos.probes.access import DirectAccess
-from raftchaos.probes.base import ProbePolicy
-from raftchaos.probes.http import session as http_session
-from raftchaos.probes.http.prober import HttpProber
-from raftchaos.probes.ipc import LoadAssignment, ProbeResult
-from raftchaos.probes.load_generator import LoadGenerator, RequestResult
-from raftchaos.probes.load_runner import LoadRunner
-from raftchaos.probes.runner import create_prober, run_probe_once
-from raftchaos.probes.supervisor import LoadProcess, ProbeProcess
-from raftchaos.system.clock import SystemClock
+from raftchaos.probes.runtime.access import DirectAccess
+from raftchaos.probes.runtime.ipc import LoadAssignment, ProbeResult
+from raftchaos.probes.runtime.runner import create_prober, run_probe_once
+from raftchaos.probes.runtime.supervisor import LoadProcess, ProbeProcess
+from raftchaos.probes.spec.load_parameters import LoadParameters
+from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
 from tests.support.ledgers import anomaly_ranges, write_and_verify
 from tests.support.services.login_application import FORM_LOGIN, TOKEN_LOGIN, LoginApplication, login_application
 from tests.support.waiting import until

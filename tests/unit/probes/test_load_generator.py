@@ -14,10 +14,11 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from raftchaos import limits
-from raftchaos.core.evaluation.load_schedule import request_due_seconds
-from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.state.probe_failures import (
+from raftchaos.common import limits
+from raftchaos.probes.load.generator import LoadGenerator, RequestResult
+from raftchaos.probes.load.runner import LoadRunner
+from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.results.probe_failures import (
     AddressForbidden,
     CertificatesUnreadable,
     ConnectFailed,
@@ -29,12 +30,11 @@ from raftchaos.model.state.probe_failures import (
     TooManyOpenRequests,
     UnexpectedStatus,
 )
-from raftchaos.model.state.resolved_probes import ResolvedLoad
-from raftchaos.probes.access import DirectAccess
-from raftchaos.probes.base import ProbePolicy
-from raftchaos.probes.ipc import LoadAssignment
-from raftchaos.probes.load_generator import LoadGenerator, RequestResult
-from raftchaos.probes.load_runner import LoadRunner
+from raftchaos.probes.runtime.access import DirectAccess
+from raftchaos.probes.runtime.ipc import LoadAssignment
+from raftchaos.probes.spec.load_parameters import LoadParameters
+from raftchaos.probes.spec.load_schedule import request_due_seconds
+from raftchaos.probes.spec.resolved import ResolvedLoad
 from tests.support.tls.server_certificates import write_certificate
 from tests.support.waiting import until
 

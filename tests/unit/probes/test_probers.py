@@ -20,9 +20,13 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from raftchaos import limits
-from raftchaos.model import probes
-from raftchaos.model.state.probe_failures import (
+from raftchaos.common import limits
+from raftchaos.probes import catalog
+from raftchaos.probes.http import service_client
+from raftchaos.probes.http.service_client import ServiceClient
+from raftchaos.probes.probers import local
+from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.results.probe_failures import (
     AddressForbidden,
     ClosedAfterAccept,
     ConnectionBroken,
@@ -52,12 +56,10 @@ from raftchaos.model.state.probe_failures import (
     UnexpectedStatus,
     UnsupportedProbe,
 )
-from raftchaos.model.state.resolved_probes import ResolvedProbe
-from raftchaos.probes import local, privileged_ops, service_client
-from raftchaos.probes.base import ProbePolicy
-from raftchaos.probes.ipc import ProbeResult
-from raftchaos.probes.runner import PROBERS, ProbeRunner, create_prober, run_probe_once
-from raftchaos.probes.service_client import ServiceClient
+from raftchaos.probes.runtime import privileged_ops
+from raftchaos.probes.runtime.ipc import ProbeResult
+from raftchaos.probes.runtime.runner import PROBERS, ProbeRunner, create_prober, run_probe_once
+from raftchaos.probes.spec.resolved import ResolvedProbe
 from tests.support.services.https_services import https_server
 from tests.support.waiting import until
 
@@ -512,7 +514,7 @@ async def test_a_secret_of_the_peer_is_sent_to_its_host_only(tmp_path: Path) -> 
 
 
 def test_every_type_of_probe_is_registered() -> None:
-    declared = {file.name for file in iter_modules(probes.__path__)} - {"base"}
-    assert declared == set(probes.PROBES), "name it in ProbeName (raftchaos/model/probes/__init__.py)"
+    declared = {file.name for file in iter_modules(catalog.__path__)} - {"base"}
+    assert declared == set(catalog.PROBES), "name it in ProbeName (raftchaos/probes/catalog/__init__.py)"
     in_main_process = {"traffic", "health"}
-    assert declared - in_main_process == PROBERS.keys(), "name it in PROBERS (raftchaos/probes/runner.py)"
+    assert declared - in_main_process == PROBERS.keys(), "name it in PROBERS (raftchaos/probes/runtime/runner.py)"

@@ -14,13 +14,13 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from raftchaos import limits
-from raftchaos.model.state.probe_failures import FileUnreadable, HelperFailed, SecretUnavailable
-from raftchaos.model.state.resolved_probes import ResolvedProbe
-from raftchaos.probes.base import ProbePolicy
-from raftchaos.probes.ipc import ProbeResult
-from raftchaos.probes.supervisor import ProbeProcess
-from raftchaos.system.clock import SystemClock
+from raftchaos.common import limits
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.results.probe_failures import FileUnreadable, HelperFailed, SecretUnavailable
+from raftchaos.probes.runtime.ipc import ProbeResult
+from raftchaos.probes.runtime.supervisor import ProbeProcess
+from raftchaos.probes.spec.resolved import ResolvedProbe
 from tests.support.services.https_services import https_server
 from tests.support.waiting import until
 

@@ -12,10 +12,15 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 from multidict import CIMultiDict
 
-from raftchaos import limits
-from raftchaos.model.http_requests import BodyExpected, ResponseExpected
-from raftchaos.model.state import response_shapes
-from raftchaos.model.state.probe_failures import (
+from raftchaos.common import limits
+from raftchaos.common.network.http_client import http_session
+from raftchaos.common.records.record import MAX_INT64, pack, unpack
+from raftchaos.probes.http.response import HttpResponse, read_response
+from raftchaos.probes.http.response_checks import ResponseChecker
+from raftchaos.probes.http.response_shape import shape_of
+from raftchaos.probes.probers.base import ProbeUnavailableError
+from raftchaos.probes.results import response_shapes
+from raftchaos.probes.results.probe_failures import (
     CompletenessUnknown,
     ErrorInResponse,
     IncompleteBody,
@@ -24,13 +29,8 @@ from raftchaos.model.state.probe_failures import (
     ResponseFailure,
     UnexpectedStatus,
 )
-from raftchaos.model.state.response_shapes import BodyShape, ResponseBaseline, ResponseShape, TaskBaselines
-from raftchaos.network.http_client import http_session
-from raftchaos.probes.base import ProbeUnavailableError
-from raftchaos.probes.http.response_checks import ResponseChecker
-from raftchaos.probes.http.response_shape import shape_of
-from raftchaos.probes.response import HttpResponse, read_response
-from raftchaos.records.record import MAX_INT64, pack, unpack
+from raftchaos.probes.results.response_shapes import BodyShape, ResponseBaseline, ResponseShape, TaskBaselines
+from raftchaos.probes.spec.http_requests import BodyExpected, ResponseExpected
 
 NO_EXPECTATION = ResponseExpected()
 JSON = "application/json"

@@ -10,13 +10,24 @@ from typing import Any
 import pytest
 from multidict import CIMultiDict
 
-from raftchaos import limits
-from raftchaos.model.http_requests import BodyExpected
-from raftchaos.model.probes.base import TextExpected
-from raftchaos.model.probes.http import HttpExpected
-from raftchaos.model.probes.kubernetes import KubernetesExpected, KubernetesParameters
-from raftchaos.model.probes.prometheus import PrometheusExpected
-from raftchaos.model.state.probe_failures import (
+from raftchaos.common import limits
+from raftchaos.common.network.address import is_link_local
+from raftchaos.probes.catalog.base import TextExpected
+from raftchaos.probes.catalog.http import HttpExpected
+from raftchaos.probes.catalog.kubernetes import KubernetesExpected, KubernetesParameters
+from raftchaos.probes.catalog.prometheus import PrometheusExpected
+from raftchaos.probes.http.prober import number_at
+from raftchaos.probes.http.response import HttpResponse
+from raftchaos.probes.http.response_checks import check_latency, check_response
+from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError, call_with_cpu_limit, check_text
+from raftchaos.probes.probers.kubernetes import KubernetesProber
+from raftchaos.probes.probers.prometheus import (
+    check_values,
+    evaluate_alertmanager_alerts,
+    find_firing_alert,
+    parse_query_values,
+)
+from raftchaos.probes.results.probe_failures import (
     AlertFiring,
     AlertRuleBroken,
     AlertRuleMissing,
@@ -41,19 +52,8 @@ from raftchaos.model.state.probe_failures import (
     UnsupportedResultType,
     excerpt,
 )
-from raftchaos.network.address import is_link_local
-from raftchaos.probes.access import DirectAccess
-from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError, call_with_cpu_limit, check_text
-from raftchaos.probes.http.prober import number_at
-from raftchaos.probes.http.response_checks import check_latency, check_response
-from raftchaos.probes.kubernetes import KubernetesProber
-from raftchaos.probes.prometheus import (
-    check_values,
-    evaluate_alertmanager_alerts,
-    find_firing_alert,
-    parse_query_values,
-)
-from raftchaos.probes.response import HttpResponse
+from raftchaos.probes.runtime.access import DirectAccess
+from raftchaos.probes.spec.http_requests import BodyExpected
 
 
 def http(status: int = 200, body: str = "", *, is_complete: bool = True, **headers: str) -> HttpResponse:

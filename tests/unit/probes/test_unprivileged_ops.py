@@ -13,10 +13,15 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.probes.base import ProbePolicy
-from raftchaos.probes.unprivileged_ops import AddressBlockedError, read_ca_certificates, read_public_file, start_connect
-from raftchaos.subprocesses import spawn
-from raftchaos.system import syscalls
+from raftchaos.common.subprocesses import spawn
+from raftchaos.common.system import syscalls
+from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.runtime.unprivileged_ops import (
+    AddressBlockedError,
+    read_ca_certificates,
+    read_public_file,
+    start_connect,
+)
 from tests.support.tls.server_certificates import write_certificate
 
 EXCHANGE = 2  # RENAME_EXCHANGE
@@ -146,8 +151,8 @@ def test_the_ports_of_the_peer_are_closed_by_a_second_address_of_an_interface() 
     """The kernel then uses the first address as the source."""
     code = """if True:
         import socket
-        from raftchaos.probes.base import ProbePolicy
-        from raftchaos.probes.unprivileged_ops import AddressBlockedError, start_connect
+        from raftchaos.probes.probers.base import ProbePolicy
+        from raftchaos.probes.runtime.unprivileged_ops import AddressBlockedError, start_connect
         with socket.create_server(("", 7480)):
             for host in ("192.0.2.1", "192.0.2.2", "::ffff:192.0.2.2"):
                 start_connect(host, 7480, ProbePolicy()).close()
@@ -163,8 +168,8 @@ def test_the_ports_of_the_peer_are_closed_by_a_second_address_of_an_interface() 
 def test_a_link_local_address_is_closed_unless_the_operator_allows_it() -> None:
     code = """if True:
         import socket
-        from raftchaos.probes.base import ProbePolicy
-        from raftchaos.probes.unprivileged_ops import AddressBlockedError, start_connect
+        from raftchaos.probes.probers.base import ProbePolicy
+        from raftchaos.probes.runtime.unprivileged_ops import AddressBlockedError, start_connect
         with socket.create_server(("", 7480)):
             start_connect("169.254.169.254", 7480, ProbePolicy(allow_link_local=True)).close()
             try:

@@ -14,22 +14,22 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
-from raftchaos.errors import RaftchaosError
-from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.spec.write_audit import WriteAuditSpec
-from raftchaos.model.state.probe_failures import (
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.probes.http.response_checks import ResponseChecker
+from raftchaos.probes.load.runner import LoadRunner
+from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.results.probe_failures import (
     NewestRecordsMissing,
     NoRecordsListed,
     ProbeFailure,
     RecordsDisappearing,
 )
-from raftchaos.model.state.resolved_probes import ResolvedLoad
-from raftchaos.probes.access import DirectAccess
-from raftchaos.probes.base import ProbePolicy
-from raftchaos.probes.http.response_checks import ResponseChecker
-from raftchaos.probes.ipc import LoadAssignment
-from raftchaos.probes.load_runner import LoadRunner
+from raftchaos.probes.results.write_audit import WriteAuditRequest, WriteAuditStatus
+from raftchaos.probes.runtime.access import DirectAccess
+from raftchaos.probes.runtime.ipc import LoadAssignment
+from raftchaos.probes.spec.load_parameters import LoadParameters
+from raftchaos.probes.spec.resolved import ResolvedLoad
+from raftchaos.probes.spec.write_audit import WriteAuditSpec
 from raftchaos.probes.write_audit import recorder
 from raftchaos.probes.write_audit.http import open_http_stores
 from tests.support.documents import resolve_experiment

@@ -8,17 +8,17 @@ from dataclasses import dataclass
 import pytest
 from pamqp.commands import Basic
 
-from raftchaos import limits
-from raftchaos.errors import RaftchaosError
-from raftchaos.model.calls import Call, CallKind, CallOutcome, CallProtocol
-from raftchaos.model.faults.proxy import PROXY_FAULTS
-from raftchaos.model.state.coverage import Coverage, Miss, MissCause
+from raftchaos.common import limits
+from raftchaos.common.errors import RaftchaosError
 from raftchaos.proxy.calls.recorder import CallRecorder
+from raftchaos.proxy.catalog import PROXY_FAULTS
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.protocols.http2 import codec as http2
 from raftchaos.proxy.protocols.http_calls import http_call_name
 from raftchaos.proxy.protocols.sql_calls import describe_statement
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
+from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
 from tests.support.protocols import amqp_wire
 from tests.support.protocols.mysql_wire import CLIENT_PROTOCOL_41, MYSQL_GREETING
 from tests.support.protocols.postgresql_wire import READY_FOR_QUERY, STARTUP_MESSAGE, postgresql_message

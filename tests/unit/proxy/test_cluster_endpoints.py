@@ -11,16 +11,16 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.agent.proxy_config import listen_on
-from raftchaos.agent.proxy_manager import ProxyManager
-from raftchaos.core.ports.proxy_spec import AnnouncedServers, ClusterSpec, TlsFiles
-from raftchaos.errors import Conflict, HostEnvironmentError, Refused, UsageError
-from raftchaos.network.address import parse_address
+from raftchaos.common.errors import Conflict, HostEnvironmentError, Refused, UsageError
+from raftchaos.common.network.address import parse_address
+from raftchaos.common.records.files import read_record
+from raftchaos.common.records.formats import CLUSTER_SERVERS
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.peer.agent.proxy_config import listen_on
+from raftchaos.peer.agent.proxy_manager import ProxyManager
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap
-from raftchaos.records.files import read_record
-from raftchaos.records.formats import CLUSTER_SERVERS
-from raftchaos.system.clock import SystemClock
+from raftchaos.proxy.spec.proxy_spec import AnnouncedServers, ClusterSpec, TlsFiles
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.proxy.process_driver import spare_ports
 from tests.support.waiting import until

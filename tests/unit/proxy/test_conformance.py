@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.core.ports.proxy_control import ProxyControl
-from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.errors import RaftchaosError
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.proxy.control.interface import ProxyControl
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.system.clock import SystemClock
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, listener
 from tests.support.waiting import until

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.runtime.endpoints import configure_socket, reset_on_close
+from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from tests.support.proxy.process_driver import listener, request
 from tests.support.proxy_loop import run_in_proxy_loop
 from tests.support.waiting import until

@@ -8,9 +8,9 @@ import contextlib
 import psutil
 import pytest
 
-from raftchaos.agent.proxy_config import listen_on
-from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.errors import UsageError
+from raftchaos.common.errors import UsageError
+from raftchaos.peer.agent.proxy_config import listen_on
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from tests.support.proxy.process_driver import (
     LEASE_SECONDS,
     ProxyProcessDriver,

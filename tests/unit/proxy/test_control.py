@@ -15,18 +15,18 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos import limits
-from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.errors import FaultRefused, HostEnvironmentError, ProxyUnavailable, Refused
+from raftchaos.common import limits
+from raftchaos.common.errors import FaultRefused, HostEnvironmentError, ProxyUnavailable, Refused
+from raftchaos.common.identity.unix_socket import is_listening
+from raftchaos.common.records.record import to_plain
+from raftchaos.common.records.wire import encode
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.journal.plan import UndoPass
-from raftchaos.identity.unix_socket import is_listening
 from raftchaos.proxy.control import protocol as control_protocol
 from raftchaos.proxy.control.server import open_control_socket
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.faults import FAULTS
-from raftchaos.records.record import to_plain
-from raftchaos.records.wire import encode
-from raftchaos.system.clock import SystemClock
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, connected, listener, revert
 from tests.support.waiting import until
 

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftchaos import limits
-from raftchaos.model.faults.proxy import PROXY_FAULTS
+from raftchaos.common import limits
+from raftchaos.proxy.catalog import PROXY_FAULTS
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.toxic import TrafficFault

@@ -13,7 +13,7 @@ from h2.errors import ErrorCodes
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftchaos.core.stats.traffic_bucket import TrafficBucket
+from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
 from raftchaos.proxy.engine.delay_queue import DelayQueue
 from tests.support.protocols.grpc_wire import GrpcDriver, ReceivedCall, is_intact_echo, message
@@ -274,7 +274,7 @@ def test_protocol_violations_are_relayed_unchanged(affected: bool) -> None:
 
 
 def test_streams_beyond_the_tracking_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftchaos.limits.MAX_HTTP2_STREAMS", 10)
+    monkeypatch.setattr("raftchaos.common.limits.MAX_HTTP2_STREAMS", 10)
     grpc = GrpcDriver(fault("grpc", match={"path": "/x/*"}))
     grpc.unary("/x/y")
     streams = [grpc.begin() for _ in range(12)]

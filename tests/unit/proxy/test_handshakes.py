@@ -17,13 +17,13 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from raftchaos import limits
-from raftchaos.agent.proxy_config import listen_on
-from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.identity.mitm_ca import ensure_host_certificates
+from raftchaos.common import limits
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.peer.agent.proxy_config import listen_on
 from raftchaos.proxy.runtime.data_plane import DataPlane
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
+from raftchaos.proxy.tls.mitm_ca import ensure_host_certificates
 from raftchaos.proxy.tls.pinning import PinningDetector
-from raftchaos.system.clock import SystemClock
 from tests.support.proxy_loop import run_in_proxy_loop
 from tests.support.services.https_services import HostEchoService
 from tests.support.tls.server_certificates import write_certificate

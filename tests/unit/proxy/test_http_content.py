@@ -11,10 +11,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftchaos import limits
-from raftchaos.model.faults.proxy.http_abort import HttpAbortParameters
-from raftchaos.model.state.coverage import MissCause
+from raftchaos.common import limits
+from raftchaos.proxy.catalog.http_abort import HttpAbortParameters
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
+from raftchaos.proxy.results.coverage import MissCause
 from tests.support.protocols.http_wire import BODY, GET, chunked, exchange, parse_response, response, split_at
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import request

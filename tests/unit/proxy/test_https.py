@@ -14,11 +14,11 @@ from botocore import auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from raftchaos.agent.proxy_config import listen_on
-from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.model.state.coverage import Coverage, Miss, MissCause
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.peer.agent.proxy_config import listen_on
+from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
 from raftchaos.proxy.runtime.data_plane import DataPlane
-from raftchaos.system.clock import SystemClock
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from tests.support.proxy_loop import run_in_proxy_loop
 from tests.support.services.https_services import HostEchoService
 from tests.support.tls.server_certificates import write_certificate

@@ -11,12 +11,12 @@ from typing import Any, get_args
 import pytest
 from kafka import errors as known
 
-from raftchaos import limits
-from raftchaos.errors import InvalidDocument
-from raftchaos.model.faults.proxy.kafka_error import KafkaErrorName
+from raftchaos.common import limits
+from raftchaos.common.errors import InvalidDocument
+from raftchaos.proxy.catalog.kafka_error import KafkaErrorName
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.faults.kafka_error import KafkaError
-from raftchaos.proxy.stats.counters import STATUS_STRIDE
+from raftchaos.proxy.measurement.counters import STATUS_STRIDE
 from tests.support.protocols.chunking import random_chunks
 from tests.support.protocols.kafka_wire import (
     MESSAGE_CLASSES,

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.model.faults.proxy import PROXY_FAULTS
-from raftchaos.model.kubelet_probes import GRPC_HEALTH_PATH, KubeletProbe
+from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.proxy.catalog import PROXY_FAULTS
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.protocols.http2.codec import PREFACE, SETTINGS, encode_frame, encode_header_block
+from raftchaos.proxy.spec.kubelet_probes import GRPC_HEALTH_PATH, KubeletProbe
 from tests.support.proxy.engine_driver import OPAQUE_DATA, EngineDriver, fault
 
 PROBES = (

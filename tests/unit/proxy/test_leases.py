@@ -6,10 +6,10 @@ import math
 
 import pytest
 
-from raftchaos.core.ports.proxy_spec import MAIN_LEASE, NODE_LEASE, FaultSpec
-from raftchaos.errors import FaultRefused
+from raftchaos.common.errors import FaultRefused
 from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.runtime.fault_table import FaultTable
+from raftchaos.proxy.spec.proxy_spec import MAIN_LEASE, NODE_LEASE, FaultSpec
 
 
 def spec(run: str, end: float, lease: str) -> FaultSpec:

@@ -11,11 +11,11 @@ from typing import cast
 import pytest
 import uvloop
 
-from raftchaos import limits
-from raftchaos.agent.proxy_config import listen_on
-from raftchaos.core.ports.proxy_spec import ProxySpec
+from raftchaos.common import limits
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.peer.agent.proxy_config import listen_on
 from raftchaos.proxy.runtime.data_plane import DataPlane
-from raftchaos.system.clock import SystemClock
+from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from tests.support.proxy.process_driver import echo
 from tests.support.tls.server_certificates import write_certificate
 

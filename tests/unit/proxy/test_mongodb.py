@@ -10,15 +10,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftchaos import limits
-from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.model.calls import CallKind
-from raftchaos.model.state.coverage import MissCause
+from raftchaos.common import limits
 from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.protocols.mongodb.address_rewrite import MongoDbAddressRewriter
+from raftchaos.proxy.results.calls import CallKind
+from raftchaos.proxy.results.coverage import MissCause
 from raftchaos.proxy.runtime.announcements import bypasses_proxies
+from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from tests.support.protocols.mongodb_wire import bodies, compressed, message, reply
 from tests.support.proxy.engine_driver import EngineDriver, fault
 

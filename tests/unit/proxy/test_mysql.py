@@ -6,9 +6,9 @@ import random
 
 import pytest
 
-from raftchaos.errors import InvalidDocument
-from raftchaos.model.state.coverage import MissCause
+from raftchaos.common.errors import InvalidDocument
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
+from raftchaos.proxy.results.coverage import MissCause
 from tests.support.documents import resolve_experiment
 from tests.support.protocols.mysql_wire import CLIENT_PROTOCOL_41, MYSQL_GREETING, mysql_connection, mysql_packet
 from tests.support.proxy.engine_driver import EngineDriver, fault

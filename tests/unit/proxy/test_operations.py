@@ -10,13 +10,13 @@ from collections import Counter
 
 import pytest
 
-from raftchaos import limits
-from raftchaos.core.stats.traffic_bucket import TrafficBucket
+from raftchaos.common import limits
+from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.matcher import path_of
+from raftchaos.proxy.measurement.aggregator import TrafficAggregator
 from raftchaos.proxy.protocols.http1.parser import parse_request
 from raftchaos.proxy.protocols.sql_names import statement_name
-from raftchaos.proxy.stats.aggregator import TrafficAggregator
 from tests.support.protocols.mysql_wire import mysql_connection, mysql_packet
 from tests.support.protocols.postgresql_wire import (
     READY_FOR_QUERY,

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from raftchaos import limits
+from raftchaos.common import limits
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from tests.support.protocols.postgresql_wire import (
     READY_FOR_QUERY,

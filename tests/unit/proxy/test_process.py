@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos import limits
-from raftchaos.core.ports.proxy_spec import ProxySpec
+from raftchaos.common import limits
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.supervisor import ProxyProcessHandle, ProxySupervisor
-from raftchaos.system.clock import SystemClock
+from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from tests.support.proxy.process_driver import (
     ProxyProcessDriver,
     boot_time,

@@ -8,14 +8,14 @@ import time
 import pytest
 from msgspec import convert
 
-from raftchaos.agent.proxy_config import listen_on
-from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.errors import FaultRefused
-from raftchaos.model.faults.base import Pulse
+from raftchaos.common.errors import FaultRefused
+from raftchaos.common.records.record import pack, unpack
+from raftchaos.common.schema.fault_type import Pulse
+from raftchaos.peer.agent.proxy_config import listen_on
 from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.proxy.runtime.fault_table import FaultTable, PulseSchedule, pulse_schedule
-from raftchaos.records.record import pack, unpack
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 
 PULSE = {"activeSeconds": 2.0, "dormantSeconds": 3.0, "initialDelaySeconds": 1.0}
 

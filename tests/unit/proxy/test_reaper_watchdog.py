@@ -9,10 +9,10 @@ import os
 import sys
 from pathlib import Path
 
-from raftchaos import limits
+from raftchaos.common import limits
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.proxy.control.reaper_watchdog import is_reaper_running
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.system.clock import SystemClock
 from tests.support.proxy.process_driver import ProxyProcessDriver
 from tests.support.waiting import until
 

@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from raftchaos.model.state.coverage import Coverage, Miss, MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
+from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
 from tests.support.protocols.redis_wire import COMMAND_DENIED, FakeRedisServer, redis_command, split_redis_replies
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.sweeps import sweep

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from raftchaos import limits
+from raftchaos.common import limits
 from raftchaos.proxy.protocols.address_rewrite import HostPort
 from raftchaos.proxy.protocols.redis.address_rewrite import RedisAddressRewriter
 from tests.support.protocols.address_rewriting import proxied_address

@@ -12,16 +12,16 @@ from collections.abc import Sequence
 
 import pytest
 
-from raftchaos import limits
-from raftchaos.agent.proxy_config import listen_on
-from raftchaos.console.sessions import is_same_user
-from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
+from raftchaos.common import limits
+from raftchaos.common.subprocesses.spawn import new_event_loop
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.peer.agent.proxy_config import listen_on
+from raftchaos.peer.console.sessions import is_same_user
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.runtime.connection import ProxyConnection
 from raftchaos.proxy.runtime.data_plane import DataPlane
-from raftchaos.subprocesses.spawn import new_event_loop
-from raftchaos.system.clock import SystemClock
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from tests.support.proxy.process_driver import echo
 from tests.support.waiting import finish_closing_after, until
 

@@ -9,15 +9,15 @@ from collections.abc import AsyncIterator
 import pytest
 from msgspec.structs import replace
 
-from raftchaos import limits
-from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.core.ports.scan_messages import ScanCommand, ScanReply
-from raftchaos.errors import FaultRefused, UsageError
-from raftchaos.model.calls import Call, CallKind
-from raftchaos.model.faults.proxy.scan import proxy_group
-from raftchaos.model.reasons.scan_obstacles import ScanClientLost, ScanDisturbed, ScanTraceLost
-from raftchaos.model.scan.trials import TrialFault
+from raftchaos.common import limits
+from raftchaos.common.errors import FaultRefused, UsageError
+from raftchaos.proxy.catalog.scan import proxy_group
+from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
+from raftchaos.proxy.results.calls import Call, CallKind
+from raftchaos.proxy.results.scan_obstacles import ScanClientLost, ScanDisturbed, ScanTraceLost
 from raftchaos.proxy.runtime.data_plane import DataPlane
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
+from raftchaos.proxy.spec.trials import TrialFault
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.services.ok_service import get_status, ok_service
 from tests.support.waiting import until

@@ -16,10 +16,10 @@ from collections.abc import AsyncIterator, Callable
 import psutil
 import pytest
 
-from raftchaos import limits
-from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
+from raftchaos.common import limits
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import boot_time, listener, request
 from tests.support.waiting import until

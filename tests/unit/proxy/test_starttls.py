@@ -11,9 +11,9 @@ import ssl
 
 import pytest
 
-from raftchaos.core.evaluation.fault_coverage import shortfall
-from raftchaos.model.reasons.execution import TargetPartlyMissed
-from raftchaos.model.state.coverage import Miss, MissCause
+from raftchaos.experiments.evaluation.fault_coverage import shortfall
+from raftchaos.experiments.reasons.execution import TargetPartlyMissed
+from raftchaos.proxy.results.coverage import Miss, MissCause
 from raftchaos.proxy.tls.starttls import StartTlsSession
 from tests.support.protocols.mysql_wire import mysql_packet
 from tests.support.protocols.postgresql_wire import READY_FOR_QUERY, STARTUP_MESSAGE, postgresql_message

@@ -6,18 +6,18 @@ import signal
 
 import pytest
 
-from raftchaos import limits
-from raftchaos.core.stats.call_log import MAX_SLOTS
-from raftchaos.core.stats.histogram import RELATIVE_ERROR
-from raftchaos.core.stats.traffic_bucket import BucketTimings, TrafficBucket
+from raftchaos.common import limits
+from raftchaos.common.counters.histogram import RELATIVE_ERROR
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.probes.traffic.call_log import MAX_SLOTS
+from raftchaos.probes.traffic.traffic_bucket import BucketTimings, TrafficBucket
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.measurement.aggregator import TrafficAggregator
+from raftchaos.proxy.measurement.calls import CallCounter, CallDetector, take_call_log
+from raftchaos.proxy.measurement.counters import endpoint_of
 from raftchaos.proxy.protocols.http1.parser import parse_request
 from raftchaos.proxy.runtime.delay_path import MAX_FAST_PATH_BYTES
-from raftchaos.proxy.stats.aggregator import TrafficAggregator
-from raftchaos.proxy.stats.calls import CallCounter, CallDetector, take_call_log
-from raftchaos.proxy.stats.counters import endpoint_of
-from raftchaos.system.clock import SystemClock
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import ProxyProcessDriver, close_writer, read_response
 from tests.support.waiting import until

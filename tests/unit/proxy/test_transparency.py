@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos import limits
-from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.model.state.coverage import MissCause, miss_cause
+from raftchaos.common import limits
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.protocols.http1.framing import UNPARSED_OTHER_COUNTER
 from raftchaos.proxy.protocols.http1.parser import AmbiguousLengthError, AmbiguousLineEndingError, HeadTooLongError
-from raftchaos.system.clock import SystemClock
+from raftchaos.proxy.results.coverage import MissCause, miss_cause
+from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import ProxyProcessDriver, listener
 

@@ -7,9 +7,8 @@ import socket
 
 import pytest
 
-from raftchaos import limits
-from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.core.stats.traffic_bucket import (
+from raftchaos.common import limits
+from raftchaos.probes.traffic.traffic_bucket import (
     PendingRequests,
     RequestTotals,
     StatusCounts,
@@ -17,6 +16,7 @@ from raftchaos.core.stats.traffic_bucket import (
     decode_totals,
 )
 from raftchaos.proxy.engine.commands import UPSTREAM
+from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from tests.support.protocols.grpc_wire import GrpcDriver
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import ProxyProcessDriver, listener

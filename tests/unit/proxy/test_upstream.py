@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from raftchaos.common.subprocesses.spawn import new_event_loop
 from raftchaos.proxy.runtime.upstream import connect
-from raftchaos.subprocesses.spawn import new_event_loop
 from tests.support.waiting import finish_closing_after
 
 

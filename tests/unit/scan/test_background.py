@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.model.calls import Call
+from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.planning.background import BackgroundCall, BackgroundLog, periodic_calls
 from raftchaos.scan.procedures.idle import fault_seconds
 from tests.support.scan_traces import call

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.model.calls import Call
 from raftchaos.proxy.protocols.redis.misses import with_absent_key
+from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.check import SERVICE_EXITED, Weakness
 from raftchaos.scan.checks import cache_fallback
 from raftchaos.scan.history.outcomes import Outcome

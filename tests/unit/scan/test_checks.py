@@ -6,7 +6,7 @@ import dataclasses
 
 import pytest
 
-from raftchaos.model.calls import CallOutcome, CallProtocol
+from raftchaos.proxy.results.calls import CallOutcome, CallProtocol
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import Weakness
 from raftchaos.scan.checks import (

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.records.record import to_plain
+from raftchaos.common.records.record import to_plain
 from raftchaos.scan.history.content import WHOLE_BODY, Content, StableContent
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 

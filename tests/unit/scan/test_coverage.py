@@ -6,7 +6,7 @@ import dataclasses
 
 import pytest
 
-from raftchaos.model.api.scan_report import CaseStatus, Severity
+from raftchaos.experiments.results.scan_report import CaseStatus, Severity
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import Weakness
 from raftchaos.scan.checks import timeout

@@ -5,9 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.scan.checks import (
-    effect_without_commit,
-)
+from raftchaos.scan.checks import effect_without_commit
 from tests.support.scan_traces import (
     RESET,
     bad,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.errors import UsageError
+from raftchaos.common.errors import UsageError
 from raftchaos.scan.dependencies import check_clock
 from raftchaos.scan.targets.process import shorten_log
 from raftchaos.scan.tracer import now

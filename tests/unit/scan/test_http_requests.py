@@ -13,8 +13,8 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from raftchaos.model.loader import load_documents
-from raftchaos.model.spec.documents import Application
+from raftchaos.experiments.spec.documents import Application
+from raftchaos.experiments.validation.loader import load_documents
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.workloads.http import readiness
 from raftchaos.scan.workloads.http.requests import HttpScanRequest, create_http_requests

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.scan.checks import (
-    invariant,
-)
+from raftchaos.scan.checks import invariant
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.verification import ALREADY_BROKEN, Verification

@@ -6,9 +6,7 @@ import dataclasses
 
 import pytest
 
-from raftchaos.scan.checks import (
-    leaked_transaction,
-)
+from raftchaos.scan.checks import leaked_transaction
 from raftchaos.scan.evidence.timeline import trial_timeline
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History

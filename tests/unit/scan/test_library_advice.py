@@ -13,16 +13,16 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.model.api.finding_details import FindingDetails
-from raftchaos.model.api.scan_report import CaseStatus
-from raftchaos.report.scan import html as html_report
-from raftchaos.report.scan import junit, markdown, sarif
+from raftchaos.experiments.report.scan import html as html_report
+from raftchaos.experiments.report.scan import junit, markdown, sarif
+from raftchaos.experiments.results.finding_details import FindingDetails
+from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan import checks
 from raftchaos.scan.advice.catalog import ADVICE_BY_LANGUAGE, CATALOG, with_advice
 from raftchaos.scan.cases import Case
 from raftchaos.scan.checks import recovery
-from raftchaos.scan.report.summary import build_scan_report, with_result
 from raftchaos.scan.results import Dependency, Problem
+from raftchaos.scan.wording.summary import build_scan_report, with_result
 from tests.applications.installation import PINS
 from tests.support.report.scan_results import RESULT, TIMEOUT, finding
 from tests.support.services.data_services.catalog import SERVICES, SOURCES, WEAK_CODE

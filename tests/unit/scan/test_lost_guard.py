@@ -5,10 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.scan.checks import (
-    duplicate_write,
-    lost_guard,
-)
+from raftchaos.scan.checks import duplicate_write, lost_guard
 from tests.support.scan_traces import (
     RESET,
     call,

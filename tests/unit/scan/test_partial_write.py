@@ -5,14 +5,12 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.model.calls import CallProtocol
+from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.cases import Gap, Site
-from raftchaos.scan.checks import (
-    partial_write,
-)
+from raftchaos.scan.checks import partial_write
 from raftchaos.scan.history.effects import left_behind, names_of
-from raftchaos.scan.report.coverage import _describe_leftover
 from raftchaos.scan.results import Leftover
+from raftchaos.scan.wording.coverage import _describe_leftover
 from tests.support.scan_traces import (
     REJECTED,
     RESET,

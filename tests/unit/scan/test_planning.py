@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.model.api.scan_report import Criticality
+from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.scan.check import Check
 from raftchaos.scan.history.content import Content
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.scan.checks import (
-    poisoned_cache,
-)
+from raftchaos.scan.checks import poisoned_cache
 from raftchaos.scan.history.requests import History, Response
 from raftchaos.scan.planning import faults
 from tests.support.scan_traces import (

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.errors import UsageError
+from raftchaos.common.errors import UsageError
 from raftchaos.scan.check import Check
 from raftchaos.scan.registry import ENTRY_POINT_GROUP, built_in_checks, load_check_file, select_checks
 

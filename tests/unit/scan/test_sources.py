@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from raftchaos.errors import UsageError
-from raftchaos.model.http_requests import SequenceRequest
+from raftchaos.common.errors import UsageError
+from raftchaos.probes.spec.http_requests import SequenceRequest
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.workloads.http import openapi
 from raftchaos.scan.workloads.http.openapi import OperationOptions

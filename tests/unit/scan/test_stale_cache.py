@@ -5,9 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.scan.cases import NotApplicable
-from raftchaos.scan.checks import (
-    stale_cache,
-)
+from raftchaos.scan.checks import stale_cache
 from raftchaos.scan.history.requests import History, Response
 from raftchaos.scan.planning import faults, interruptions
 from tests.support.scan_traces import (

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.model.calls import CallKind
-from raftchaos.scan.checks import (
-    swallowed_error,
-)
+from raftchaos.proxy.results.calls import CallKind
+from raftchaos.scan.checks import swallowed_error
 from tests.support.scan_traces import (
     REJECTED,
     call,

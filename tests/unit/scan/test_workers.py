@@ -9,12 +9,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from raftchaos.model.api.scan_report import ScanReport
-from raftchaos.model.calls import Call, CallKind, CallOutcome, CallProtocol, ProxyClient
-from raftchaos.model.scan.trials import Trace, TrialFault
-from raftchaos.model.state.statuses import Verdict
-from raftchaos.model.validation.trial_faults import parse_trial_fault
-from raftchaos.report import render_reports
+from raftchaos.experiments.report import render_reports
+from raftchaos.experiments.results.scan_report import ScanReport
+from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.experiments.validation.trial_faults import parse_trial_fault
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol, ProxyClient
+from raftchaos.proxy.spec.trials import Trace, TrialFault
 from raftchaos.scan.cases import Gap, Site
 from raftchaos.scan.check import JobCheck
 from raftchaos.scan.engine import Engine
@@ -31,10 +31,10 @@ from raftchaos.scan.history.jobs import (
 from raftchaos.scan.planning import worker_trials
 from raftchaos.scan.planning.worker_trials import MAX_BACKLOG, MIN_BACKLOG, DependencyUse, WorkerSpeed, plan_trials
 from raftchaos.scan.registry import select_checks
-from raftchaos.scan.report.summary import build_scan_report, with_result
 from raftchaos.scan.results import Dependency, ReportWithResult
 from raftchaos.scan.settings import WorkerSettings
 from raftchaos.scan.tracer import Tracer
+from raftchaos.scan.wording.summary import build_scan_report, with_result
 from raftchaos.scan.workloads.base import Workload
 from raftchaos.scan.workloads.jobs import JobWorkload
 

@@ -11,7 +11,7 @@ import os
 from collections.abc import Mapping
 from typing import Any, Final
 
-from raftchaos import limits
+from raftchaos.common import limits
 from raftchaos.faults.stress import process_tree
 from raftchaos.faults.stress.stressors.workers import SubprocessStressor
 

@@ -17,10 +17,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from raftchaos.common.subprocesses import spawn
 from raftchaos.faults.stress import process_tree
 from raftchaos.faults.stress.stressors import StressorError
 from raftchaos.faults.stress.stressors.workers import die_with_parent
-from raftchaos.subprocesses import spawn
 
 _CLOCK_SYMBOLS: Final = tuple(
     f"\0{name}\0".encode() for name in ("clock_gettime", "gettimeofday", "time", "timespec_get", "ftime")

@@ -15,8 +15,8 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from raftchaos.common.subprocesses import spawn
 from raftchaos.faults.stress.stressors import StressorError
-from raftchaos.subprocesses import spawn
 
 _PR_SET_PDEATHSIG: Final = 1
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)

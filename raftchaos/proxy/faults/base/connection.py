@@ -6,10 +6,10 @@ from abc import abstractmethod
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
-from raftchaos import limits
-from raftchaos.model.faults.proxy_base import ProxyParameters
+from raftchaos.common import limits
 from raftchaos.proxy.calls.toxic import CallToxic
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
+from raftchaos.proxy.spec.fault_parameters import ProxyParameters
 
 ConnectionFaultT = TypeVar("ConnectionFaultT", bound=TrafficFault)
 

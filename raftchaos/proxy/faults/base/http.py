@@ -5,13 +5,13 @@ from __future__ import annotations
 from http import HTTPStatus
 from typing import ClassVar, Final, Generic, TypeVar
 
-from raftchaos.model.calls import CallProtocol
-from raftchaos.model.faults.proxy_base import ProxyParameters
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.parser import RequestHead
 from raftchaos.proxy.protocols.http1.rewrite import FAULT_NAME_HEADER, MutableHead, accepting_decodable_codings
+from raftchaos.proxy.results.calls import CallProtocol
+from raftchaos.proxy.spec.fault_parameters import ProxyParameters
 
 _REASON_PHRASES = {status.value: status.phrase for status in HTTPStatus}
 PLAIN_TEXT: Final = "text/plain; charset=utf-8"

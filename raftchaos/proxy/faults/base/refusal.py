@@ -5,10 +5,10 @@ from __future__ import annotations
 from abc import abstractmethod
 from typing import Any, ClassVar, Final
 
-from raftchaos.model.calls import CallKind
-from raftchaos.model.state.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, UNMATCHED_COUNTER, MissCause
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.toxic import ClientInfo, EffectCounters, Toxic, TrafficFault
+from raftchaos.proxy.results.calls import CallKind
+from raftchaos.proxy.results.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, UNMATCHED_COUNTER, MissCause
 
 _HTTP_ONLY_MISSES: Final = frozenset(
     {

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
-from raftchaos.model.faults.sql_base import StatementFaultParameters
-from raftchaos.model.safe_regex import Glob
+from raftchaos.common.schema.safe_regex import Glob
 from raftchaos.proxy.faults.base.refusal import RefusingFault
 from raftchaos.proxy.protocols.sql_statements import split_statements, write_command
+from raftchaos.proxy.spec.sql_parameters import StatementFaultParameters
 
 _SQL_COMMENT: Final = re.compile(r"/\*.*?(?:\*/|\Z)|--[^\n]*", re.DOTALL)
 """An SQL comment. An unterminated comment extends to the end of the text, which avoids rescanning at each `/*`."""

@@ -14,9 +14,9 @@ from pamqp import commands
 from pamqp.base import Frame as Method
 from pamqp.commands import Basic, Confirm, Tx
 
-from raftchaos.model.calls import LOGIN_CALL, CallKind, CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.results.calls import LOGIN_CALL, CallKind, CallProtocol
 
 LOGIN: Final = CallDescription(CallProtocol.AMQP, LOGIN_CALL, CallKind.HANDSHAKE, is_idempotent=True)
 """The call that lasts from the protocol header to `connection.open-ok`."""

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from pamqp import commands
 
-from raftchaos import limits
+from raftchaos.common import limits
 from raftchaos.proxy.calls.call import ActiveCall
 
 MAX_CHANNELS: Final = 4096

@@ -17,10 +17,9 @@ from pamqp.base import Frame as Method
 from pamqp.commands import Basic, Connection
 from pamqp.heartbeat import Heartbeat
 
-from raftchaos import limits
-from raftchaos.model.faults.proxy.amqp_error import AmqpErrorName
-from raftchaos.model.state.coverage import MissCause
+from raftchaos.common import limits
 from raftchaos.proxy.calls.call import ActiveCall
+from raftchaos.proxy.catalog.amqp_error import AmqpErrorName
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.pipeline import DIRECTIONS, Pipeline
@@ -33,6 +32,7 @@ from raftchaos.proxy.protocols.amqp.session import Session
 from raftchaos.proxy.protocols.amqp.writer import Disposition, FrameWriter
 from raftchaos.proxy.protocols.base import ProtocolFilter
 from raftchaos.proxy.protocols.request_response import ProtocolError
+from raftchaos.proxy.results.coverage import MissCause
 
 _CLOSE_OK_TIMEOUT_SECONDS: Final = 30.0
 """How long RabbitMQ waits for a client to confirm `connection.close` before it closes the socket."""

@@ -10,7 +10,7 @@ import zlib
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from raftchaos import limits
+from raftchaos.common import limits
 
 _IDENTITY: Final = b"identity"
 _DEFLATE: Final = b"deflate"

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from raftchaos.model.sse import JSON_LINES_TYPES
+from raftchaos.common.network.sse import JSON_LINES_TYPES
 from raftchaos.proxy.protocols.http1.parser import (
     AmbiguousLengthError,
     ChunkedBody,

@@ -15,12 +15,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from raftchaos.model.calls import CallProtocol
-from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.base import ProtocolFilter
 from raftchaos.proxy.protocols.http1.content_coding import DecodingBudget
 from raftchaos.proxy.protocols.http1.framing import HEAD, RAW, Exchange, MessageFragment
@@ -37,7 +36,8 @@ from raftchaos.proxy.protocols.http1.tracker import Http1Tracker
 from raftchaos.proxy.protocols.http_calls import begin_http_call
 from raftchaos.proxy.protocols.opaque_calls import report_opaque_reply, report_opaque_request
 from raftchaos.proxy.protocols.websocket.filter import is_websocket_upgrade
-from raftchaos.proxy.stats.counters import ProxyCounters
+from raftchaos.proxy.results.calls import CallProtocol
+from raftchaos.proxy.results.coverage import MissCause
 
 _CONTINUE_RESPONSE = b"HTTP/1.1 100 Continue\r\n\r\n"
 _STATUS_CODE = slice(9, 12)

@@ -18,7 +18,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from raftchaos import limits
+from raftchaos.common import limits
 from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.protocols.http1.parser import (
     HEAD_END,

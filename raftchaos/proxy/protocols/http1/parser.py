@@ -21,7 +21,7 @@ from typing import Final, Protocol
 
 from msgspec import Struct
 
-from raftchaos import limits
+from raftchaos.common import limits
 
 HEAD_END: Final = re.compile(rb"\n\r?\n")  # Most servers accept a bare LF as a line ending.
 _MAX_LENGTH_DIGITS: Final = 18

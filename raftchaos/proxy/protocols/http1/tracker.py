@@ -17,30 +17,23 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from raftchaos import limits
-from raftchaos.model.state.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, SUBSCRIBED_COUNTER, MissCause
+from raftchaos.common import limits
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.amqp.filter import AmqpFilter
 from raftchaos.proxy.protocols.base import ProtocolFilter
 from raftchaos.proxy.protocols.detect import detect_protocol
 from raftchaos.proxy.protocols.http1.events import has_events
-from raftchaos.proxy.protocols.http1.framing import (
-    HEAD,
-    RAW,
-    Exchange,
-    MessageFragment,
-    RequestReader,
-    ResponseReader,
-)
+from raftchaos.proxy.protocols.http1.framing import HEAD, RAW, Exchange, MessageFragment, RequestReader, ResponseReader
 from raftchaos.proxy.protocols.http1.parser import CloseDelimitedBody, FixedLengthBody
 from raftchaos.proxy.protocols.http2.filter import Http2Filter
 from raftchaos.proxy.protocols.opaque import OpaqueExchangeTimer
 from raftchaos.proxy.protocols.request_response import RequestResponseFilter
 from raftchaos.proxy.protocols.websocket.filter import WebSocketFilter, is_websocket_upgrade
-from raftchaos.proxy.stats.counters import ProxyCounters
+from raftchaos.proxy.results.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, SUBSCRIBED_COUNTER, MissCause
 from raftchaos.proxy.tls.sni import parse_server_name
 
 _UNLIMITED_BYTES = 1 << 62

@@ -13,7 +13,7 @@ from typing import Any, Final, cast
 
 import h11
 
-from raftchaos import limits
+from raftchaos.common import limits
 from raftchaos.proxy.faults.base.http import reason_phrase
 from raftchaos.proxy.protocols.http2 import codec as http2_codec
 from raftchaos.proxy.protocols.http2.codec import Frame, HeaderList, Http2ParseError

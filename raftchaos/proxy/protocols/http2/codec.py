@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 import hpack
 
-from raftchaos import limits
+from raftchaos.common import limits
 
 _MAX_FRAMES_PER_HEADER_BLOCK: Final = 64
 """The maximum number of frames in one header block. Only an attacker sends more."""

@@ -17,18 +17,18 @@ from __future__ import annotations
 import heapq
 from collections.abc import Sequence
 
-from raftchaos import limits
-from raftchaos.model.calls import CallOutcome, CallProtocol
+from raftchaos.common import limits
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.engine.delay_queue import NEVER, DelayQueue
 from raftchaos.proxy.engine.pipeline import DIRECTIONS, Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.base import ProtocolFilter
 from raftchaos.proxy.protocols.http2 import codec as http2_codec
 from raftchaos.proxy.protocols.http2.codec import Frame, HeaderList, Http2ParseError
 from raftchaos.proxy.protocols.http2.stream import Http2Stream, StreamAction, grpc_to_http_status
 from raftchaos.proxy.protocols.http_calls import begin_http_call
-from raftchaos.proxy.stats.counters import ProxyCounters
+from raftchaos.proxy.results.calls import CallOutcome, CallProtocol
 
 # The flag of a SETTINGS frame that only acknowledges the other endpoint's settings.
 _ACK = 0x1

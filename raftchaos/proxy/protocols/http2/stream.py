@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.model.faults.proxy.grpc import HTTP_STATUSES
 from raftchaos.proxy.calls.call import ActiveCall
+from raftchaos.proxy.catalog.grpc import HTTP_STATUSES
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.engine.delay_queue import NEVER, DelayQueue
 from raftchaos.proxy.protocols.http1.parser import RequestHead

@@ -13,7 +13,7 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from raftchaos import limits
+from raftchaos.common import limits
 from raftchaos.proxy.protocols.address_rewrite import AddressMapper, AddressRewriter
 from raftchaos.proxy.protocols.kafka import messages as kafka
 from raftchaos.proxy.protocols.kafka.codec import (

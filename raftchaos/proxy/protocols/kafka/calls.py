@@ -5,11 +5,11 @@ from __future__ import annotations
 import contextlib
 from typing import Final
 
-from raftchaos.model.calls import CallKind, CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.protocols.kafka.codec import STRING, SchemaField
 from raftchaos.proxy.protocols.kafka.messages import RequestHeader, api_name
 from raftchaos.proxy.protocols.request_response import ProtocolError
+from raftchaos.proxy.results.calls import CallKind, CallProtocol
 
 _KIND_BY_API: Final = {
     **dict.fromkeys(("ApiVersions", "SaslHandshake", "SaslAuthenticate", "InitProducerId"), CallKind.HANDSHAKE),

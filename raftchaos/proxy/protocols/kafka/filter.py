@@ -14,8 +14,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import ClassVar, Final, NamedTuple
 
-from raftchaos import limits
-from raftchaos.model.state.coverage import MissCause
+from raftchaos.common import limits
 from raftchaos.proxy.calls.tracker import ReplyQueue
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
@@ -25,6 +24,7 @@ from raftchaos.proxy.protocols.kafka.calls import client_software, describe_requ
 from raftchaos.proxy.protocols.kafka.codec import FrameSplitter
 from raftchaos.proxy.protocols.kafka.messages import RequestHeader
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment, RequestResponseFilter
+from raftchaos.proxy.results.coverage import MissCause
 
 _MAX_METADATA_BYTES: Final = 128 * 1024
 """The maximum size of a Metadata response from which topic names are read, enough for about 3,000 partitions."""

@@ -9,8 +9,8 @@ import contextlib
 from collections.abc import Callable
 from typing import Final
 
-from raftchaos.errors import UsageError
-from raftchaos.network.address import format_address, parse_address
+from raftchaos.common.errors import UsageError
+from raftchaos.common.network.address import format_address, parse_address
 from raftchaos.proxy.protocols.address_rewrite import AddressMapper, AddressRewriter
 from raftchaos.proxy.protocols.mongodb import codec
 from raftchaos.proxy.protocols.mongodb.codec import Document

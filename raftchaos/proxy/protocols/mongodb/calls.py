@@ -12,11 +12,11 @@ from collections.abc import Iterator
 from functools import cached_property
 from typing import Final
 
-from raftchaos.model.calls import CallKind, CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.protocols.mongodb import codec
 from raftchaos.proxy.protocols.mongodb.codec import Document, Message
 from raftchaos.proxy.protocols.request_response import ProtocolError
+from raftchaos.proxy.results.calls import CallKind, CallProtocol
 
 _FIRST_ELEMENT: Final = re.compile(rb"....(?:\x02(\w{1,40})\0....([ -~]{1,80})\0|.(\w{1,40})\0)", re.DOTALL)
 """The first element of a body: the command with a string (groups 1 and 2), or with another value (group 3)."""

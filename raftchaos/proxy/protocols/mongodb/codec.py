@@ -14,8 +14,8 @@ import zlib
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.protocols.request_response import ProtocolError
+from raftchaos.proxy.results.coverage import MissCause
 
 Document = Mapping[str, Any]
 

@@ -14,10 +14,8 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import ClassVar, Final, NamedTuple
 
-from raftchaos import limits
-from raftchaos.model.calls import CallKind
-from raftchaos.model.state.call_units import CallUnit
-from raftchaos.model.state.coverage import MissCause
+from raftchaos.common import limits
+from raftchaos.probes.traffic.call_units import CallUnit
 from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.delay_queue import NEVER
@@ -28,6 +26,8 @@ from raftchaos.proxy.protocols.mongodb.address_rewrite import REPLICA_SET_MARKER
 from raftchaos.proxy.protocols.mongodb.calls import MongoDbCommand, changed_documents, is_error
 from raftchaos.proxy.protocols.mongodb.codec import Document, Message, MessageSplitter
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment, RequestResponseFilter
+from raftchaos.proxy.results.calls import CallKind
+from raftchaos.proxy.results.coverage import MissCause
 
 STREAM_POLL_SECONDS: Final = 0.05
 """How often a stream checks whether a command on another connection has changed the imitated role of the server."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from raftchaos.model.calls import LOGIN_CALL, CallKind, CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.protocols.mysql.codec import STATUS_AUTOCOMMIT, STATUS_IN_TRANSACTION, ok_status, read_integer
+from raftchaos.proxy.results.calls import LOGIN_CALL, CallKind, CallProtocol
 
 LOGIN: Final = CallDescription(CallProtocol.MYSQL, LOGIN_CALL, CallKind.HANDSHAKE, is_idempotent=True)
 SESSION_COMMANDS: Final = {

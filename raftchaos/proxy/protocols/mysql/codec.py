@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment
+from raftchaos.proxy.results.coverage import MissCause
 
 MAX_PARSED_BYTES: Final = 4 * 1024  # Only the start of a packet is read.
 HEADER_BYTES: Final = 4  # Three bytes of length, and the sequence ID.

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections import deque
 from typing import Final, NamedTuple
 
-from raftchaos import limits
+from raftchaos.common import limits
+from raftchaos.proxy.measurement.command_timer import CommandTimer
 from raftchaos.proxy.protocols.mysql import codec
 from raftchaos.proxy.protocols.mysql.codec import ERR, HEADER_BYTES, OK
 from raftchaos.proxy.protocols.sql_names import statement_name
-from raftchaos.proxy.stats.command_timer import CommandTimer
 
 _MAX_PREPARED_STATEMENTS: Final = 1_000  # Beyond this number, the least recently used one is forgotten.
 MAX_OK_PREFIX_BYTES: Final = 32  # This covers an OK packet up to its status flags.

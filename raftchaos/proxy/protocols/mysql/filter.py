@@ -14,10 +14,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar, Final, NamedTuple
 
-from raftchaos import limits
-from raftchaos.model.calls import CallProtocol
-from raftchaos.model.state.call_units import CallUnit
-from raftchaos.model.state.coverage import MissCause
+from raftchaos.common import limits
+from raftchaos.probes.traffic.call_units import CallUnit
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
@@ -30,6 +28,8 @@ from raftchaos.proxy.protocols.request_response import RequestResponseFilter
 from raftchaos.proxy.protocols.sql_calls import describe_statement
 from raftchaos.proxy.protocols.sql_names import statement_name
 from raftchaos.proxy.protocols.sql_statements import split_statements
+from raftchaos.proxy.results.calls import CallProtocol
+from raftchaos.proxy.results.coverage import MissCause
 
 _DEADLOCK: Final = ERR + (1213).to_bytes(2, "little")
 _READ_ONLY_TRANSACTION: Final = ERR + (1792).to_bytes(2, "little")

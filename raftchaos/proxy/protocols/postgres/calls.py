@@ -17,8 +17,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from raftchaos import limits
-from raftchaos.model.calls import LOGIN_CALL, CallKind, CallProtocol
+from raftchaos.common import limits
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.calls.tracker import CallTracker
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
@@ -26,6 +25,7 @@ from raftchaos.proxy.protocols.postgres.codec import BACKEND_TYPES, HEADER_BYTES
 from raftchaos.proxy.protocols.postgres.message_types import BackendType, FrontendType, TransactionStatus
 from raftchaos.proxy.protocols.request_response import ProtocolError
 from raftchaos.proxy.protocols.sql_calls import describe_statement
+from raftchaos.proxy.results.calls import LOGIN_CALL, CallKind, CallProtocol
 
 _LOGIN: Final = CallDescription(CallProtocol.POSTGRESQL, LOGIN_CALL, CallKind.HANDSHAKE, is_idempotent=True)
 _READY_FOR_QUERY_PATTERN: Final = re.compile(rb"Z\0\0\0\x05[ITE]")

@@ -16,10 +16,9 @@ import re
 from collections.abc import Sequence
 from typing import ClassVar, Final, NamedTuple
 
-from raftchaos import limits
-from raftchaos.core.stats.operations import OTHER_OPERATIONS
-from raftchaos.model.state.call_units import CallUnit
-from raftchaos.model.state.coverage import MissCause
+from raftchaos.common import limits
+from raftchaos.probes.traffic.call_units import CallUnit
+from raftchaos.probes.traffic.operations import OTHER_OPERATIONS
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
@@ -31,6 +30,7 @@ from raftchaos.proxy.protocols.postgres.read_only import ReadOnlyMode
 from raftchaos.proxy.protocols.postgres.responses import READY_FOR_QUERY_BYTES, ResponseTracker
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestResponseFilter
 from raftchaos.proxy.protocols.sql_names import statement_name
+from raftchaos.proxy.results.coverage import MissCause
 
 _MAX_PREPARED_STATEMENTS: Final = 1_000  # Beyond this number, the least recently used one is forgotten.
 _MARKER: Final = re.compile(rb"raftchaos_fault_(\d+)(_commit)?")

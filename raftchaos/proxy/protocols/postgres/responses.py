@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from raftchaos.proxy.measurement.command_timer import CommandTimer
 from raftchaos.proxy.protocols.postgres import codec as postgres_codec
 from raftchaos.proxy.protocols.postgres.codec import BackendReader
 from raftchaos.proxy.protocols.postgres.message_types import TransactionStatus
 from raftchaos.proxy.protocols.request_response import ProtocolError
-from raftchaos.proxy.stats.command_timer import CommandTimer
 
 _READY_FOR_QUERY: Final = re.compile(rb"Z\0\0\0\x05[ITE]")
 _READY_THEN_ASYNCHRONOUS: Final = re.compile(rb"Z\0\0\0\x05[ITE](?=[ANS]\0\0)")

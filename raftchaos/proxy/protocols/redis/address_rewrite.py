@@ -18,7 +18,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from raftchaos import limits
+from raftchaos.common import limits
 from raftchaos.proxy.protocols.address_rewrite import AddressMapper, AddressRewriter, HostPort
 from raftchaos.proxy.protocols.redis.codec import CommandReader, RedisCommand, ReplyReader
 from raftchaos.proxy.protocols.request_response import ProtocolError

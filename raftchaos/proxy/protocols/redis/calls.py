@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from raftchaos.model.calls import CallKind, CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.protocols.redis.command_table import BUILT_IN_TABLE, CommandFlag
+from raftchaos.proxy.results.calls import CallKind, CallProtocol
 
 
 def command_set(text: str) -> frozenset[str]:

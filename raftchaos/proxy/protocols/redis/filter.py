@@ -21,10 +21,9 @@ from typing import ClassVar, Final
 
 from msgspec import Struct
 
-from raftchaos import limits
-from raftchaos.core.stats.operations import OTHER_OPERATIONS
-from raftchaos.model.state.call_units import CallUnit
-from raftchaos.model.state.coverage import SUBSCRIBED_COUNTER
+from raftchaos.common import limits
+from raftchaos.probes.traffic.call_units import CallUnit
+from raftchaos.probes.traffic.operations import OTHER_OPERATIONS
 from raftchaos.proxy.calls.tracker import ReplyQueue
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.engine.delay_queue import NEVER
@@ -40,6 +39,7 @@ from raftchaos.proxy.protocols.redis.subscriptions import (
 )
 from raftchaos.proxy.protocols.redis.toxic import RedisToxic, ReplyRewrite
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestEdit, RequestResponseFilter
+from raftchaos.proxy.results.coverage import SUBSCRIBED_COUNTER
 
 _DISCARD_COMMAND: Final = b"*1\r\n$7\r\nDISCARD\r\n"
 _EXEC_COMMAND: Final = b"*1\r\n$4\r\nEXEC\r\n"

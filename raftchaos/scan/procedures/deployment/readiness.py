@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.model.api.scan_report import Criticality
+from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.evidence.timeline import response_text
 from raftchaos.scan.history.deployments import DeploymentHistory, DeploymentTrial, ReadinessHistory, reports_ready

@@ -13,8 +13,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.model.api.scan_report import Criticality
-from raftchaos.model.scan.trials import TrialFault
+from raftchaos.experiments.results.scan_report import Criticality
+from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.evidence.timeline import response_text
 from raftchaos.scan.history.content import Content, StableContent

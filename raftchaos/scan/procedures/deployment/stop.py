@@ -6,7 +6,7 @@ import math
 from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple
 
-from raftchaos.model.calls import Call
+from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.evidence.timeline import response_text
 from raftchaos.scan.history.deployments import DeploymentHistory, DeploymentTrial, RestartHistory, StopHistory

@@ -21,10 +21,17 @@ from urllib.parse import quote, unquote, urlsplit
 
 import yaml
 
-from raftchaos.errors import UsageError
-from raftchaos.model.destructive_requests import appears_destructive, names_destructive_action
-from raftchaos.model.http_requests import PLACEHOLDER, SECRET_KEY, UNIQUE_NAME, UUID_NAME, SequenceRequest, split_origin
-from raftchaos.model.probes.base import is_loopback_host, is_url
+from raftchaos.common.errors import UsageError
+from raftchaos.probes.catalog.base import is_loopback_host, is_url
+from raftchaos.probes.spec.destructive_requests import appears_destructive, names_destructive_action
+from raftchaos.probes.spec.http_requests import (
+    PLACEHOLDER,
+    SECRET_KEY,
+    UNIQUE_NAME,
+    UUID_NAME,
+    SequenceRequest,
+    split_origin,
+)
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.results import SkippedRequest
 from raftchaos.scan.workloads.http.path_values import EarlierResponse, find_path_value

@@ -17,9 +17,9 @@ from typing import Final
 import aiohttp
 from yarl import URL
 
-from raftchaos.errors import UsageError
-from raftchaos.model.http_requests import SequenceRequest
-from raftchaos.network.http_client import describe_request_error, http_session
+from raftchaos.common.errors import UsageError
+from raftchaos.common.network.http_client import describe_request_error, http_session
+from raftchaos.probes.spec.http_requests import SequenceRequest
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.workloads.http.requests import HttpScanRequest, create_http_requests
 from raftchaos.scan.workloads.http.sources import DeclaredRequest

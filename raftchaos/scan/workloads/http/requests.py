@@ -13,12 +13,17 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 
-from raftchaos.errors import UsageError
-from raftchaos.model.http_requests import RequestPlan, SequenceRequest
-from raftchaos.model.reasons.probe_failure_text import describe_failure
-from raftchaos.model.schema.error_text import format_expectation
-from raftchaos.model.spec.application import ApplicationSpec
-from raftchaos.model.state.probe_failures import (
+from raftchaos.common.errors import UsageError
+from raftchaos.common.schema.error_text import format_expectation
+from raftchaos.experiments.spec.application import ApplicationSpec
+from raftchaos.probes.http.response import HttpResponse
+from raftchaos.probes.http.response_checks import ResponseChecker
+from raftchaos.probes.http.sequence import ExpectationCheck
+from raftchaos.probes.http.service_client import HttpRequest, ServiceClient
+from raftchaos.probes.http.session import HttpSession
+from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError
+from raftchaos.probes.results.probe_failure_text import describe_failure
+from raftchaos.probes.results.probe_failures import (
     AddressForbidden,
     CaptureFailed,
     CertificatesUnreadable,
@@ -33,14 +38,9 @@ from raftchaos.model.state.probe_failures import (
     TlsHandshakeFailed,
     UnexpectedStatus,
 )
-from raftchaos.probes.access import DirectAccess
-from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
-from raftchaos.probes.http.response_checks import ResponseChecker
-from raftchaos.probes.http.sequence import ExpectationCheck
-from raftchaos.probes.http.session import HttpSession
-from raftchaos.probes.response import HttpResponse
-from raftchaos.probes.secret_files import read_secrets_for_url
-from raftchaos.probes.service_client import HttpRequest, ServiceClient
+from raftchaos.probes.runtime.access import DirectAccess
+from raftchaos.probes.runtime.secret_files import read_secrets_for_url
+from raftchaos.probes.spec.http_requests import RequestPlan, SequenceRequest
 from raftchaos.scan.history.content import Content
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.planning.learning import WARM_SENDS

@@ -13,11 +13,11 @@ from urllib.parse import parse_qsl, urlsplit
 
 from msgspec.structs import replace
 
-from raftchaos.errors import UsageError
-from raftchaos.model.http_requests import PLACEHOLDER, SequenceRequest, parse_json_body, split_origin
-from raftchaos.model.probes.base import SecretReference, is_url
-from raftchaos.model.probes.http import HttpExpected
-from raftchaos.model.spec.application import ApplicationRequest, ApplicationSpec
+from raftchaos.common.errors import UsageError
+from raftchaos.experiments.spec.application import ApplicationRequest, ApplicationSpec
+from raftchaos.probes.catalog.base import SecretReference, is_url
+from raftchaos.probes.catalog.http import HttpExpected
+from raftchaos.probes.spec.http_requests import PLACEHOLDER, SequenceRequest, parse_json_body, split_origin
 
 SAFE_METHODS: Final = ("GET", "HEAD", "OPTIONS")
 """The methods that only read (RFC 9110, section 9.2.1)."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.report.wording import describe_exit
 from raftchaos.scan.targets.process import ScannedCommand
+from raftchaos.scan.wording.sentences import describe_exit
 from raftchaos.scan.workloads.requests import Service
 
 

@@ -15,7 +15,7 @@ from typing import Final, Literal
 
 import msgspec
 
-from raftchaos.capture.process import SupervisedProcess
+from raftchaos.scan.capture.process import SupervisedProcess
 from raftchaos.scan.targets.process import LoggedCommand
 
 log = logging.getLogger(__name__)

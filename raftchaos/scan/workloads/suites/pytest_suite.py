@@ -13,10 +13,10 @@ from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.plan import ScanNotice, TeardownFailed
 from raftchaos.scan.procedures.learn import Period, WarmUp
 from raftchaos.scan.replay import Replay
-from raftchaos.scan.report.wording import describe_outcome
 from raftchaos.scan.results import SkippedRequest
 from raftchaos.scan.targets.process import LoggedCommand
 from raftchaos.scan.tracer import now
+from raftchaos.scan.wording.sentences import describe_outcome
 from raftchaos.scan.workloads.http.sources import MAX_NAME_LENGTH, mask_tokens
 from raftchaos.scan.workloads.requests import Service
 from raftchaos.scan.workloads.suites.command import SuiteFailed

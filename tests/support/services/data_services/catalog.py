@@ -14,10 +14,10 @@ from pathlib import Path
 import psycopg
 import pymysql
 
-from raftchaos.model.calls import CallProtocol
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.advice.catalog import CATALOG
 from raftchaos.scan.results import Problem
-from raftchaos.subprocesses.ports import free_port
 from tests.applications.installation import install_from_npm, install_from_pypi
 from tests.support.requirements import find_program
 from tests.support.services.real_servers import mariadb

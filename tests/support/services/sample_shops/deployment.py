@@ -21,7 +21,7 @@ from pathlib import Path
 import psycopg
 from redis import Redis
 
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.common.subprocesses.ports import free_port
 from tests.applications.installation import install_from_npm, install_java_program
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.services.real_servers import postgres, redis

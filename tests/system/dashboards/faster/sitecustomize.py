@@ -16,9 +16,9 @@ def accelerate() -> None:
     """Replace the clocks of this process, and translate the timestamps that it receives."""
     from msgspec.structs import replace
 
-    import raftchaos.system.clock
-    from raftchaos.core.stats.traffic_bucket import TrafficBucket
-    from raftchaos.system.clock import SystemClock
+    import raftchaos.common.system.clock
+    from raftchaos.common.system.clock import SystemClock
+    from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
 
     real = SystemClock()
     wall = real.wall()
@@ -33,7 +33,7 @@ def accelerate() -> None:
         def boot(self) -> float:
             return boot + SPEED * (real.boot() - boot)
 
-    raftchaos.system.clock.SystemClock = FasterClock  # type: ignore[assignment, misc]
+    raftchaos.common.system.clock.SystemClock = FasterClock  # type: ignore[assignment, misc]
 
     from raftchaos.analytics.analyst import insight_updater, loop, protocol, service
     from raftchaos.analytics.recording import store as recording_store

@@ -18,16 +18,16 @@ from subprocess import PIPE
 
 import pytest
 
-from raftchaos.capture.hosts import HostPattern
-from raftchaos.capture.process import ProcessOptions
-from raftchaos.capture.session import Capture
-from raftchaos.client import Client
-from raftchaos.errors import Refused, UsageError
-from raftchaos.identity.certificates import create_server_certificate
-from raftchaos.model.untouched import UntouchedReason
-from raftchaos.network.address import parse_address
-from raftchaos.subprocesses.trust_stores import TrustStores, system_ca_bundles
-from raftchaos.system.runtime_directory import RUNTIME_DIR_VARIABLE
+from raftchaos.cluster.client import Client
+from raftchaos.common.errors import Refused, UsageError
+from raftchaos.common.identity.certificates import create_server_certificate
+from raftchaos.common.network.address import parse_address
+from raftchaos.common.subprocesses.trust_stores import TrustStores, system_ca_bundles
+from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
+from raftchaos.scan.capture.hosts import HostPattern
+from raftchaos.scan.capture.process import ProcessOptions
+from raftchaos.scan.capture.session import Capture
+from raftchaos.scan.capture.untouched import UntouchedReason
 from raftchaos.testing.chaos import Chaos
 from raftchaos.testing.shared_peer import join_shared_peer
 from tests.support.requirements import require

@@ -14,13 +14,13 @@ from subprocess import PIPE
 
 import pytest
 
-from raftchaos.capture.process import ProcessOptions, SupervisedProcess
-from raftchaos.capture.session import Capture
-from raftchaos.client import Client
-from raftchaos.errors import NotFound
-from raftchaos.model.untouched import UntouchedReason
-from raftchaos.subprocesses.local_peer import PeerProcess
-from raftchaos.subprocesses.ports import free_port
+from raftchaos.cluster.client import Client
+from raftchaos.common.errors import NotFound
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.peer.local_peer import PeerProcess
+from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess
+from raftchaos.scan.capture.session import Capture
+from raftchaos.scan.capture.untouched import UntouchedReason
 from raftchaos.testing.chaos import Chaos
 from tests.support.processes.capture_driver import PROGRAM, GreetingServer, ProgramDriver, has_exited
 from tests.support.waiting import until
@@ -29,7 +29,7 @@ pytestmark = [pytest.mark.gate, pytest.mark.usefixtures("closing_connections")]
 
 WITHOUT_PIDFD_GETFD = """
 import ctypes, os, struct, sys
-from raftchaos.subprocesses import seccomp
+from raftchaos.common.subprocesses import seccomp
 
 instructions = ((0x20, 0, 0, 0), (0x15, 0, 1, 438), (0x06, 0, 0, 0x0005_0001), (0x06, 0, 0, 0x7FFF_0000))
 ctypes.CDLL(None).prctl(38, 1, 0, 0, 0)

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.errors import NotFound, Refused
+from raftchaos.common.errors import NotFound, Refused
 from raftchaos.faults.base import NodeContext
 from raftchaos.faults.network import netns
 from raftchaos.faults.process import pods
-from raftchaos.model.state.resolved_steps import Pod
+from raftchaos.faults.spec.resolved import Pod
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement
 from tests.support.host.network_observations import SERVER_IPV4, SERVER_IPV6, FaultFactory, connects, measure_network

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 
 import pytest
 
+from raftchaos.common.system.threads import Batcher
 from raftchaos.faults.journal.plan import UndoPass
 from raftchaos.faults.journal.records import UndoRecord
 from raftchaos.faults.network import netlink, netns, nftables, ruleset
@@ -20,7 +21,6 @@ from raftchaos.faults.network.netlink import NetlinkMessage
 from raftchaos.faults.network.netns import CommandError
 from raftchaos.faults.network.nftables import install_rules
 from raftchaos.faults.network.ruleset import PacketMatch, RuleSpec, drop_action
-from raftchaos.system.threads import Batcher
 from tests.support.host.network_namespaces import PORT, TwoHosts
 from tests.support.host.network_observations import SERVER_IPV4, FaultFactory, measure_network
 

@@ -24,16 +24,16 @@ import pytest
 from click.testing import CliRunner
 
 from raftchaos.cli.commands import proxy as command
-from raftchaos.errors import Refused
+from raftchaos.common.errors import Refused
+from raftchaos.common.identity.certificates import create_server_certificate
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.kubernetes import outbound_redirect
 from raftchaos.faults.network import host_resolver, netns, nftables, target_resolver
-from raftchaos.identity.certificates import create_server_certificate
-from raftchaos.model.state.coverage import Coverage, Miss, MissCause
-from raftchaos.model.state.resolved_steps import Pod
+from raftchaos.faults.spec.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.system.clock import SystemClock
+from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.network_namespaces import TwoHosts
 from tests.support.processes.cluster_driver import wait_until

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.errors import Refused, UsageError
+from raftchaos.common.errors import Refused, UsageError
 from raftchaos.faults.runtime import capabilities
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.netem_checks import NetemChecks

@@ -13,7 +13,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from raftchaos.errors import InjectionFailed, NotFound, Refused
+from raftchaos.common.errors import InjectionFailed, NotFound, Refused
 from tests.support.host.fault_driver import INJECTION_KEY, FaultDriver
 from tests.support.host.target_processes import SLEEPER_SCRIPT, TargetProcesses
 from tests.support.requirements import require

@@ -11,7 +11,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from raftchaos.errors import NotFound, Refused
+from raftchaos.common.errors import NotFound, Refused
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.target_processes import TargetProcesses, process_state, target_name
 from tests.support.requirements import require
@@ -99,7 +99,7 @@ def test_kernel_threads_are_never_selected(tmp_path: Path) -> None:
 UNPRIVILEGED_SCRIPT = """
 import os, sys
 from pathlib import Path
-from raftchaos.errors import Refused
+from raftchaos.common.errors import Refused
 from tests.support.host.fault_driver import FaultDriver
 fault = FaultDriver(sys.argv[1], {"commandLine": sys.stdin.read()}, Path("/tmp"))
 os.setgid(65534); os.setuid(65534)

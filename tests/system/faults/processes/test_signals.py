@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.errors import Refused
+from raftchaos.common.errors import Refused
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.target_processes import TargetProcesses, process_state, target_name
 from tests.support.waiting import until

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.system.clock import SystemClock
 from tests.support.proxy.process_driver import ProxyProcessDriver
 
 

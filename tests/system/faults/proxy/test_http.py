@@ -11,10 +11,10 @@ import pytest
 from aiohttp import ClientError, WSMsgType, web
 from aiohttp.test_utils import TestServer
 
-from raftchaos.agent.proxy_config import listen_on
-from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.network.address import format_address
-from raftchaos.network.http_client import http_session
+from raftchaos.common.network.address import format_address
+from raftchaos.common.network.http_client import http_session
+from raftchaos.peer.agent.proxy_config import listen_on
+from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from tests.support.processes.proxy_streams import SLACK_SECONDS, Streams, get, inject, wait_for_close
 from tests.support.proxy.process_driver import ProxyProcessDriver, read_response, request
 

@@ -12,14 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.core.ports.proxy_spec import FaultSpec
-from raftchaos.core.stats.traffic_bucket import (
-    RequestTotals,
-    decode_totals,
-)
-from raftchaos.errors import FaultRefused, ProxyUnavailable
+from raftchaos.common.errors import FaultRefused, ProxyUnavailable
+from raftchaos.probes.traffic.traffic_bucket import RequestTotals, decode_totals
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.engine.hash_random import draw
+from raftchaos.proxy.spec.proxy_spec import FaultSpec
 from tests.support.proxy.process_driver import (
     ProxyProcessDriver,
     boot_time,

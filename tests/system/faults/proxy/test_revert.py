@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from raftchaos.model.faults.proxy import PROXY_FAULTS
+from raftchaos.proxy.catalog import PROXY_FAULTS
 from tests.support.processes.proxy_streams import DATA, echo_seconds, eventually, get, inject, listening_ports
 from tests.support.proxy.process_driver import ProxyProcessDriver
 

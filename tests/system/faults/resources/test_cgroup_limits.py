@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.core.evaluation.fault_coverage import shortfall
+from raftchaos.experiments.evaluation.fault_coverage import shortfall
 from tests.support.host.stressor_processes import MEBIBYTE
 from tests.support.requirements import require
 
@@ -142,7 +142,7 @@ def test_a_small_amount_of_free_memory_is_filled_too(limited: CgroupFactory) -> 
 RESOLVE_WORKERS_SCRIPT = """
 import json, sys
 from pathlib import Path
-from raftchaos.errors import Refused
+from raftchaos.common.errors import Refused
 from tests.support.host.fault_driver import FaultDriver
 said = []
 for workers in (2, 90):

@@ -12,10 +12,10 @@ from pathlib import Path
 import psutil
 import pytest
 
-from raftchaos.errors import Refused
+from raftchaos.common.errors import Refused
 from raftchaos.faults.base import NodeContext
+from raftchaos.faults.spec.safeguards import SELF_HARM
 from raftchaos.faults.stress import filesystems, progress_file
-from raftchaos.model.spec.safeguards import SELF_HARM
 from tests.support.disk_space import free_bytes
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.stressor_processes import MEBIBYTE, StressorFaultFactory
@@ -168,7 +168,7 @@ async def test_space_is_released_when_the_peer_needs_it(small_disk: Path) -> Non
 RESOLVE_SCRIPT = """
 import subprocess, sys
 from pathlib import Path
-from raftchaos.errors import Refused
+from raftchaos.common.errors import Refused
 from tests.support.host.fault_driver import FaultDriver
 path = sys.argv[1]
 print("up", flush=True)

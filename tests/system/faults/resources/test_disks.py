@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.errors import NotFound, Refused
+from raftchaos.common.errors import NotFound, Refused
 from tests.support.disk_space import free_bytes
 from tests.support.host.disk_writer import DiskWriter
 from tests.support.host.fault_driver import FaultDriver

@@ -8,7 +8,7 @@ import re
 import pytest
 import yaml
 
-from raftchaos.identity.certificates import create_server_certificate
+from raftchaos.common.identity.certificates import create_server_certificate
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.api_server import ROOT
 from tests.support.real_kubernetes.images import RAFTCHAOS_IMAGE

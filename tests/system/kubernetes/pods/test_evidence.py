@@ -6,7 +6,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from raftchaos.model.state.coverage import MissCause
+from raftchaos.proxy.results.coverage import MissCause
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.kubectl import Json
 from tests.support.real_kubernetes.pod_cluster import PodCluster

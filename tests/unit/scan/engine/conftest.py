@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from raftchaos.network.http_client import http_session
+from raftchaos.common.network.http_client import http_session
 from raftchaos.proxy.runtime import data_plane, timers
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.scan import engine, tracer

@@ -8,15 +8,15 @@ import itertools
 
 import pytest
 
-from raftchaos.model.state.statuses import Verdict
+from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import Check
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.procedures import learn
 from raftchaos.scan.procedures.learn import WarmUp
 from raftchaos.scan.registry import select_checks
-from raftchaos.scan.report.summary import build_scan_report
 from raftchaos.scan.tracer import Tracer
+from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.scanned_services import (
     SETTINGS,
     Dependencies,

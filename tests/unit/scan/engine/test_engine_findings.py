@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.model.api.scan_report import Criticality, Severity
+from raftchaos.experiments.results.scan_report import Criticality, Severity
 from raftchaos.scan import tracer
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import Check

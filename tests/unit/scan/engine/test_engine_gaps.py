@@ -8,17 +8,17 @@ from collections.abc import Sequence
 
 import pytest
 
-from raftchaos.model.api.scan_report import CaseStatus, Criticality, Severity
-from raftchaos.model.scan.trials import Trace, TrialFault
-from raftchaos.model.state.statuses import Verdict
+from raftchaos.experiments.results.scan_report import CaseStatus, Criticality, Severity
+from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.proxy.spec.trials import Trace, TrialFault
 from raftchaos.scan.cases import Gap, Site
 from raftchaos.scan.check import Check, Evidence, Weakness
 from raftchaos.scan.engine import Engine
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.progress import TrialStarted
 from raftchaos.scan.registry import select_checks
-from raftchaos.scan.report.summary import build_scan_report
 from raftchaos.scan.targets.base import Target
+from raftchaos.scan.wording.summary import build_scan_report
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from tests.support.scanned_services import (
     CLIENT_TIMEOUT_SECONDS,

@@ -10,7 +10,7 @@ import itertools
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.model.state.statuses import Verdict
+from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import Check
 from raftchaos.scan.checks import leak
@@ -18,7 +18,7 @@ from raftchaos.scan.planning.faults import hang, outage
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.registry import select_checks
 from raftchaos.scan.replay import Replay
-from raftchaos.scan.report.summary import build_scan_report
+from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.scan_traces import call, profile
 from tests.support.scanned_services import (
     CLIENT_TIMEOUT_SECONDS,

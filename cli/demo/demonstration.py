@@ -1,0 +1,241 @@
+"""The sequence of actions that `raftchaos demo` performs.
+
+The demo starts a shop and a cluster of peers. It scans the shop's orders service, and then runs the same experiment
+against two releases of its front service. It kills the cluster's leader during the second experiment, and finally
+verifies that no fault or process is left behind.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from raftchaos.cli.demo.failover import Failover, fail_over
+from raftchaos.cli.demo.orders_scan import PLANTED_WEAKNESSES, scan_orders
+from raftchaos.cli.demo.processes import PROXY_NAME, DemoProcesses
+from raftchaos.cluster.client import Client
+from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, RevertFailed
+from raftchaos.common.runs import RunStatus
+from raftchaos.common.schema.api_body import ApiObject
+from raftchaos.experiments.results.explanations import explain_verdict
+from raftchaos.experiments.results.scan_report import ScanReport
+from raftchaos.experiments.results.tasks import TaskView
+from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, Verdict
+from raftchaos.peer import local_peer
+
+STEP_SECONDS = 5.0
+PAUSE_BEFORE_STEP_SECONDS = 3.0
+STEPS = (
+    ("failing payments", "http_error", {"statusCode": 503}),
+    ("slow payments", "latency", {"latencyMs": 200, "jitterMs": 50}),
+)
+KILL_STEP_INDEX = 1  # The leader is killed during this step.
+TASK_TIMEOUT_SECONDS = 80.0
+
+
+class DemoOutcome(ApiObject, frozen=True):
+    """The results of the demonstration."""
+
+    problems: list[str]
+    """Everything that did not go as expected. The list is empty on success."""
+    scan: ScanReport | None
+    """The scan of the orders service, or None if this machine cannot capture connections."""
+    first_task: TaskView
+    """The experiment on the first release of the shop, which is expected to fail."""
+    task: TaskView
+    """The same experiment on the second release, which is expected to pass."""
+    failover: Failover
+    faults_left: list[str]
+    """The faults that were still active after the experiments."""
+    processes_left: list[str]
+    """The processes that were left behind when the demo stopped."""
+    seconds: float
+    """The duration of the whole demonstration."""
+
+    @property
+    def exit_code(self) -> int:
+        """The exit code of the command, which is 0 if everything went as expected."""
+        if self.faults_left or self.failover.time_to_revert_seconds is None:
+            return RevertFailed.spec.exit_code
+        return 1 if self.problems else 0
+
+
+def demo_experiment(url: str) -> dict[str, Any]:
+    """Return the experiment, in which every peer injects one fault after another into its own proxy.
+
+    The shop counts as healthy while customers can check out at `url`.
+    """
+    probe: dict[str, Any] = {"name": "checkout", "type": "http", "parameters": {"url": url}}
+    probe |= {"expect": {"status": 200}, "intervalSeconds": 0.2, "maxOutageSeconds": 1}
+    steps = [
+        {
+            "name": name,
+            "scenario": scenario,
+            "durationSeconds": STEP_SECONDS,
+            "delayBeforeSeconds": PAUSE_BEFORE_STEP_SECONDS,
+            "continueOnFailure": True,
+            "parameters": {"proxy": PROXY_NAME, **parameters},
+        }
+        for name, scenario, parameters in STEPS
+    ]
+    return {
+        "apiVersion": "raftchaos.io/v1",
+        "kind": "ChaosOrchestration",
+        "metadata": {"name": "demo"},
+        "spec": {
+            "description": "Can customers check out while payments fail, or are slow?",
+            "coordinationMode": "parallel",
+            # The checkout probe runs only while faults are active. Before and after, the shop is judged by the
+            # customers' traffic.
+            "steadyState": [{**probe, "during": ["chaos"]}],
+            "steps": steps,
+            "safety": {"deadlineSeconds": 120},
+        },
+    }
+
+
+class Demonstration:
+    """A single execution of the demonstration. Its method `run` may only be called once."""
+
+    def __init__(
+        self,
+        on_message: Callable[[str], None],
+        on_scan: Callable[[ScanReport], None],
+        on_task_update: Callable[[TaskView], None],
+    ) -> None:
+        """Set the callbacks that receive progress messages, the report of the scan, and each new state of the task."""
+        self._on_message = on_message
+        self._on_scan = on_scan
+        self._on_task_update = on_task_update
+        self._latest_view: TaskView | None = None
+        self._view_changed = asyncio.Event()
+        self.process_marker = ""
+        """The marker that all of the demo's processes carry.
+
+        It lets the caller find and kill them even when no event loop is running.
+        """
+
+    async def run(self) -> DemoOutcome:
+        """Run the demonstration. Every process that it starts is stopped, even after an error.
+
+        Raises:
+            HostEnvironmentError: A peer or the shop cannot start on this machine.
+        """
+        started_at = time.monotonic()
+        with tempfile.TemporaryDirectory(prefix="raftchaos-demo-", ignore_cleanup_errors=True) as directory:
+            processes = DemoProcesses(Path(directory))
+            self.process_marker = processes.process_marker
+            try:
+                self._on_message("starting three peers")
+                async with await processes.start_cluster() as client:
+                    self._on_message(f"the cluster is up: {(await client.status(other_nodes=False)).leader} leads")
+                    scan = await self._run_scan(processes)
+                    first_task, task, failover, leftover_faults = await self._run_experiments(processes, client)
+            except BaseExceptionGroup as group:
+                raise _first_raftchaos_error(group) from group
+            finally:
+                self._on_message("stopping every process")
+                leftover_processes = await processes.stop_all()
+        leftover_processes += [
+            f"process {process.pid} still runs"
+            for process in await asyncio.to_thread(local_peer.find_marked, processes.process_marker)
+        ]
+        expected_verdicts = (("needs payments", first_task, Verdict.FAILED), ("charges later", task, Verdict.PASSED))
+        problems = [
+            f"the shop that {release_description} has the verdict {view.verdict}"
+            for release_description, view, expected in expected_verdicts
+            if view.verdict != expected
+        ]
+        if scan is not None and {finding.check for finding in scan.findings} != PLANTED_WEAKNESSES:
+            problems.append("the scan did not find exactly the three weaknesses of the orders service")
+        if failover.time_to_revert_seconds is None:
+            problems.append(f"the fault of {failover.killed} stayed active after it was killed")
+        problems += [f"left behind: {leftover}" for leftover in (*leftover_faults, *leftover_processes)]
+        return DemoOutcome(
+            problems,
+            scan,
+            first_task,
+            task,
+            failover,
+            leftover_faults,
+            leftover_processes,
+            time.monotonic() - started_at,
+        )
+
+    async def _run_scan(self, processes: DemoProcesses) -> ScanReport | None:
+        await processes.start_payments()
+        peer = next(iter(processes.peers.values()))
+        report = await scan_orders(peer.listen, processes.payments_address, self._on_message)
+        if report is not None:
+            self._on_scan(report)
+        return report
+
+    async def _run_experiments(
+        self, processes: DemoProcesses, client: Client
+    ) -> tuple[TaskView, TaskView, Failover, list[str]]:
+        """Start the shop and run both experiments. Return the tasks, the failover and any leftover faults."""
+        await processes.start_shop(client)
+        self._on_message("the shop is open, with payments behind the peers' proxies")
+        first_task = await self._run_task(client, processes.checkout_url)
+        self._on_message("a new release takes orders without payments, and charges later; the same experiment again")
+        await processes.start_front("--charge-later")
+        async with asyncio.TaskGroup() as group:
+            failover_task = group.create_task(self._kill_leader_mid_step(processes, client))
+            task = await self._run_task(client, processes.checkout_url)
+        faults = [
+            f"the fault {fault.run or fault.fault} at {name}"
+            for name, peer in processes.peers.items()
+            for fault in await client.active_faults(peer=peer.listen)
+        ]
+        return first_task, task, failover_task.result(), faults
+
+    async def _run_task(self, client: Client, url: str) -> TaskView:
+        """Submit the experiment and wait until it ends."""
+        self._latest_view = None
+        submitted_task = await client.submit(demo_experiment(url))
+        try:
+            task = await client.wait(submitted_task.id, timeout=TASK_TIMEOUT_SECONDS, on_update=self._record_update)
+        except TimeoutError:
+            raise HostEnvironmentError(f"the task had not ended within {TASK_TIMEOUT_SECONDS:.0f} s") from None
+        self._on_message(f"verdict {task.verdict}: {explain_verdict(task)}")
+        return task
+
+    def _record_update(self, view: TaskView) -> None:
+        self._latest_view = view
+        self._view_changed.set()
+        self._on_task_update(view)
+
+    async def _kill_leader_mid_step(self, processes: DemoProcesses, client: Client) -> Failover:
+        """Wait until the middle of the step `KILL_STEP_INDEX`, then kill the leader and restart it."""
+        while not is_kill_step_active(view := self._latest_view, len(processes.peers)):
+            if view is not None and view.status in FINAL_TASK_STATUSES:
+                reason = explain_verdict(view) if view.verdict else view.reason
+                raise HostEnvironmentError(
+                    f"the task {view.status} before the step in which its leader is killed: {reason}",
+                    hint="this machine may be too busy for the demo: try again under less load",
+                )
+            await self._view_changed.wait()
+            self._view_changed.clear()
+        await asyncio.sleep(STEP_SECONDS / 2)
+        self._on_message("killing the leader with SIGKILL, halfway through a step")
+        failover = await fail_over(processes, client)
+        self._on_message(f"{failover.leader} leads, and {failover.killed} is back from its data directory")
+        return failover
+
+
+def is_kill_step_active(view: TaskView | None, count: int) -> bool:
+    """Return whether at least `count` runs are active in the step during which the leader is killed."""
+    runs = view.steps[KILL_STEP_INDEX].runs if view is not None and len(view.steps) > KILL_STEP_INDEX else ()
+    return len([run for run in runs if run.status is RunStatus.ACTIVE]) >= count
+
+
+def _first_raftchaos_error(group: BaseExceptionGroup[BaseException]) -> BaseException:
+    """Return the first `RaftchaosError` in a group, since the user can act on it, or else the group itself."""
+    error: BaseException | None = group.subgroup(RaftchaosError)
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    return error or group

@@ -1,0 +1,60 @@
+"""The first part of the demo: a scan of the shop's orders service, which knows nothing of raftchaos."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from typing import Final
+
+from raftchaos.cli.demo.processes import SHOP_COMMAND
+from raftchaos.cluster.client import Client
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.experiments.results.scan_report import ScanReport
+from raftchaos.scan.plan import CaptureSkipped, ScanNotice, ScanPlan
+from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.workflow import Scan
+from raftchaos.scan.workloads.http.sources import parse_url_options
+
+PLANTED_WEAKNESSES: Final = frozenset({"timeout", "duplicate_write", "late_write"})
+"""The checks that the orders service fails."""
+_TIMEOUT_SECONDS: Final = 3.0
+"""How long a request may wait for the payments service. The usual 10 s would only make the demo longer."""
+
+
+async def scan_orders(peer: str, payments_address: str, on_message: Callable[[str], None]) -> ScanReport | None:
+    """Start and scan the orders service. Return the report, or None if this machine cannot capture connections.
+
+    Args:
+        peer: The API address of the peer that injects the faults.
+        payments_address: The true address of the payments service, which the orders service is given.
+        on_message: Receives progress messages.
+    """
+    port = free_port()
+    request = f"POST http://127.0.0.1:{port}/orders"
+    plan = ScanPlan(
+        requests=tuple(parse_url_options([request], {})),
+        command=(sys.executable, *SHOP_COMMAND, "orders", "--port", str(port), "--payments", payments_address),
+        settings=ScanSettings(timeout_seconds=_TIMEOUT_SECONDS),
+    )
+    on_message(f"raftchaos scan --url '{request}' -- python {' '.join(SHOP_COMMAND)} orders ...")
+    scan = Scan(plan)
+    try:
+        async with Client([peer]) as client:
+            result = await scan.run(client, on_notice=_require_capture)
+    except _NoCaptureError as error:
+        on_message(f"the scan is left out: {error}")
+        return None
+    finally:
+        if scan.log_file is not None:
+            scan.log_file.unlink()
+    assert result is not None, "this is no dry run"
+    return scan.report()
+
+
+class _NoCaptureError(Exception):
+    """The connections of the orders service cannot be captured, and it uses no configured proxy."""
+
+
+def _require_capture(notice: ScanNotice) -> None:
+    if isinstance(notice, CaptureSkipped):
+        raise _NoCaptureError(notice.explanation)

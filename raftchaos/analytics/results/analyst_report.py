@@ -1,0 +1,73 @@
+"""The report that the analyst sends to the main process every second, for metrics, health scores and status displays.
+
+The *analyst* is the child process that detects anomalies (*incidents*) and makes short-term forecasts (*insights*). An
+insight is *due* once the time that it predicts has passed and the actual value is known. An incident is *explained* if
+an injected fault accounts for it.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from msgspec import field
+
+from raftchaos.analytics.results.views import Insight
+from raftchaos.common.records.record import Record
+
+
+class LatestComponents(Record, frozen=True):
+    """The latest point of a time series decomposition: observed = trend + seasonal + remainder."""
+
+    observed: float
+    trend: float
+    seasonal: float
+    """The sum of all seasonal components."""
+    remainder: float
+
+
+COMPONENTS: Final = LatestComponents.__struct_fields__
+"""The field names of `LatestComponents`."""
+
+
+class AnalystReport(Record, frozen=True, tag=True):
+    """The analyst's periodic report. A value of NaN means unknown."""
+
+    anomalies: tuple[tuple[str, str, bool, int], ...] = ()
+    """The number of incidents since the analyst started, for each combination of type, severity and explanation.
+
+    Each item is (type, severity, whether a fault explains the incidents, number of incidents).
+    """
+    max_severity: float = math.nan
+    """The highest severity among the open incidents, from 0 to 1."""
+    max_unexpected_severity: float = math.nan
+    """The highest severity among the open incidents that no fault explains."""
+    analyzed_until: float = 0.0
+    """The time up to which every minute has been analyzed, in seconds since the epoch."""
+    unexplained_incidents: tuple[tuple[float, str], ...] = ()
+    """The most severe incidents that no fault explains, each as (start time, description)."""
+    usual_latency_ms: float = math.nan
+    """The usual 95th percentile of latency, in milliseconds."""
+    slowdown: float = math.nan
+    """The factor of a lasting rise in latency that no fault explains. It is 1 if there is no such rise."""
+    predictions: int = 0
+    """The number of insights generated since the analyst started."""
+    forecast_error: float = math.nan
+    """The median forecast error of the newest due insights.
+
+    Each error is scaled so that 1 means that the actual value was on the edge of the prediction interval.
+    """
+    forecast_coverage: float = math.nan
+    """The fraction of due insights whose prediction interval contained the actual value."""
+    due_insights: dict[str, Insight] = field(default_factory=dict)
+    """The newest due insight, by metric."""
+    insights: tuple[Insight, ...] = ()
+    """The current insights, most urgent first."""
+    components: dict[str, LatestComponents] = field(default_factory=dict)
+    """The latest decomposition of each metric. A metric that cannot be decomposed is omitted."""
+    forecast_failures: dict[str, int] = field(default_factory=dict)
+    """The number of failed forecasts, by `NoInsightReason`."""
+    dropped_events: dict[str, int] = field(default_factory=dict)
+    """The number of traffic events that were dropped instead of recorded, by reason."""
+    detection_delays: list[int] = field(default_factory=list)
+    """A packed `LogHistogram` of the delays, in milliseconds, from the start of a fault to the resulting incident."""

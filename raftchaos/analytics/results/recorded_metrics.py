@@ -1,0 +1,130 @@
+"""The names, units and objectives of the metrics that a peer records."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from raftchaos.common.errors import UsageError
+
+TRAFFIC_METRICS: Final = ("requests", "error_ratio", "latency_p95")
+"""The metrics of the proxies' traffic that get insights."""
+EXHAUSTIBLE_RESOURCES: Final = ("cpu_percent", "memory_percent", "disk_percent")
+"""The gauges of the resources that can run out."""
+FORECAST_METRICS: Final = (*TRAFFIC_METRICS, *EXHAUSTIBLE_RESOURCES)
+"""The metrics that get insights."""
+MAX_OBJECTIVES: Final = 16
+"""The number of objectives is bounded because each costs a model fit every five minutes."""
+
+_ENDPOINT_LABEL: Final = re.compile(r'\w+\{endpoint="(.+)"\}', re.DOTALL)
+_UNITS: Final = {
+    "error_ratio": "ratio",
+    "open_files": "files",
+    "oldest_request_seconds": "s",
+    **dict.fromkeys(("latency_p50", "latency_p95", "latency_p99"), "ms"),
+    **dict.fromkeys(EXHAUSTIBLE_RESOURCES, "%"),
+}
+_LABELS: Final = {
+    "total_events": "event rate",
+    "requests": "request rate",
+    "errors": "number of errors",
+    "error_ratio": "error rate",
+    "latency_p50": "median latency",
+    "latency_p95": "p95 latency",
+    "latency_p99": "p99 latency",
+    "cpu_percent": "CPU usage",
+    "memory_percent": "memory usage",
+    "disk_percent": "disk usage",
+    "open_files": "number of open files",
+    "oldest_request_seconds": "age of the oldest request",
+}
+_FILTERED_METRIC: Final = re.compile(r'(\w+)\{(\w+)="(.*)"\}', re.DOTALL)
+PER_MINUTE: Final = "per minute"
+"""The unit in which analyses report counts, whatever their step."""
+
+
+def base_name(metric: str) -> str:
+    """Return the name of a metric without its label."""
+    return metric.partition("{")[0]
+
+
+def with_endpoint(metric: str, endpoint: str) -> str:
+    """Return the name of a metric that is restricted to one endpoint. An empty `endpoint` means all of them."""
+    return f'{metric}{{endpoint="{endpoint}"}}' if endpoint else metric
+
+
+def endpoint_of(metric: str) -> str | None:
+    """Return the endpoint to which a metric is restricted, if any."""
+    match = _ENDPOINT_LABEL.fullmatch(metric)
+    return match[1] if match else None
+
+
+def unit_of(metric: str) -> str:
+    """Return the unit in which analyses report a metric."""
+    return _UNITS.get(base_name(metric), PER_MINUTE)
+
+
+def value_bounds(metric: str) -> tuple[float, float]:
+    """Return the lowest and highest value that a metric can have."""
+    return 0.0, {"ratio": 1.0, "%": 100.0}.get(unit_of(metric), math.inf)
+
+
+def metric_label(metric: str) -> str:
+    """Return the name of a metric for readers, such as `p95 latency of GET /cart`. An unknown name is unchanged."""
+    if metric.startswith("events."):
+        return f"rate of {metric.removeprefix('events.').replace('_', ' ')} events"
+    match = _FILTERED_METRIC.fullmatch(metric)
+    if match is None or match[1] not in _LABELS:
+        return _LABELS.get(metric, metric)
+    name, dimension, value = match.groups()
+    return f"{_LABELS[name]} of {value}" if dimension == "endpoint" else f"{_LABELS[name]} of {dimension} {value}"
+
+
+def format_number(value: float) -> str:
+    """Format a measurement with no more digits than a reader can use: `2,840`, `34.3`, `1.7` or `0.021`."""
+    if abs(value) >= 100:
+        return f"{value:,.0f}"
+    # Adding zero turns a negative zero into a positive one.
+    return f"{round(value, 1):g}" if abs(value) >= 1 else f"{round(value, 4) + 0.0:.2g}"
+
+
+def format_quantity(value: float, unit: str) -> str:
+    """Format a value with its unit, such as `2,840 ms`. A ratio is shown as a percentage."""
+    if unit == "ratio":
+        return format_quantity(100 * value, "%")
+    return f"{format_number(value)} {unit}".rstrip()
+
+
+def parse_objectives(objectives: Mapping[str, object] | Sequence[str]) -> dict[str, float]:
+    """Return the upper limit of each metric, from a mapping or from `METRIC=LIMIT` strings.
+
+    Raises:
+        UsageError: A metric gets no insights, a limit is outside its metric's range, or there are too many.
+    """
+    if not isinstance(objectives, Mapping):
+        pairs = (str(text).rpartition("=") for text in objectives)
+        objectives = {metric or limit: limit for metric, _, limit in pairs}
+    if len(objectives) > MAX_OBJECTIVES:
+        raise UsageError(f"found {len(objectives)} objectives, expected at most {MAX_OBJECTIVES}")
+    return {metric: _parse_limit(str(metric), str(limit)) for metric, limit in objectives.items()}
+
+
+def _parse_limit(metric: str, text: str) -> float:
+    hint = "for example latency_p95=300, or 'error_ratio{endpoint=\"GET /cart\"}=0.01'"
+    if metric not in FORECAST_METRICS and not (base_name(metric) in TRAFFIC_METRICS and endpoint_of(metric)):
+        raise UsageError(
+            f"found an objective for {metric!r:.100}, expected one for {', '.join(FORECAST_METRICS)}", hint=hint
+        )
+    try:
+        limit = float(text)
+    except ValueError:
+        limit = math.nan
+    _, highest = value_bounds(metric)
+    if not 0 < limit < highest:
+        allowed = "above 0" if math.isinf(highest) else f"between 0 and {highest:g}"
+        raise UsageError(
+            f"found the limit {text!r:.40} for {metric}, expected a number {allowed} ({unit_of(metric)})", hint=hint
+        )
+    return limit

@@ -1,0 +1,502 @@
+"""The API's responses about recorded metrics and their analysis. Times are in seconds since the epoch.
+
+A *step* is one interval of a time series, and a *season* is a pattern that repeats with a fixed period.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Final, Literal
+
+from msgspec import field
+
+from raftchaos.common.schema.api_body import ApiObject, ApiResponse
+
+MONTH_SECONDS: Final = 2_629_746
+"""The average length of a month, which is the step of monthly readings."""
+
+
+class AnalyticsResponse(ApiResponse, frozen=True, kw_only=True):
+    """A response that is based on the metrics that one peer has recorded."""
+
+    node: str
+    """The name of the responding peer."""
+    now_ms: int
+    """The wall-clock time of that peer, in milliseconds since the epoch."""
+
+
+# ---- anomalies
+
+
+class AnomalyType(StrEnum):
+    """The six kinds of anomaly; `docs/reference/analytics.md` defines each."""
+
+    EVENT_SPIKE = "event_spike"
+    UNEXPECTED_QUIET = "unexpected_quiet"
+    LATENCY = "latency_anomaly"
+    HIGH_ERROR_RATE = "high_error_rate"
+    RESOURCE_EXHAUSTION = "resource_exhaustion"
+    CASCADING_FAILURE = "cascading_failure"
+
+
+class Anomaly(ApiObject, frozen=True):
+    """An incident, which is opened, updated while it lasts, and then closed."""
+
+    id: str
+    type: AnomalyType
+    metric: str
+    opened_at: float
+    updated_at: float
+    severity: float
+    """The highest severity so far: 0 is normal, 0.5 is twice as bad as normal, and 1 is a complete failure."""
+    expected: bool
+    """Whether active faults fully explain the anomaly."""
+    closed_at: float | None = None
+    node: str = ""
+    nodes: tuple[str, ...] = ()
+    """The affected nodes in order of onset. This field is set only in the report of a task."""
+    service: str = ""
+    explained_by: tuple[str, ...] = ()
+    """The faults that explain an expected anomaly. An unexpected one has none."""
+    affected: tuple[str, ...] = ()
+    """The affected metrics or, for a cascading failure, the affected services in order."""
+    evidence: dict[str, float | str] = field(default_factory=dict)
+    """The measurements at the worst moment."""
+    actions: tuple[str, ...] = ()
+    """Suggestions for what to investigate first."""
+
+
+class Anomalies(AnalyticsResponse, frozen=True, kw_only=True):
+    """A list of anomalies. Those that no fault explains come first; within each group, the most severe come first."""
+
+    anomalies: tuple[Anomaly, ...]
+    recorded_since: float | None = None
+    """The start of the recording. If the list is empty, nothing unusual has happened since then."""
+
+
+# ---- metrics, trends, forecasts
+
+
+class Metrics(AnalyticsResponse, frozen=True, kw_only=True):
+    """The names of the recorded metrics."""
+
+    metrics: tuple[str, ...]
+    labels: dict[str, str] = field(default_factory=dict)
+    """The name of each metric for readers, such as `p95 latency of GET /cart`."""
+
+
+class MetricSeries(ApiObject, frozen=True):
+    """The values of a metric at regular intervals."""
+
+    start: float
+    step: float
+    """The interval between values, in seconds."""
+    values: tuple[float | None, ...]
+    """The values, with null where none is known."""
+
+
+class SeriesResponse(AnalyticsResponse, frozen=True, kw_only=True):
+    """The recorded values of a metric."""
+
+    series: MetricSeries
+
+
+class ChangePoint(ApiObject, frozen=True):
+    """A time at which the level or the slope of a metric changed."""
+
+    at: float
+    before: float
+    """The median of the values before the change.
+
+    Of the two segments around the change, the shorter one may cover only part of a day. Both medians use only the times
+    of day that this shorter segment covers.
+    """
+    after: float
+    """The median of the values after the change, over the same times of day as `before`."""
+
+
+TrendDirection = Literal["increasing", "decreasing", "stable", "volatile", "unknown"]
+
+
+class Trend(ApiObject, frozen=True):
+    """The direction and rate of a metric's change in its current regime, with their uncertainty."""
+
+    metric: str
+    direction: TrendDirection
+    since: float | None
+    """The start of the current regime, since which the direction holds. It is null if there are too few readings."""
+    confidence: float
+    """The probability that the direction is correct, or 0 if the direction is unknown."""
+    rate_per_hour: float
+    """The present slope. Without change points, it is the median of the slopes between all pairs (Theil–Sen)."""
+    rate_low: float
+    """The lower bound of the rate's 95% confidence interval."""
+    rate_high: float
+    """The upper bound of the rate's 95% confidence interval."""
+    p_value: float
+    """The two-sided p-value of `test` for the null hypothesis that there is no trend."""
+    test: Literal["generalizedLeastSquares", "mannKendall", "none"]
+    relative_deviation: float
+    """The standard deviation around the trend, relative to the median."""
+    readings: int
+    """The number of values that were tested, after adjacent values of a long series were merged."""
+    effective_sample_size: float
+    """The effective sample size: the number of independent values that would carry the same information."""
+    summary: str
+    """The trend in plain words."""
+    change_points: tuple[ChangePoint, ...] = ()
+
+
+class TrendResponse(AnalyticsResponse, frozen=True, kw_only=True):
+    """The trend of a metric."""
+
+    trend: Trend
+
+
+class Season(ApiObject, frozen=True):
+    """A periodic component of a metric."""
+
+    period_seconds: float
+    strength: float
+    """The strength of the pattern, from 0 (only noise) to 1 (no noise)."""
+    values: tuple[float, ...]
+
+
+class Decomposition(ApiObject, frozen=True):
+    """A metric split into components, so that observed = trend + seasons + remainder at every step.
+
+    All components are in the unit of the metric.
+    """
+
+    metric: str
+    start: float
+    """The start of the first step."""
+    step_seconds: float
+    observed: tuple[float | None, ...]
+    """The recorded values, with null where nothing was recorded."""
+    trend: tuple[float, ...]
+    seasons: tuple[Season, ...]
+    """The seasons, with the shortest period first. The list is empty if none was detected."""
+    remainder: tuple[float | None, ...]
+    """The part of each value that the trend and the seasons do not explain, with null where nothing was recorded."""
+    notes: tuple[str, ...] = ()
+    unit: str = ""
+    """The unit of the values, if it is known: `ms`, `s`, `%`, `ratio`, `files` or `per minute`."""
+    fault_periods: tuple[tuple[float, float], ...] = ()
+    """The start and end of each period that injected faults affected. Trend and seasons are estimated without them."""
+    times: tuple[float, ...] | None = None
+    """The start of each step, if the steps are calendar months or years, whose lengths differ."""
+
+    def step_times(self) -> list[float]:
+        """Return the start of each step."""
+        return list(self.times or (self.start + index * self.step_seconds for index in range(len(self.trend))))
+
+
+class SeriesAnomaly(ApiObject, frozen=True):
+    """A run of outliers, or a lasting jump, in a decomposed series."""
+
+    type: Literal["outlier", "levelShift"]
+    start: float
+    end: float | None
+    """The end of the last outlier's step, or null for a level shift."""
+    value: float
+    """The most extreme outlier, or the first reading at the new level."""
+    usual: float
+    """What `value` would have been without the anomaly."""
+    expected: bool
+    """Whether it coincides with an injected fault."""
+
+
+class DecompositionResponse(AnalyticsResponse, frozen=True, kw_only=True):
+    """The trend, seasons and remainder of a metric."""
+
+    decomposition: Decomposition
+
+
+class ForecastPoint(ApiObject, frozen=True):
+    """The forecast for one future step."""
+
+    at: float
+    """The start of the step."""
+    value: float
+    """The median of the forecast."""
+    low80: float
+    high80: float
+    low95: float
+    high95: float
+    naive: float
+    """The naive forecast that the model should beat: the value one season earlier, or else the last value."""
+
+
+class Forecast(ApiObject, frozen=True):
+    """The predicted values of a metric, each with its 80% and 95% prediction intervals."""
+
+    metric: str
+    step_seconds: float
+    season_lengths: tuple[int, ...]
+    """The lengths of the detected seasons, in steps."""
+    model: str
+    """The name of the model, such as `STL(60) + ARIMA(1,0,1)`."""
+    points: tuple[ForecastPoint, ...]
+    """The forecast for each future step."""
+    notes: tuple[str, ...] = ()
+    """Remarks on the forecast, such as how gaps in the data were handled."""
+    fit_errors: dict[str, str] = field(default_factory=dict)
+    """The candidate models that could not be fitted, each with the reason."""
+    unit: str = ""
+    """The unit of the values, as in `Decomposition`."""
+
+
+class ForecastResponse(AnalyticsResponse, frozen=True, kw_only=True):
+    """The forecast of a metric."""
+
+    forecast: Forecast
+
+
+class InsightStatus(StrEnum):
+    """How a metric and its forecast compare with a limit, from the most to the least urgent."""
+
+    BREACHED = "breached"
+    """The metric is beyond its limit."""
+    APPROACHING = "approaching"
+    """The metric will probably cross its limit within the horizon."""
+    UNCERTAIN = "uncertain"
+    """The forecast neither stays within the limit nor clearly crosses it."""
+    OK = "ok"
+    """The forecast stays within the limit."""
+
+    @property
+    def is_warning(self) -> bool:
+        """Whether someone should act."""
+        return self in (InsightStatus.BREACHED, InsightStatus.APPROACHING)
+
+
+class NoInsightReason(StrEnum):
+    """The reason why a metric has no insight."""
+
+    TOO_FEW_READINGS = "tooFewReadings"
+    NO_RECENT_READINGS = "noRecentReadings"
+    """The traffic has stopped, or a fault has been active for a long time."""
+    UNKNOWN_ENDPOINT = "unknownEndpoint"
+    """An objective names an endpoint that has not been recorded."""
+    MODEL_PENDING = "modelPending"
+    """There are enough readings, and the first model is about to be fitted, as after a restart."""
+    MODEL_FAILED = "modelFailed"
+
+
+class Limit(ApiObject, frozen=True):
+    """A value that a metric should not cross."""
+
+    value: float
+    side: Literal["upper", "lower"]
+    source: Literal["objective", "history", "default"]
+
+    def excess(self, value: float) -> float:
+        """Return how far `value` is beyond the limit. The result is negative within the limit."""
+        return value - self.value if self.side == "upper" else self.value - value
+
+
+class Crossing(ApiObject, frozen=True):
+    """The range of times in which a forecast's 80% interval crosses a limit."""
+
+    earliest: float
+    latest: float | None
+    """The end of the range, or null if that is beyond the horizon."""
+
+
+class Insight(ApiObject, frozen=True):
+    """A metric's forecast, compared with a limit, and a recommendation. Injected faults are left out of all values."""
+
+    metric: str
+    unit: str
+    """The unit of all values, as in `Decomposition`."""
+    endpoints: tuple[str, ...]
+    """The endpoints that have degraded most, or else the busiest ones. A metric of the host has none."""
+    status: InsightStatus
+    made_at: float
+    """When the metric was assessed. The age of the insight counts from this time."""
+    due_at: float
+    """The start of the predicted step."""
+    step_seconds: float
+    horizon_seconds: float
+    usual: float
+    """The level of the older part of the history."""
+    current: float
+    """The median of the latest readings or, during a rise or fall, the present value of its trend."""
+    predicted: float
+    low: float
+    """The lower bound of the 95% prediction interval."""
+    high: float
+    """The upper bound of the 95% prediction interval."""
+    limit: Limit
+    crossing_probability: float
+    """The probability that the metric is beyond its limit, at the worst step of the forecast.
+
+    It is above 0.8 only for a warning, and capped at that value while a rise may be part of an unknown season.
+    """
+    crossing: Crossing | None
+    """When the limit may be crossed, or null if it already is or probably will not be."""
+    summary: str = ""
+    """One line with the urgency, the current value and the limit."""
+    recommendation: str = ""
+    """The sentences that follow the summary: what to expect and, for a warning, what to do."""
+    actual: float | None = None
+    """The observed value, or null until the prediction is due."""
+    error_ratio: float | None = None
+    """The absolute error, relative to the prediction interval.
+
+    The error is divided by `high - predicted` if the actual value is higher than predicted, and by `predicted - low`
+    otherwise. A ratio above 1 means that the actual value fell outside the prediction interval.
+    """
+
+    @property
+    def is_unforeseen_breach(self) -> bool:
+        """Whether the metric is beyond its limit while the forecast ends within it, which nobody should rely on."""
+        return self.status is InsightStatus.BREACHED and self.limit.excess(self.predicted) <= 0
+
+
+class InsightWarning(ApiObject, frozen=True):
+    """An insight on which someone should act, as the other nodes learn of it."""
+
+    node: str
+    metric: str
+    status: InsightStatus
+    age_seconds: float
+    """The time since the insight was made, by the clock of its node."""
+    summary: str
+    recommendation: str
+
+    @classmethod
+    def of(cls, insight: Insight, node: str, now: float) -> InsightWarning:
+        """Return the warning for an insight of `node`, whose clock shows `now`."""
+        return cls(
+            node=node,
+            metric=insight.metric,
+            status=insight.status,
+            age_seconds=round(max(0.0, now - insight.made_at)),
+            summary=insight.summary,
+            recommendation=insight.recommendation,
+        )
+
+
+class UncheckedCause(StrEnum):
+    """The reason why the warnings of a node are unknown."""
+
+    FAILED = "failed"
+    """The leader has declared the node failed."""
+    UNREACHABLE = "unreachable"
+    """The node has not been declared failed, but the responding peer gets no valid answer from it."""
+    ANALYST_DOWN = "analystDown"
+    """The node answers, but the process that computes its analytics has ended and is being restarted."""
+
+
+class UncheckedNode(ApiObject, frozen=True):
+    """A node whose warnings are unknown."""
+
+    node: str
+    cause: UncheckedCause
+    detail: str | None = None
+    """The error of the request, if the node was asked."""
+
+
+class NodeWarnings(AnalyticsResponse, frozen=True, kw_only=True):
+    """The warnings and the health of one node, from which the status of the cluster is built."""
+
+    warnings: tuple[InsightWarning, ...]
+    is_analyst_down: bool
+    """Whether the process that computes the warnings is being restarted, so that they are unknown."""
+    health_score: float | None
+    """The health in the last minute, from 0 to 100, or null if there was no traffic."""
+    fault_free_health_score: float | None
+    """The same without the times at which a fault was active on the node."""
+
+
+class Insights(AnalyticsResponse, frozen=True, kw_only=True):
+    """The current insights of one node, the accuracy of its earlier ones, and the warnings of all nodes."""
+
+    insights: tuple[Insight, ...]
+    """The latest insight of each metric, most urgent first."""
+    past: tuple[Insight, ...] = ()
+    """Earlier insights with their actual values, newest first."""
+    missing: dict[str, NoInsightReason] = field(default_factory=dict)
+    """The metrics that have no insight, each with the reason."""
+    warnings: tuple[InsightWarning, ...] = ()
+    """The warnings of all nodes, most urgent first. If the request names a node, they are only those of that node."""
+    unchecked_nodes: tuple[UncheckedNode, ...] = ()
+    """The nodes whose warnings are unknown."""
+
+
+# ---- health
+
+
+class HealthFactor(ApiObject, frozen=True):
+    """The contribution of one component to a health score."""
+
+    component: str
+    value: float
+    """The measurement, in a unit that depends on the component."""
+    points: float
+    """The score of this component, from 0 to 100."""
+    weight: float
+    """The component's share of the health score, from 0 to 1, after unknown components are excluded.
+
+    It is 0 for `slowdown`, which subtracts points but never adds any.
+    """
+    impact: float
+    """The change that this component makes to a perfect score of 100: zero or negative, rounded to hundredths."""
+
+
+class HealthScore(ApiObject, frozen=True, omit_defaults=True):
+    """The health of a target, from 0 to 100. A known score is exactly 100 plus the impacts of its factors."""
+
+    target: str
+    score: float | None
+    """The score, or null if there is no data on how well the target serves requests.
+
+    Without that data, components such as resource usage are not enough for a score.
+    """
+    factors: tuple[HealthFactor, ...]
+    """The factors, with the most harmful first."""
+    unmeasured_components: tuple[str, ...]
+    """The components that could not be measured."""
+
+
+class HealthResponse(AnalyticsResponse, frozen=True, kw_only=True):
+    """The health during the last minute."""
+
+    health: HealthScore | None
+    """The score and its factors, or null if there is no data."""
+
+
+# ---- the impact of faults
+
+
+class Estimate(ApiObject, frozen=True):
+    """An estimated difference with its 95% confidence interval.
+
+    The bounds are null if there are too few independent observations.
+    """
+
+    value: float
+    low: float | None = None
+    high: float | None = None
+
+
+class Impact(ApiObject, frozen=True):
+    """The effect of a task's faults on a metric."""
+
+    metric: str
+    unit: str
+    effect: Estimate
+    """The difference between the metric during the faults and its estimated value without them."""
+    method: Literal["controlGroup", "interruptedTimeSeries"]
+    summary: str
+    """The effect in plain words."""
+    lasting_effect: Estimate | None = None
+    """The metric after the faults minus the metric before them. It is null if `method` is `controlGroup`."""
+
+
+class ImpactResponse(AnalyticsResponse, frozen=True, kw_only=True):
+    """The effect of a task on latency and errors."""
+
+    impact: tuple[Impact, ...]

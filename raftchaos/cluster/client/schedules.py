@@ -1,0 +1,74 @@
+"""The client's methods for schedules and freezes.
+
+A *schedule* starts tasks automatically, and a *freeze* is a period in which no new tasks may start.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from raftchaos.cluster.client.base import ClientBase, path_segment, random_id
+from raftchaos.cluster.messages.cluster import RemovalResponse
+from raftchaos.cluster.messages.schedules import FreezeBody, Freezes, FreezeView, Schedules, ScheduleView, TriggerBody
+from raftchaos.common.identity.impersonation import Impersonation
+from raftchaos.experiments.results.tasks import PreviewBody, TaskView
+
+
+class ScheduleCalls(ClientBase):
+    """The methods of `Client` for schedules and freezes. They raise NotFound for an unknown schedule or freeze."""
+
+    async def save_schedule(
+        self,
+        document: Mapping[str, Any],
+        *,
+        scenarios: Sequence[Mapping[str, Any]] = (),
+        impersonation: Impersonation | None = None,
+    ) -> ScheduleView:
+        """Create or replace the schedule that a document defines.
+
+        Args:
+            document: A parsed `ChaosOrchestration` document, which describes an experiment.
+            scenarios: The parsed `ChaosScenario` documents that `document` refers to.
+            impersonation: The user on whose behalf the caller saves the schedule.
+        """
+        return await self._post_document(
+            "/schedules", ScheduleView, PreviewBody(document, list(scenarios), impersonation)
+        )
+
+    async def schedules(self) -> tuple[ScheduleView, ...]:
+        """Return all schedules, sorted by name."""
+        return (await self._get("/schedules", Schedules, fresh=True)).schedules
+
+    async def schedule(self, name: str, *, strong: bool = False) -> ScheduleView:
+        """Return a schedule with its upcoming and recent start times. If `strong` is true, the read is linearizable."""
+        return await self._get(f"/schedules/{path_segment(name)}", ScheduleView, strong=strong, fresh=True)
+
+    async def suspend_schedule(self, name: str) -> ScheduleView:
+        """Suspend a schedule, so that it starts no tasks."""
+        return await self._post(f"/schedules/{path_segment(name)}/suspend", ScheduleView)
+
+    async def resume_schedule(self, name: str) -> ScheduleView:
+        """Resume a schedule. Start times that it missed while suspended are skipped."""
+        return await self._post(f"/schedules/{path_segment(name)}/resume", ScheduleView)
+
+    async def trigger_schedule(self, name: str) -> TaskView:
+        """Run the experiment of a schedule now, in addition to its regular times. Return the task."""
+        return await self._post(f"/schedules/{path_segment(name)}/trigger", TaskView, TriggerBody(random_id(name)))
+
+    async def remove_schedule(self, name: str) -> None:
+        """Delete a schedule. Tasks that it has started continue."""
+        await self._delete(f"/schedules/{path_segment(name)}", RemovalResponse)
+
+    async def freeze(self, from_ms: int, to_ms: int, *, reason: str = "") -> tuple[FreezeView, ...]:
+        """Block new tasks during a period, given in milliseconds since the epoch. Return all freezes."""
+        body = FreezeBody(from_ms=from_ms, to_ms=to_ms, reason=reason, id=random_id("freeze"))
+        return (await self._post("/freezes", Freezes, body)).freezes
+
+    async def freezes(self) -> tuple[FreezeView, ...]:
+        """Return the current and future freezes."""
+        return (await self._get("/freezes", Freezes, fresh=True)).freezes
+
+    async def remove_freeze(self, freeze: str) -> None:
+        """Delete the freeze with the given id."""
+        await self._delete(f"/freezes/{path_segment(freeze)}", RemovalResponse)

@@ -1,0 +1,116 @@
+"""The settings of a replica: one peer's copy of the Raft log."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Protocol
+
+from raftchaos.common import limits
+from raftchaos.common.errors import UsageError
+
+
+@dataclass(frozen=True, slots=True)
+class Timeouts:
+    """Raft's timeouts in seconds. The defaults tolerate an event loop lag of 125 ms, as on a shared machine.
+
+    Raises:
+        UsageError: The values are inconsistent with each other.
+    """
+
+    election_min: float = 0.3
+    """The shortest time that a follower waits for its leader before it tries to get elected."""
+    election_max: float = 0.6
+    """The longest election timeout. Timeouts are random within this range, so voters rarely campaign together."""
+    heartbeat: float = 0.06
+    """The interval at which an idle leader sends heartbeats to the voters."""
+    failover_step: float = 0.015
+    """The delay between one voter's campaign and the next after the connection to the leader breaks.
+
+    The voters campaign in the order of their names.
+    """
+    failover_jitter: float = 0.002
+    """The upper limit of a random delay that is added before each of those campaigns."""
+
+    def __post_init__(self) -> None:
+        if self.heartbeat <= 0 or self.election_min <= 3 * self.heartbeat:
+            raise UsageError(
+                f"the election timeout ({self.election_min} s) must be more than three times the heartbeat interval "
+                f"({self.heartbeat} s), or a single late heartbeat starts an election"
+            )
+        if self.election_max <= self.election_min:
+            raise UsageError(
+                f"the longest election timeout ({self.election_max} s) must exceed the shortest "
+                f"({self.election_min} s), or the voters keep splitting the vote"
+            )
+
+    @property
+    def idle_connection(self) -> float:
+        """The time after which a connection that has received nothing is closed."""
+        return max(0.5, 2 * self.election_max)
+
+    @property
+    def check_quorum(self) -> float:
+        """The time after which a leader that has not heard from a majority steps down."""
+        return 2 * self.election_min
+
+
+class PeerTls(Protocol):
+    """The TLS settings between peers.
+
+    The contexts are fetched again for each connection, so that certificates can be rotated.
+    """
+
+    on_raft_server_name: Callable[[str], None]
+    """Called with the server name that an incoming connection asks for, before any certificate is verified."""
+
+    @property
+    def server(self) -> ssl.SSLContext:
+        """The context for incoming connections. It is the same object for as long as the Raft port is open."""
+
+    @property
+    def client(self) -> ssl.SSLContext:
+        """The context for outgoing connections."""
+
+    def identity_mismatch(
+        self, certificate: Mapping[str, Any] | None, cluster: str, name: str, directory: str | None
+    ) -> str | None:
+        """Return why a verified certificate does not belong to the given peer, or None if it does.
+
+        The peer is identified by its cluster ID, its name and the ID of its data directory. If `directory` is None, any
+        data directory is accepted.
+        """
+
+    def is_revoked(self, directory: str) -> bool:
+        """Return whether a peer was removed from the cluster. `directory` is the ID of the peer's data directory."""
+
+    def explain(self, error: BaseException) -> str | None:
+        """Describe a TLS failure for the user, or return None if TLS did not cause the error."""
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaConfig:
+    """The identity, addresses and limits of one replica."""
+
+    name: str
+    cluster_id: str
+    directory_id: str
+    """The random ID of the data directory. A peer that lost its directory counts as a different peer."""
+    incarnation: int
+    """A start counter, which increases every time the peer starts."""
+    data_dir: Path
+    listen: str
+    """The `HOST:PORT` to bind."""
+    advertise: str
+    """The `HOST:PORT` at which other peers reach this one. It differs from `listen` behind a NAT."""
+    timeouts: Timeouts = field(default_factory=Timeouts)
+    tls: PeerTls | None = None
+    """The TLS settings, or None for plain connections (`--insecure`)."""
+    entries_before_snapshot: int = limits.LOG_ENTRIES_BEFORE_SNAPSHOT
+    """The number of new log entries after which a snapshot is taken."""
+    bytes_before_snapshot: int = limits.LOG_BYTES_BEFORE_SNAPSHOT
+    """The total size of new log entries, in bytes, after which a snapshot is taken."""
+    previous_incarnation: int = 0
+    """The incarnation of the previous start according to the data directory, or 0 at the first start."""

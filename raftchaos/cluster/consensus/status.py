@@ -1,0 +1,110 @@
+"""The views of a `RaftNode` that other packages read: its status, its quorum and its metrics.
+
+Each peer runs one `RaftNode`. An *observer* is a member that does not vote. A *configuration* is the list of members as
+of some log entry. A voter is *recovering* while it catches up after a loss of data, and cannot vote during that time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from raftchaos.cluster.consensus.raft.node import RaftNode
+from raftchaos.cluster.consensus.transport.handshake import Refusal
+from raftchaos.cluster.messages.cluster import Quorum
+from raftchaos.cluster.replicated_log import ReplicaMetrics, ReplicaStatus
+
+
+def replica_status(node: RaftNode, *, stopped: bool, removed: bool) -> ReplicaStatus:
+    """Return the node's status.
+
+    Args:
+        node: The node to describe.
+        stopped: Whether the node has stopped. It is then reported as having no leader and no reachable voters.
+        removed: Whether this peer was removed from the cluster. It is then reported as not ready.
+    """
+    state = node.state
+    leader = None if stopped else state.leader
+    if stopped:
+        role = "follower"
+    elif state.name in state.configuration.observers:
+        role = "observer"
+    else:
+        role = state.role.name.lower()
+    last_term, _ = state.journal.last_position
+    return ReplicaStatus(
+        name=state.name,
+        role=role,
+        term=state.term,
+        leader=leader,
+        commit_index=state.library.commit_index,
+        applied_index=state.library.applied_index,
+        # Queued entries have been accepted by the leader, but not yet appended to its log.
+        last_index=state.journal.last_index + node.leader.queued_entries,
+        last_term=last_term,
+        quorum=_quorum(node, stopped=stopped),
+        ready=node.caught_up and leader is not None and not removed,
+        leader_ready=state.leader_ready and not stopped,
+        observers=tuple(sorted(state.configuration.observers)),
+    )
+
+
+def _quorum(node: RaftNode, *, stopped: bool) -> Quorum:
+    state = node.state
+    voters = tuple(sorted(state.configuration.voters))
+    reachable: tuple[str, ...] = ()
+    recovering: tuple[str, ...] = ()
+    if not stopped:
+        reachable = tuple(name for name in voters if name in state.connected or name == state.name)
+        if state.recovering_peers or state.journal.recovering:
+            recovering = tuple(sorted(node.recovery.recovering_voters()))
+    available_count = len(reachable) - len(recovering)
+    missing_count = max(0, state.configuration.majority - available_count)
+    return Quorum(voters, reachable, has_quorum=missing_count == 0, missing=missing_count, recovering=recovering)
+
+
+def replica_metrics(node: RaftNode) -> ReplicaMetrics:
+    """Return the values that are exported as Raft metrics."""
+    state = node.state
+    commit_index = max(state.library.commit_index, node.follower.leader_commit_index)
+    return ReplicaMetrics(
+        entries=len(state.journal),
+        apply_lag=max(0, commit_index - state.library.applied_index),
+        election_timeout=state.timeouts.election_min,
+        links={name: name in state.connected for name in sorted(node.membership.voters) if name != state.name},
+    )
+
+
+def replication_lag(node: RaftNode) -> dict[str, int]:
+    """Return how many committed entries each other member has not acknowledged, or {} if this peer does not lead.
+
+    The log of a member that has acknowledged nothing to this leader is unknown, and not empty. Only the entries of
+    the present term count for it.
+    """
+    state = node.state
+    if not state.is_leader:
+        return {}
+    commit_index = state.library.commit_index
+    return {
+        name: max(0, commit_index - (node.flow_control.match_index(name) or state.no_op_index - 1))
+        for name in sorted(state.configuration.members)
+        if name != state.name
+    }
+
+
+def is_refused_as_member(node: RaftNode, refused_by: Mapping[str, Refusal]) -> bool:
+    """Return whether most of the other voters refuse this peer's connections on the grounds that it is not a member.
+
+    A refusal is ignored if the voter's configuration is older than this peer's, because that voter might not know yet
+    that this peer has joined.
+    """
+    if not refused_by:
+        return False
+    other_voters = node.membership.voters.keys() - {node.state.name}
+    refusing_voters = [
+        name
+        for name, refusal in refused_by.items()
+        if name in other_voters
+        and refusal.denies_membership
+        and refusal.configuration_index >= node.state.configuration.index
+    ]
+    return 2 * len(refusing_voters) > len(other_voters)

@@ -1,0 +1,19 @@
+"""The lease protocol, which ensures that a node's faults are reverted before the cluster declares the node failed.
+
+A *lease* permits a node to keep faults active for a limited time without hearing from the leader (Gray and Cheriton,
+1989). A node renews its lease by sending a *ping*. The leader replies with a *pong* after a *confirmation round*, in
+which a quorum confirms that the leader has not been replaced.
+
+- The lease ends `limits.LEASE_SECONDS` after the node sent the most recent ping that received a pong. The node then has
+  `limits.REVERT_BUDGET` seconds to revert its faults.
+- The leader declares the node failed `limits.NODE_FAILURE_TIMEOUT` seconds after receiving the last ping that was
+  eligible for a pong. From then on, the node is *fenced*: its pings are not answered until the node has learned that it
+  was declared failed.
+
+Each side measures durations on its own boot clock (CLOCK_BOOTTIME), so clocks need not be synchronized. An
+*incarnation* lasts from one start of a node's process until its exit. An *epoch* is one uninterrupted lease within an
+incarnation.
+
+`node_lease` is the node's side and `leader_leases` is the leader's. Both are state machines without I/O, which
+`raftchaos.peer.agent` drives.
+"""

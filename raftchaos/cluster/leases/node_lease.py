@@ -1,0 +1,148 @@
+"""The node's side of the lease protocol, in which only contact with a quorum renews the lease.
+
+A *lease* permits the node to keep faults active for a limited time. The node sends *pings* to the leader and records
+when it sent each one. The leader's reply, a *pong*, proves that the leader had a quorum after the ping arrived. No
+leader is allowed to declare the node failed until that ping is `limits.NODE_FAILURE_TIMEOUT` seconds old. That timeout
+covers two periods: the node may keep faults active until the ping is `limits.LEASE_SECONDS` old, and then has
+`limits.REVERT_BUDGET` seconds to revert them.
+
+All times are in seconds of this machine's boot clock, and are never compared with the clock of another machine.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from raftchaos.common import limits
+
+
+@dataclass(frozen=True, slots=True)
+class LeaseChange:
+    """How a call to a method of `NodeLease` changed the lease.
+
+    If both fields are set, an old lease expired and then a new one began.
+    """
+
+    renewed: bool = False
+    """Whether the lease was extended, or a new one began."""
+    expired_epoch: int | None = None
+    """The epoch of a lease that has just expired, or None. Faults started under that lease must end permanently."""
+
+
+UNCHANGED = LeaseChange()
+
+
+class _PendingPong(NamedTuple):
+    """A pong that takes effect once the node has applied the log up to `commit_index`."""
+
+    ping_sent_at: float
+    commit_index: int
+
+
+class NodeLease:
+    """The lease of a node, from one start of its process until the process exits.
+
+    An *epoch* is one uninterrupted lease. An epoch begins when a pong takes effect while no lease is valid, and ends
+    when the lease expires. A fault must not outlive the epoch in which it was permitted or started, so callers record
+    the current epoch whenever they act on a fault. Epochs are numbered from 1, and 0 means that there has never been a
+    lease.
+    """
+
+    def __init__(self) -> None:
+        self._ping_sent_at: dict[int, float] = {}
+        self._pending_pongs: list[_PendingPong] = []
+        self._seq = 0
+        self._newest_pong = 0
+        self._applied_index = 0
+        self._end = 0.0
+        self._epoch = 0
+        self._epoch_is_open = False  # True from the start of an epoch until `check` reports its expiry.
+
+    @property
+    def end(self) -> float:
+        """The expiry time of the latest lease in boot seconds, or 0.0 if there has never been one."""
+        return self._end
+
+    @property
+    def epoch(self) -> int:
+        """The epoch of the latest lease."""
+        return self._epoch
+
+    @property
+    def newest_pong(self) -> int:
+        """The highest sequence number of any received pong.
+
+        The next ping includes this number, to show the leader that its pongs reach the node.
+        """
+        return self._newest_pong
+
+    def is_valid(self, now: float) -> bool:
+        """Return whether the lease is valid now. This is correct even if `check` has not yet reported an expiry."""
+        return self._epoch_is_open and now < self._end
+
+    def ping(self, now: float) -> int:
+        """Record a new ping and return its sequence number.
+
+        Only the last `limits.MAX_OPEN_PINGS` pings are remembered.
+        """
+        self._seq += 1
+        self._ping_sent_at[self._seq] = now
+        self._ping_sent_at.pop(self._seq - limits.MAX_OPEN_PINGS, None)
+        return self._seq
+
+    def on_pong(self, seq: int, commit_index: int, now: float) -> LeaseChange:
+        """Process the pong for the ping `seq`. The pong takes effect once the log is applied up to `commit_index`.
+
+        A pong is accepted for any remembered ping, not only the newest, because on a slow link the newest ping is
+        always still in flight.
+
+        A pong is also accepted from a leader that has since been deposed. This is safe because a quorum confirmed that
+        leader before the next election. The new leader waits for at least a whole lease after the election before it
+        declares any node failed.
+        """
+        sent_at = self._ping_sent_at.get(seq)
+        if sent_at is None:
+            return self.check(now)
+        self._newest_pong = max(self._newest_pong, seq)
+        self._pending_pongs.append(_PendingPong(sent_at, commit_index))
+        del self._pending_pongs[: -limits.MAX_PENDING_PONGS]
+        return self._take_effect(now)
+
+    def on_applied(self, applied_index: int, now: float) -> LeaseChange:
+        """Record the node's applied index, and let the pongs that waited for that index take effect.
+
+        A node that lags behind the leader's commit index may have missed an emergency stop, and so must not renew its
+        lease.
+        """
+        self._applied_index = max(self._applied_index, applied_index)
+        return self._take_effect(now)
+
+    def check(self, now: float) -> LeaseChange:
+        """Return whether the lease has just expired, as a `LeaseChange`. Each expiry is reported exactly once.
+
+        Call this method when the time `end` is reached, even if no message arrives.
+        """
+        if self._epoch_is_open and now >= self._end:
+            self._epoch_is_open = False
+            return LeaseChange(expired_epoch=self._epoch)
+        return UNCHANGED
+
+    def _take_effect(self, now: float) -> LeaseChange:
+        """Renew the lease with the newest pong whose commit index has been applied.
+
+        An expired lease is never extended. A new epoch begins instead.
+        """
+        expired_epoch = self.check(now).expired_epoch
+        ping_times = [pong.ping_sent_at for pong in self._pending_pongs if pong.commit_index <= self._applied_index]
+        if not ping_times:
+            return LeaseChange(expired_epoch=expired_epoch)
+        self._pending_pongs = [pong for pong in self._pending_pongs if pong.commit_index > self._applied_index]
+        end = max(ping_times) + limits.LEASE_SECONDS
+        if end <= now or (self._epoch_is_open and end <= self._end):
+            return LeaseChange(expired_epoch=expired_epoch)
+        if not self._epoch_is_open:
+            self._epoch_is_open = True
+            self._epoch += 1
+        self._end = end
+        return LeaseChange(renewed=True, expired_epoch=expired_epoch)

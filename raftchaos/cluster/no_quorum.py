@@ -1,0 +1,53 @@
+"""The message and the remedy for a request that found no quorum."""
+
+from __future__ import annotations
+
+from raftchaos.cluster.replicated_log import ReplicaStatus, needs_new_cluster
+from raftchaos.common.errors import NoQuorum
+from raftchaos.common.hints import Hint, RunCommand
+
+
+def no_quorum_message(status: ReplicaStatus) -> str:
+    """Return the error message for a write that found no quorum. The message names any missing peers."""
+    quorum = status.quorum
+    voter_count = len(quorum.voters)
+    reachable_count = len(quorum.reachable)
+    if quorum.has_quorum and status.leader is not None:
+        return f"the leader {status.leader} is known but did not respond in time: a disk or a peer may be slow"
+    if quorum.has_quorum:
+        return f"no leader: {reachable_count} of {voter_count} voting peers are reachable, and an election is running"
+    missing_phrase = "1 peer is missing" if quorum.missing == 1 else f"{quorum.missing} peers are missing"
+    # These voters were restored from a backup and have not caught up, so they do not count yet.
+    if quorum.recovering:
+        verb = "was" if len(quorum.recovering) == 1 else "were"
+        restored_phrase = f"{', '.join(quorum.recovering)} {verb} restored"
+        if needs_new_cluster(voter_count, len(quorum.recovering)):
+            return f"no quorum: {restored_phrase} from a backup, and the other voters have no majority"
+        return (
+            f"no quorum: {restored_phrase} from a backup and cannot vote until a leader is elected; "
+            f"{missing_phrase} for that election"
+        )
+    return (
+        f"no quorum: {missing_phrase} for a majority of the {voter_count} voters "
+        f"(not reachable: {_unreachable_voters(status)})"
+    )
+
+
+def no_quorum_hint(status: ReplicaStatus) -> Hint:
+    """Return the remedy for the situation that `no_quorum_message` describes."""
+    if status.quorum.has_quorum:
+        return "wait a moment and repeat the request"
+    if needs_new_cluster(len(status.quorum.voters), len(status.quorum.recovering)):
+        return RunCommand(
+            "stop all peers, then run on the one with the newest data", "raftchaos node force-new-cluster"
+        )
+    if status.quorum.recovering:
+        return (
+            f"start {_unreachable_voters(status)} "
+            "(if its data is lost for good, see 'The majority is lost for good' in docs/guides/operations.md)"
+        )
+    return NoQuorum.spec.hint
+
+
+def _unreachable_voters(status: ReplicaStatus) -> str:
+    return ", ".join(name for name in status.quorum.voters if name not in status.quorum.reachable) or "unknown"

@@ -1,0 +1,127 @@
+"""Enforces the blast radius: decides whether one more run may start, given the faults that may be active.
+
+The *blast radius* is the set of nodes, pods and targets that may be affected at the same time. A run is *live* while
+its faults may be active or may become active. A fault's *matcher* selects the traffic that the fault affects.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.common.text import join_names
+from raftchaos.experiments.state.runs import Run
+from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus
+from raftchaos.experiments.state.tasks import Task
+from raftchaos.faults.spec.resolved import ResolvedFault
+from raftchaos.proxy.catalog import SCAN
+
+
+def runs_in_blast_radius(state: ClusterState) -> list[Run]:
+    """Return the runs whose faults may be active: live runs, and those that could not be reverted."""
+    return [run for run in state.runs.values() if run.live] + list(state.unreverted_runs.values())
+
+
+def nodes_of(runs: Sequence[Run]) -> set[str]:
+    """Return the names of the nodes that these runs are on."""
+    return {run.node for run in runs}
+
+
+def fault_keys(state: ClusterState, run: Run) -> frozenset[str]:
+    """Return a conflict key for each fault of a run, or an empty set if the run's task has ended.
+
+    Runs that share a key must not share a target. The key is the fault's type, followed by its `match` and `call`,
+    because a proxy applies each fault only to the matching traffic. If the step targets Kubernetes pods (`pod_rules`),
+    the key is the type alone.
+    """
+    task = state.tasks.get(run.id.task)
+    if task is None:
+        return frozenset()
+    matching_steps = task.orchestration.steps[run.id.step : run.id.step + 1]  # The slice is empty for an unknown step.
+    return frozenset(
+        fault.type if step.pod_rules else _key_with_matcher(fault) for step in matching_steps for fault in step.faults
+    )
+
+
+def faults_conflict(keys: frozenset[str], other_keys: frozenset[str]) -> bool:
+    """Return whether runs with these conflict keys must not share a target. A scan may inject any type of fault."""
+    return SCAN in keys or SCAN in other_keys or not keys.isdisjoint(other_keys)
+
+
+def _key_with_matcher(fault: ResolvedFault) -> str:
+    selectors = filter(None, (fault.common.match, fault.common.call))
+    return " ".join([fault.type, *(msgspec.json.encode(selector, order="sorted").decode() for selector in selectors)])
+
+
+def pods_of(state: ClusterState, runs: Iterable[Run]) -> set[str]:
+    """Return the UIDs of the Kubernetes pods that these runs affect, ignoring runs of ended tasks."""
+    runs_with_tasks = ((run, state.tasks.get(run.id.task)) for run in runs)
+    return {
+        pod.uid
+        for run, task in runs_with_tasks
+        if task is not None
+        for pod in task.orchestration.steps[run.id.step].pods_on(run.node)
+    }
+
+
+class BlastRadius:
+    """A view of the faults that may be active in the cluster. It is built once and can then check many runs."""
+
+    def __init__(self, state: ClusterState) -> None:
+        self.state = state
+        self._runs = runs_in_blast_radius(state)
+        running_tasks = [task for task in state.tasks.values() if task.status is TaskStatus.RUNNING]
+        self._running_tasks = sorted(running_tasks, key=lambda task: task.id)
+        pod_limits = [task.orchestration.limits.max_pods for task in running_tasks]
+        self._strictest_pod_limit = min((limit for limit in pod_limits if limit is not None), default=None)
+
+    def wait_reason(self, task: Task, run: Run, node: str, targets: Sequence[str]) -> str | None:
+        """Return why a run has to wait before starting on this node, or None if it can start now.
+
+        The rules are:
+
+        - The number of nodes and pods that may have faults stays within the limits of every running task.
+        - No two runs inject a fault with the same type and matcher into the same target.
+        - A scan shares its targets with no other run.
+        - A sequential task is on one node at a time.
+        - A node has at most one live run of each step.
+        """
+        affected_nodes = nodes_of(self._runs) | {node}
+        limiting_task = next(
+            (other_task for other_task in self._running_tasks if len(affected_nodes) > other_task.max_nodes), None
+        )
+        if limiting_task is not None:
+            return (
+                f"limit: {len(affected_nodes)} nodes would have faults, "
+                f"but the task {limiting_task.id} allows {limiting_task.max_nodes}"
+            )
+        if self._strictest_pod_limit is not None:
+            pods = pods_of(self.state, [*self._runs, replace(run, node=node)])
+            if len(pods) > self._strictest_pod_limit:
+                return (
+                    f"limit: {len(pods)} pods would have faults, but a running task allows {self._strictest_pod_limit}"
+                )
+        keys = fault_keys(self.state, run)
+        # An unreverted run of an ended task has no known keys, so it is assumed to conflict with every fault.
+        busy_targets = {
+            target
+            for other_run in self._runs
+            if other_run.node == node and faults_conflict(keys, fault_keys(self.state, other_run) or keys)
+            for target in other_run.targets
+        }
+        shared_targets = sorted(busy_targets.intersection(targets))
+        if shared_targets:
+            names = join_names(shared_targets, 3)
+            return f"overlapping target: another run injects a conflicting fault into {names} of {node}"
+        task_runs = [other_run for other_run in self._runs if other_run.id.task == task.id]
+        other_nodes = sorted(nodes_of(task_runs) - {node})
+        if task.orchestration.mode is CoordinationMode.SEQUENTIAL and other_nodes:
+            return f"sequential: the task still has a run on {other_nodes[0]}"
+        if any(
+            other_run.id.step == run.id.step and other_run.node == node and other_run.live for other_run in task_runs
+        ):
+            return f"{node} already has a run of this step"
+        return None

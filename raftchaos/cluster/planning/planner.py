@@ -1,0 +1,223 @@
+"""The planner: decides which commands the cluster's leader proposes next for every task.
+
+`plan` is a pure function of the replicated state, the time, and the evaluation of the services under test. A new leader
+therefore continues where the old one stopped. `plan` may be called any number of times, because the state machine
+refuses commands that have already been applied. The planner iterates in sorted order, so equal states give equal plans.
+
+To *wind down* a task is to revert its faults and end it early. A *hook* is a call to an external system at the start or
+end of a task.
+"""
+
+from __future__ import annotations
+
+from raftchaos.cluster.planning import modes
+from raftchaos.cluster.planning.blast_radius import runs_in_blast_radius
+from raftchaos.cluster.planning.hooks import gate_on_hooks
+from raftchaos.cluster.planning.modes import PlanningRound, next_commands, plan_finish, skip_reason
+from raftchaos.cluster.state_machine.commands import (
+    Command,
+    FinishTask,
+    PlanRuns,
+    RecordBaselines,
+    RecordStepEvaluation,
+    SkipRun,
+    WindDownTask,
+)
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.common import limits
+from raftchaos.common.runs import RunStatus
+from raftchaos.experiments.evaluation.evaluator import Evaluator
+from raftchaos.experiments.evaluation.verdict import not_reverted
+from raftchaos.experiments.evaluation.windows import unevaluated_windows
+from raftchaos.experiments.reasons.execution import DeadlinePassed, HealthNeverEstablished, NeverApproved, RunUnfinished
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.state import run_reasons
+from raftchaos.experiments.state.progress import Progress, SlotState
+from raftchaos.experiments.state.resolved import HookAt
+from raftchaos.experiments.state.runs import ANY_NODE, Run, Survival
+from raftchaos.experiments.state.statuses import CoordinationMode, ReasonCategory, TaskStatus
+from raftchaos.experiments.state.tasks import Task
+from raftchaos.faults.results import early_end_reasons
+from raftchaos.probes.spec.resolved import ProbePhase
+
+_EMPTY_EVALUATOR = Evaluator()
+
+
+def plan(state: ClusterState, now_ms: int, evaluator: Evaluator = _EMPTY_EVALUATOR) -> list[Command]:
+    """Return the commands that are due, in the order in which to propose them. Each carries the current Raft term.
+
+    Args:
+        now_ms: The leader's time on the clock of the replicated log.
+        evaluator: The leader's evaluation of the tasks' services.
+    """
+    runs_by_task: dict[str, list[Run]] = {}
+    for run in state.runs.values():
+        runs_by_task.setdefault(run.id.task, []).append(run)
+    round_ = PlanningRound(state, now_ms, count_runs_per_node(state), evaluator)
+    commands: list[Command] = []
+    for task_id in sorted(state.tasks):
+        progress = Progress(state.tasks[task_id], runs_by_task.get(task_id, []))
+        commands += _plan_task(round_, progress)
+    return commands
+
+
+def _plan_task(round_: PlanningRound, progress: Progress) -> list[Command]:
+    """Return the next commands for one task, or an empty list if the task has to wait."""
+    task = progress.task
+    if task.hook_phase is HookAt.END:
+        return gate_on_hooks(round_, progress, [FinishTask(round_.state.term, task.id, task.evaluation)])
+    if task.status in (TaskStatus.REVERTING, TaskStatus.RECOVERING):
+        return gate_on_hooks(round_, progress, plan_finish(round_, progress))
+    if round_.now_ms >= task.deadline_ms:
+        return [_wind_down(round_, task, TaskStatus.FAILED, _explain_deadline(round_, progress))]
+    if task.status in (TaskStatus.PAUSED, TaskStatus.AWAITING_APPROVAL):
+        return []
+    if _is_halt_in_flight(round_, progress):
+        return []
+    unreverted_runs = [run for run in progress.runs if run.status is RunStatus.REVERT_FAILED]
+    if unreverted_runs:
+        explanation = Explanation.of(ReasonCategory.STEP_FAILED, not_reverted(unreverted_runs[0]))
+        return [_wind_down(round_, task, TaskStatus.REVERT_FAILED, explanation)]
+    if (evaluations := _plan_step_evaluations(round_, progress)) is not None:
+        return evaluations
+    breach = round_.evaluator.assess_health(task).breach
+    if breach:
+        return [_wind_down(round_, task, TaskStatus.ABORTED, breach.extended(progress.rollout_position))]
+    commands = gate_on_hooks(round_, progress, _plan_skips(round_, progress) + next_commands(round_, progress))
+    return _gate_on_baselines(round_, task, commands)
+
+
+def _gate_on_baselines(round_: PlanningRound, task: Task, commands: list[Command]) -> list[Command]:
+    """Hold back a task's first runs until the shapes of the service's good responses are in the replicated log."""
+    if not (task.collects_baselines and any(isinstance(command, PlanRuns) for command in commands)):
+        return commands
+    baselines = round_.evaluator.response_baselines(task)
+    return commands if baselines is None else [RecordBaselines(round_.state.term, task.id, baselines)]
+
+
+def _plan_step_evaluations(round_: PlanningRound, progress: Progress) -> list[Command] | None:
+    """Return the commands that record step results. A step has a result once it ends or breaks the service.
+
+    None means that there is nothing to record, so planning can continue. An empty list means that the task has to wait
+    for a result.
+    """
+    task = progress.task
+    term = round_.state.term
+    if not any(ProbePhase.CHAOS in probe.during for probe in task.orchestration.steady_state):
+        return None
+    commands: list[Command] = []
+    awaits_result = False
+    for window in unevaluated_windows(progress):
+        outcome = round_.evaluator.window_outcome(task, window)
+        awaits_result = awaits_result or (outcome is None and window.has_ended)
+        if outcome is None:
+            continue
+        scope = window.step_scope
+        survival = outcome.survival
+        # A step with a `stage` is part of a search for what breaks the service. A breach in such a step is expected and
+        # does not end the task.
+        ends_task = survival is Survival.BROKE and task.orchestration.steps[scope.step_index].stage is None
+        # "Confounded" means that something other than the faults may have broken the service.
+        if survival is Survival.BROKE and outcome.is_confounded:
+            survival = Survival.UNCLEAR
+        needs_recovery = outcome.outage_continues or outcome.survival is Survival.BROKE
+        inconclusive_reason = outcome.reason if survival is Survival.UNCLEAR else None
+        breach_location = outcome.breach_location if ends_task and not inconclusive_reason else None
+        commands.append(
+            RecordStepEvaluation(
+                term,
+                task.id,
+                scope.iteration,
+                scope.step_index,
+                survival,
+                scope.node or "",
+                inconclusive_reason,
+                outcome.probe_counts,
+                needs_recovery,
+                breach_location,
+            )
+        )
+        if ends_task:
+            category = ReasonCategory.UNKNOWN if outcome.is_confounded else ReasonCategory.STEADY_STATE
+            explanation = Explanation.of(category, outcome.reason, progress.rollout_position)
+            return [*commands, _wind_down(round_, task, TaskStatus.ABORTED, explanation)]
+    if commands:
+        return commands
+    if awaits_result and not _has_pending_concurrent_steps(progress):
+        return []
+    return None
+
+
+def _has_pending_concurrent_steps(progress: Progress) -> bool:
+    """Return whether any of the task's parallel steps has yet to begin.
+
+    Such steps start on time, without waiting for the results of other steps. A *slot* is one node's share of a step. It
+    is `EMPTY` until a run is planned for it.
+    """
+    orchestration = progress.task.orchestration
+    if not orchestration.steps_in_parallel:
+        return False
+    slots_in_use = {slot for _, slot in progress.started_slots}
+    return any(
+        state is SlotState.EMPTY and slot in slots_in_use
+        for step in range(len(orchestration.steps))
+        for slot, state in progress.states(step).items()
+    )
+
+
+def _is_halt_in_flight(round_: PlanningRound, progress: Progress) -> bool:
+    """Return whether a node has reported a run as halted while the halt itself has not reached the log.
+
+    A node obeys a halt before the halt is logged, so the node's report may arrive first. The planner then waits briefly
+    for the halt, so that the halt is recorded as the reason why the task ended.
+    """
+    since_ms = round_.now_ms - int(limits.HALT_COMMIT_TIMEOUT * 1000)
+    return any(
+        run.status is RunStatus.INTERRUPTED and run.reason == run_reasons.HALTED and run.ended_ms > since_ms
+        for run in progress.runs
+    )
+
+
+def _plan_skips(round_: PlanningRound, progress: Progress) -> list[Command]:
+    """Skip each planned run whose node is unavailable, or that no node has asked to start in time."""
+    commands: list[Command] = []
+    is_leader_assigned = progress.task.orchestration.mode is CoordinationMode.LEADER_ASSIGNED
+    for run in progress.runs:
+        if run.status is not RunStatus.PLANNED:
+            continue
+        reason = None if is_leader_assigned or run.node == ANY_NODE else skip_reason(round_.state.nodes, run.node)
+        if reason is None and modes.is_offer_expired(round_.state, round_.now_ms, run):
+            step = progress.task.orchestration.steps[run.id.step]
+            may_retarget = step.retarget and step.pods and run.id.attempt <= limits.MAX_RETARGETS
+            reason = early_end_reasons.TARGET_REPLACED if may_retarget else run_reasons.NOT_REQUESTED
+        if reason:
+            commands.append(SkipRun(round_.state.term, str(run.id), reason))
+    return commands
+
+
+def _wind_down(round_: PlanningRound, task: Task, final_status: TaskStatus, explanation: Explanation) -> WindDownTask:
+    return WindDownTask(round_.state.term, task.id, str(final_status), explanation)
+
+
+def _explain_deadline(round_: PlanningRound, progress: Progress) -> Explanation:
+    """Explain that the deadline has passed, and what the task was waiting for."""
+    task = progress.task
+    explanation = Explanation.of(ReasonCategory.DEADLINE, DeadlinePassed(task.orchestration.deadline_seconds))
+    wait_reason = round_.evaluator.assess_health(task).wait_reason
+    if task.status is TaskStatus.PENDING and wait_reason:
+        return explanation.extended(HealthNeverEstablished(wait_reason))
+    if task.status is TaskStatus.AWAITING_APPROVAL:
+        return explanation.extended(NeverApproved())
+    for run in progress.runs:
+        if not run.ended:
+            return explanation.extended(RunUnfinished(str(run.id), str(run.status), run.reason))
+    return explanation
+
+
+def count_runs_per_node(state: ClusterState) -> dict[str, int]:
+    """Return the number of runs on each node that are planned or whose faults may be active."""
+    counts: dict[str, int] = {}
+    planned_runs = [run for run in state.runs.values() if run.status is RunStatus.PLANNED and run.node != ANY_NODE]
+    for run in runs_in_blast_radius(state) + planned_runs:
+        counts[run.node] = counts.get(run.node, 0) + 1
+    return counts

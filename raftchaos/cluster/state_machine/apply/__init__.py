@@ -1,0 +1,17 @@
+"""The command handlers: how each command changes the replicated state.
+
+A *handler* takes a transaction and a command. It validates the command, records changes and events in the transaction,
+and returns a result. Handlers run on every replica, so they must be deterministic. To reject a command, a handler
+returns a refusal instead of raising an exception.
+
+- `dispatch` is the entry point, which maps each command to its handler.
+- `transaction` collects the changes of one command in a copy-on-write view of the state.
+- `transitions` lists the allowed status changes of tasks and runs.
+- `nodes`, `tasks`, `runs`, `schedules`, `halts`, `access` and `scans` contain the handlers.
+- `outbox` turns important events into notifications for external receivers, and keeps each notification until it is
+  delivered.
+- `restore` turns a backup into the initial state of a new cluster.
+
+To add a command, define it in `raftchaos.cluster.state_machine.commands`, write its handler, and register the handler in
+`dispatch.HANDLERS`.
+"""

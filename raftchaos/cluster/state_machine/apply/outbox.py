@@ -1,0 +1,115 @@
+"""A transactional outbox, which keeps notices in the replicated state until every receiver has them.
+
+A *notice* is a message about an important event: an emergency stop, a fault that could not be reverted, or the verdict
+of an experiment. A *receiver* is an external system such as a webhook. Node configurations and commands call a receiver
+a `notifier`. Notices are kept only for the receivers that are configured on a registered node.
+
+Applying a command enqueues its notices. The leader delivers each notice, and then removes it with the command
+`NoticesDelivered`. If the leader dies in between, its successor delivers the notice again with the same ID. Each notice
+is therefore delivered at least once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from raftchaos.cluster.state_machine import task_summary
+from raftchaos.cluster.state_machine.apply.transaction import Transaction
+from raftchaos.cluster.state_machine.commands import NoticesDelivered
+from raftchaos.cluster.state_machine.notices import Notice, NoticeKind
+from raftchaos.cluster.state_machine.results import CommandResult, ok
+from raftchaos.cluster.state_machine.truncation import abridge_explanation
+from raftchaos.common import limits
+from raftchaos.common.events import Event, EventType
+from raftchaos.common.runs import RunStatus
+from raftchaos.common.text import clip
+from raftchaos.experiments.state.nodes import Node
+
+
+def receiver_names(nodes: Iterable[Node]) -> tuple[str, ...]:
+    """Return the sorted names of all receivers that are configured on these nodes."""
+    return tuple(sorted({name for node in nodes for name in node.notifiers}))
+
+
+def enqueue_notices(transaction: Transaction) -> None:
+    """Add a notice for each important event of a command.
+
+    If the outbox is full, the oldest notices are dropped and counted in `notices_dropped`.
+    """
+    if not transaction.events:
+        return
+    important_events = [(event, kind) for event in transaction.events if (kind := _notice_kind(event)) is not None]
+    if not important_events:
+        return
+    names = receiver_names(transaction.nodes.values())
+    if not names:
+        return
+    for event, kind in important_events:
+        notice = _build_notice(event, kind, names)
+        if kind is NoticeKind.VERDICT:
+            explanation = task_summary.decode_summary(transaction.finished_tasks[event.task]).explanation
+            notice = replace(notice, explanation=abridge_explanation(explanation, limits.MAX_NOTICE_EXPLANATION_BYTES))
+        transaction.notices.put(notice.id, notice)
+    while len(transaction.notices) > limits.MAX_PENDING_NOTICES:
+        transaction.notices.drop(next(iter(transaction.notices)))
+        transaction.notices_dropped += 1
+
+
+def drop_unknown_receivers(transaction: Transaction) -> None:
+    """Stop waiting for receivers that are no longer configured on any registered node."""
+    registered = frozenset(receiver_names(transaction.nodes.values()))
+    for notice in list(transaction.notices.values()):
+        _set_waiting(transaction, notice, tuple(name for name in notice.pending_receivers if name in registered))
+
+
+def notices_delivered(transaction: Transaction, command: NoticesDelivered) -> CommandResult:
+    """Record that a receiver got these notices, and remove each notice that has reached all receivers."""
+    delivered_count = 0
+    for notice_id in command.ids[: limits.MAX_PENDING_NOTICES]:
+        notice = transaction.notices.get(notice_id)
+        if notice is not None and command.notifier in notice.pending_receivers:
+            _set_waiting(
+                transaction, notice, tuple(name for name in notice.pending_receivers if name != command.notifier)
+            )
+            delivered_count += 1
+    return ok(delivered=delivered_count)
+
+
+def _set_waiting(transaction: Transaction, notice: Notice, waiting: tuple[str, ...]) -> None:
+    """Set the receivers that have yet to get a notice, or remove the notice if there are none."""
+    if not waiting:
+        transaction.notices.drop(notice.id)
+    elif waiting != notice.pending_receivers:
+        transaction.notices.put(notice.id, replace(notice, pending_receivers=waiting))
+
+
+def _notice_kind(event: Event) -> NoticeKind | None:
+    if event.type is EventType.HALTED:
+        return NoticeKind.HALTED
+    if event.type is EventType.RUN_STATUS:
+        revert_failed = str(RunStatus.REVERT_FAILED)
+        has_just_failed = event.data["to"] == revert_failed and event.data["from"] != revert_failed
+        return NoticeKind.REVERT_FAILED if has_just_failed else None
+    return NoticeKind.VERDICT if event.type is EventType.TASK_STATUS and "verdict" in event.data else None
+
+
+def _build_notice(event: Event, kind: NoticeKind, names: tuple[str, ...]) -> Notice:
+    data = event.data
+    # The reason in a verdict event is generated text whose wording may differ between releases of raftchaos. It is left
+    # out, because the replicated state must be identical on all nodes.
+    reason = "" if kind is NoticeKind.VERDICT else str(data["reason"])
+    return Notice(
+        id=f"{event.index}-{event.number}",
+        kind=str(kind),
+        wall_ms=event.wall_ms,
+        task=event.task,
+        run=event.run,
+        node=event.node,
+        status="" if kind is NoticeKind.HALTED else str(data["to"]),
+        verdict=str(data.get("verdict", "")),
+        reason=clip(reason, limits.MAX_NOTICE_REASON_BYTES),
+        caller_name=clip(str(data.get("by", {}).get("name", "")), limits.MAX_NAME_LENGTH),
+        pending_receivers=names,
+    )

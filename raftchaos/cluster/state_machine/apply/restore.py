@@ -1,0 +1,78 @@
+"""Turns a backup into the initial state of a new cluster, removing everything tied to the old cluster's nodes."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from raftchaos.cluster.state_machine import commands, snapshot
+from raftchaos.cluster.state_machine.access import Access
+from raftchaos.cluster.state_machine.apply import outbox
+from raftchaos.cluster.state_machine.apply.tasks import finish, wind_down
+from raftchaos.cluster.state_machine.apply.transaction import EntryContext, Transaction
+from raftchaos.cluster.state_machine.dedup import ResultCache
+from raftchaos.common.runs import RunStatus
+from raftchaos.experiments.reasons.execution import RestoredFromBackup
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.state import run_reasons
+from raftchaos.experiments.state.statuses import TaskStatus
+
+_RESTORED_EXPLANATION: Final = Explanation.of(None, RestoredFromBackup())
+
+
+@dataclass(frozen=True, slots=True)
+class RestoredState:
+    """The initial state of a new cluster, and what was removed to produce it."""
+
+    state: bytes
+    """The encoded snapshot."""
+    index: int
+    """The Raft index of the new snapshot, which is one more than the backup's index."""
+    ended_tasks: tuple[str, ...]
+    """The IDs of the tasks that were unfinished."""
+    dropped_nodes: tuple[str, ...]
+    """The names of the old cluster's nodes."""
+
+
+def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
+    """Return the initial state of a new cluster, given a snapshot of an old one.
+
+    All nodes, access tokens and certificate authorities are dropped. An unfinished task ends as halted, unless it was
+    already ending with another status. The finished tasks, the halts in effect and the IDs of earlier tasks are kept.
+    The audit trail continues from the position that the backup records.
+
+    Raises:
+        ValueError: If the snapshot is invalid.
+    """
+    backup = snapshot.unpack(data)
+    index = backup.applied_index + 1
+    transaction = Transaction(backup.state, EntryContext(index, wall_ms, 0))
+    unfinished_task_ids = tuple(sorted(transaction.tasks))
+    for task_id in unfinished_task_ids:
+        _halt_task(transaction, task_id)
+    node_names = tuple(sorted(transaction.nodes))
+    for run_id in sorted(transaction.unreverted_runs):
+        transaction.unreverted_runs.drop(run_id)
+    for name in node_names:
+        transaction.nodes.drop(name)
+    outbox.drop_unknown_receivers(transaction)
+    # The new cluster has no term and no leader yet.
+    transaction.leadership = (0, "", 0)
+    transaction.access = Access()
+    state = transaction.commit()
+    encoded_state = snapshot.pack(snapshot.Snapshot(index, state, ResultCache(), backup.last_audited_index))
+    return RestoredState(encoded_state, index, unfinished_task_ids, node_names)
+
+
+def _halt_task(transaction: Transaction, task_id: str) -> None:
+    """Finish a task as if the cluster had been halted and all its nodes had failed."""
+    task = transaction.tasks[task_id]
+    if task.status is not TaskStatus.REVERTING:
+        wind_down(transaction, task, commands.Halt.kind, TaskStatus.HALTED, _RESTORED_EXPLANATION, run_reasons.HALTED)
+    for run in transaction.runs_of(task_id):
+        if run.live:
+            transaction.transition_run(
+                run, commands.NodeFailed.kind, RunStatus.INTERRUPTED, reason=run_reasons.NODE_FAILED
+            )
+    task = transaction.tasks[task_id]
+    finish(transaction, task, commands.FinishTask.kind)

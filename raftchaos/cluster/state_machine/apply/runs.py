@@ -1,0 +1,345 @@
+"""Handlers for the life cycle of a run.
+
+The leader's *planner* creates the run with the status *planned*, and a node then asks to start it. The run is *granted*
+if it stays within the limits on simultaneous faults (the *blast radius*). The node then reports the run as *active*,
+and finally as *finished*. The final report includes the run's *effects*: counters of what each fault did. A planned run
+that cannot take place is *skipped*.
+
+A step has one *slot* for each run that it needs. If a run has to be repeated, its slot gets another run, and the runs
+of one slot are its *attempts*. An *incarnation* is a number that identifies one start of raftchaos on a node.
+
+`Task.targets` holds the names of nodes. The `targets` of a run are what its faults affect there, such as proxies.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from raftchaos.cluster.planning import admission, blast_radius, capability
+from raftchaos.cluster.state_machine import commands, results
+from raftchaos.cluster.state_machine.apply import transitions
+from raftchaos.cluster.state_machine.apply.transaction import Transaction
+from raftchaos.cluster.state_machine.results import CommandResult
+from raftchaos.common import limits
+from raftchaos.common.errors import UsageError
+from raftchaos.common.events import EventType
+from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.common.text import clip, join_names
+from raftchaos.experiments.state import run_reasons
+from raftchaos.experiments.state.nodes import Node, NodeStatus
+from raftchaos.experiments.state.progress import ASSIGNED_MODES, Progress, slot_of, slots
+from raftchaos.experiments.state.runs import ANY_NODE, Effect, Run
+from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus
+from raftchaos.experiments.state.tasks import Task
+from raftchaos.proxy.results.coverage import MissCause, miss_cause
+from raftchaos.proxy.results.effects import AFFECTED_COUNTER, PROXY_TARGET_PREFIX
+
+_MAX_TARGET_LENGTH: Final = 256  # A target can be a path, a network or a command.
+# Error messages truncate the IDs and names that they quote from a command.
+_MAX_QUOTED_ID_BYTES: Final = 120
+_MAX_QUOTED_NODE_BYTES: Final = 80
+
+
+def plan_runs(transaction: Transaction, command: commands.PlanRuns | commands.OmitRuns) -> CommandResult:
+    """Add the planner's next runs to a task. If any of them is invalid, none is added.
+
+    The runs of an `OmitRuns` command are skipped as soon as they are added, because their step's condition is false.
+    """
+    should_skip = isinstance(command, commands.OmitRuns)
+    task = transaction.tasks.get(command.task)
+    if task is None:
+        return results.task_not_found(command.task)
+    if task.status not in (TaskStatus.PENDING, TaskStatus.RUNNING):
+        return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}")
+    progress = Progress(task, transaction.runs_of(task.id))
+    seconds_by_run: dict[RunId, float] = {}
+    filled_slots: set[tuple[int, int, str]] = set()
+    for run_text, seconds in command.runs:
+        run_id = _parse_run_id(run_text)
+        problem = (
+            "the run id is malformed"
+            if run_id is None
+            else _planning_problem(progress.for_iteration(run_id.iteration), run_id, seconds)
+        )
+        if run_id is None or problem:
+            return results.refuse(
+                results.REFUSED, f"{clip(run_text, _MAX_QUOTED_ID_BYTES)} cannot be planned: {problem}"
+            )
+        slot = (run_id.iteration, run_id.step, slot_of(task, run_id))
+        if slot in filled_slots:
+            return results.refuse(
+                results.REFUSED, f"{clip(run_text, _MAX_QUOTED_ID_BYTES)} cannot be planned: it is listed twice"
+            )
+        filled_slots.add(slot)
+        seconds_by_run[run_id] = float(seconds)
+    if not seconds_by_run:
+        return results.refuse(results.REFUSED, "the command names no runs")
+    if task.status is TaskStatus.PENDING:
+        started_ms = task.started_ms or transaction.context.wall_ms
+        transaction.transition_task(task, transitions.PLAN, TaskStatus.RUNNING, started_ms=started_ms)
+    elif not should_skip and task.awaiting_health_since_ms:
+        transaction.tasks.put(task.id, replace(task, awaiting_health_since_ms=0))
+    for run_id, seconds in seconds_by_run.items():
+        planned_ms = transaction.context.wall_ms
+        run = Run(run_id, RunStatus.PLANNED, run_id.node, planned_ms=planned_ms, duration_seconds=seconds)
+        transaction.plan_run(run)
+        if should_skip:
+            transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=run_reasons.CONDITION_FALSE)
+    return results.ok(planned=len(seconds_by_run))
+
+
+def skip_run(transaction: Transaction, command: commands.SkipRun) -> CommandResult:
+    """Skip a planned run."""
+    run = _find_run(transaction, command.run)
+    if run is None:
+        return _run_not_found(command.run)
+    if run.status is not RunStatus.PLANNED:
+        return results.refuse(results.REFUSED, f"the run is {run.status}")
+    transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=command.reason)
+    return results.ok()
+
+
+def start_run(transaction: Transaction, command: commands.StartRun) -> CommandResult:
+    """Grant a run to the requesting node. A refusal with `retryable` means that a later request may succeed."""
+    run = _find_run(transaction, command.run)
+    task = None if run is None else transaction.tasks.get(run.id.task)
+    if run is None or task is None:
+        return _run_not_found(command.run)
+    refusal = _check_start_request(transaction, task, run, command)
+    if refusal is not None:
+        return refusal
+    # In `ASSIGNED_MODES`, a slot is not tied to one node, so another node can take it over.
+    if not command.targets and task.orchestration.mode in ASSIGNED_MODES:
+        if run.node != ANY_NODE:  # A run that is offered to any node stays available to the other nodes.
+            transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=run_reasons.NO_TARGET)
+        return results.refuse(results.REFUSED, f"{command.node} has no target for this run; another node must take it")
+    wait_reason = blast_radius.BlastRadius(transaction.base).wait_reason(task, run, command.node, command.targets)
+    if wait_reason:
+        # Record the time of the request, so that the planner does not skip a run that a node is waiting for.
+        waiting_run = replace(
+            run, deferred_ms=transaction.context.wall_ms, reason=clip(wait_reason, limits.MAX_RUN_REASON_BYTES)
+        )
+        transaction.runs.put(run.id, waiting_run)
+        return results.refuse(results.REFUSED, wait_reason, retryable=True)
+    transaction.transition_run(
+        run,
+        command.kind,
+        RunStatus.GRANTED,
+        node=command.node,
+        incarnation=command.incarnation,
+        targets=tuple(sorted(set(command.targets))),
+        granted_ms=transaction.context.wall_ms,
+        reason="",
+    )
+    services = _affected_services(task, command)
+    if services != task.services:
+        transaction.tasks.put(task.id, replace(task, services=services))
+    return results.ok(granted=True, run=str(run.id), durationSeconds=run.duration_seconds)
+
+
+def _affected_services(task: Task, command: commands.StartRun) -> tuple[str, ...]:
+    """Return the sorted names of the services that the task affects, including those of the requested run.
+
+    A service is identified by the name of its proxy. At most `MAX_TASK_SERVICES` names are returned.
+    """
+    proxies = {
+        name.removeprefix(PROXY_TARGET_PREFIX) for name in command.targets if name.startswith(PROXY_TARGET_PREFIX)
+    }
+    service_names = proxies or {f"node:{command.node}"}  # A run without proxies affects the node itself.
+    names = {clip(name, limits.MAX_PROXY_NAME_LENGTH) for name in service_names}
+    return tuple(sorted(names.union(task.services))[: limits.MAX_TASK_SERVICES])
+
+
+def run_active(transaction: Transaction, command: commands.RunActive) -> CommandResult:
+    """Record that the faults of a granted run are active."""
+    run = _find_run(transaction, command.run)
+    if run is None:
+        return _run_not_found(command.run)
+    if (run.node, run.incarnation) != (command.node, command.incarnation):
+        return results.refuse(results.REFUSED, f"the run was not granted to this incarnation of {command.node}")
+    if run.status is RunStatus.ACTIVE:
+        return results.ok(existing=True)
+    if run.status is not RunStatus.GRANTED:
+        return results.refuse(results.REFUSED, f"the run is {run.status}")
+    transaction.transition_run(run, command.kind, RunStatus.ACTIVE, active_ms=transaction.context.wall_ms)
+    return results.ok()
+
+
+def run_finished(transaction: Transaction, command: commands.RunFinished) -> CommandResult:
+    """Record the end of a run. If the cluster has already ended the run, only its effects are added."""
+    run = _find_run(transaction, command.run)
+    run_id = _parse_run_id(command.run)
+    unreverted_run = None if run_id is None else transaction.unreverted_runs.get(run_id)
+    if run is None and unreverted_run is None:
+        return _run_not_found(command.run)
+    reported_run = run if run is not None else unreverted_run
+    assert reported_run is not None
+    if (
+        reported_run.node != command.node
+        or command.incarnation < reported_run.incarnation
+        or not reported_run.incarnation
+    ):
+        return results.refuse(results.REFUSED, f"the run was not granted to this incarnation of {command.node}")
+    if command.status not in transitions.REPORTABLE_STATUSES:
+        return results.refuse(results.USAGE, f"{results.quoted(command.status)} is not a final run status")
+    status = RunStatus(command.status)
+    if unreverted_run is not None and status is not RunStatus.REVERT_FAILED:
+        return _record_late_revert(transaction, unreverted_run, run, command)
+    if run is None:
+        return results.ok(existing=True)
+    effects = _bounded_effects(transaction, run, command)
+    if run.live:
+        reason = command.reason
+        was_stopped_by_cluster = run.status is RunStatus.REVERTING and run.reason
+        if was_stopped_by_cluster and status in (RunStatus.INTERRUPTED, RunStatus.DONE):
+            reason = run.reason
+        if status is RunStatus.INTERRUPTED and reason == run_reasons.SCAN_FINISHED and run.active_ms:
+            status = RunStatus.SUCCEEDED
+        transaction.transition_run(run, command.kind, status, reason=reason, effects=effects)
+        return results.ok()
+    # Late effects show that a lost run is reverted (see `open_reverts`), so those of a failed revert are not stored.
+    if run.ended and not run.effects and effects and status is not RunStatus.REVERT_FAILED:
+        _add_late_effects(transaction, run, effects)
+        return results.ok(late=True)
+    if run.ended:
+        return results.ok(existing=True)
+    return results.refuse(results.REFUSED, f"the run is {run.status}")
+
+
+def _check_start_request(
+    transaction: Transaction, task: Task, run: Run, command: commands.StartRun
+) -> CommandResult | None:
+    """Return a refusal if the node may not start this run, regardless of the blast radius."""
+    node = transaction.nodes.get(command.node)
+    if len(command.targets) > limits.MAX_RUN_TARGETS or any(
+        len(target) > _MAX_TARGET_LENGTH for target in command.targets
+    ):
+        return results.refuse(
+            results.USAGE, f"the run has more than {limits.MAX_RUN_TARGETS} targets, or a target name is too long"
+        )
+    if transaction.halts:
+        return results.refuse(results.HALTED, "the cluster is halted")
+    if node is None or (node.incarnation, node.data_directory_id) != (command.incarnation, command.directory):
+        return results.refuse(
+            results.REFUSED,
+            f"this incarnation of {clip(command.node, _MAX_QUOTED_NODE_BYTES)} is not registered",
+        )
+    if node.status is not NodeStatus.ACTIVE:
+        return results.refuse(results.REFUSED, f"{node.name} is {node.status}", retryable=True)
+    if node.drained:
+        return results.refuse(results.REFUSED, f"{node.name} is drained", retryable=True)
+    if task.status is not TaskStatus.RUNNING:
+        return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}")
+    if run.status is not RunStatus.PLANNED:
+        return results.refuse(results.REFUSED, f"the run is {run.status}")
+    if run.node not in (node.name, ANY_NODE) or node.name not in task.targets:
+        return results.refuse(results.REFUSED, f"the run is not offered to {node.name}")
+    return _check_node_capability(node, task, run)
+
+
+def _check_node_capability(node: Node, task: Task, run: Run) -> CommandResult | None:
+    unsupported_reasons = capability.unsupported_reasons(node, [task.orchestration.steps[run.id.step]])
+    if unsupported_reasons:
+        return results.refuse(results.REFUSED, f"{node.name} cannot run the step: {join_names(unsupported_reasons, 3)}")
+    # The node's environment, such as staging or production, may have changed since the task was submitted.
+    return next(iter(admission.check_environment({node.name: node}, (node.name,), task.orchestration)), None)
+
+
+def _planning_problem(progress: Progress, run: RunId, seconds: float) -> str | None:
+    """Return why a run cannot be planned now, or None if it is the next attempt of its slot."""
+    task = progress.task
+    is_peer_to_peer = task.orchestration.mode is CoordinationMode.PEER_TO_PEER
+    if run.task != task.id or not 1 <= run.iteration <= task.iterations or run.attempt < 1:
+        return "it does not belong to the task"
+    if not 0 <= run.step < len(task.orchestration.steps):
+        return "the task has no such step"
+    if not 0 < seconds <= limits.MAX_STEP_DURATION:
+        return "its duration is out of range"
+    is_offered_to_any_node = run.node == ANY_NODE
+    has_valid_node = (
+        is_offered_to_any_node if is_peer_to_peer else (not is_offered_to_any_node and run.node in task.targets)
+    )
+    if not has_valid_node:
+        return "its node is not a target of the task"
+    slot = slot_of(task, run)
+    if slot not in slots(task, run.step, run.iteration):
+        return "the task has no such slot"
+    attempts = progress.attempts(run.step, slot)
+    if attempts and not attempts[-1].ended:
+        return f"the previous attempt {attempts[-1].id} has not ended"
+    expected, _ = progress.next_run(run.step, slot, run.node)
+    return None if run == expected else f"the next attempt must have the number {expected.attempt}"
+
+
+def _bounded_effects(transaction: Transaction, run: Run, command: commands.RunFinished) -> tuple[Effect, ...]:
+    """Return the reported effects, at most one per fault, each within the limits for counters."""
+    task = transaction.tasks.get(run.id.task)
+    fault_count = 0 if task is None else len(task.orchestration.steps[run.id.step].faults)
+    return tuple(map(_bounded_effect, command.effects[:fault_count]))
+
+
+def _bounded_effect(effect: Mapping[str, int]) -> Effect:
+    """Drop the counters that are negative, have too long a name, or exceed the limit on the number of counters.
+
+    The verdict must not improve as a result, so a miss with too long a name is kept under a shorter one, and the
+    counters that the verdict depends on are the last to be dropped.
+    """
+    counts: Effect = {}
+    for name, count in effect.items():
+        if count < 0:
+            continue
+        if len(name.encode()) <= limits.MAX_EFFECT_NAME_LENGTH:
+            counts[name] = max(count, counts.get(name, 0))
+        elif miss_cause(name):
+            counts[MissCause.OTHER.value] = max(count, counts.get(MissCause.OTHER.value, 0))
+    names = sorted(counts, key=lambda name: (name != AFFECTED_COUNTER, not (counts[name] and miss_cause(name)), name))
+    return {name: counts[name] for name in sorted(names[: limits.MAX_EFFECT_COUNTERS])}
+
+
+def _add_late_effects(transaction: Transaction, run: Run, effects: tuple[Effect, ...]) -> None:
+    """Store effects that were reported after the run had ended, and emit an event with them."""
+    updated = replace(run, effects=effects)
+    transaction.runs.put(run.id, updated)
+    status = str(run.status)
+    data: dict[str, Any] = {"from": status, "to": status, "step": run.id.step, "reason": run.reason}
+    data["effects"] = [dict(effect) for effect in effects]
+    transaction.emit(EventType.RUN_STATUS, data, task=run.id.task, run=str(run.id), node=run.node)
+
+
+def _record_late_revert(
+    transaction: Transaction, unreverted_run: Run, run: Run | None, command: commands.RunFinished
+) -> CommandResult:
+    """Record that a node has now reverted the faults of a run, after an earlier attempt to revert them failed.
+
+    The run no longer counts toward the blast radius, but its task stays failed.
+    """
+    transaction.unreverted_runs.drop(unreverted_run.id)
+    if run is not None:
+        run_without_targets = replace(run, targets=())
+        transaction.runs.put(run.id, run_without_targets)
+        effects = _bounded_effects(transaction, run, command)
+        if effects and not run.effects:
+            _add_late_effects(transaction, run_without_targets, effects)
+    return results.ok(reverted=True)
+
+
+def _parse_run_id(text: str) -> RunId | None:
+    try:
+        run_id = RunId.parse(text)
+    except UsageError:
+        return None
+    # Accept only the canonical form, because int() also parses "+1", " 1" and "1_0". Limit the length as well, because
+    # the replicated state cannot store arbitrarily large integers.
+    return run_id if str(run_id) == text and len(text) <= limits.MAX_REASON_LENGTH else None
+
+
+def _find_run(transaction: Transaction, text: str) -> Run | None:
+    run_id = _parse_run_id(text)
+    return None if run_id is None else transaction.runs.get(run_id)
+
+
+def _run_not_found(text: str) -> CommandResult:
+    return results.refuse(results.NOT_FOUND, f"there is no run {results.quoted(text)} of an unfinished task")

@@ -1,0 +1,205 @@
+"""Handlers for the commands about schedules and freezes.
+
+A schedule *fires* when it is due, and each *firing* either starts a task or records why none was started. A schedule's
+*owner* is the API caller that last saved or resumed it. A *freeze* is a period during which no task is accepted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+
+from msgspec.structs import replace
+
+from raftchaos.cluster.planning import admission
+from raftchaos.cluster.state_machine import commands, results
+from raftchaos.cluster.state_machine.apply.access import is_token_valid
+from raftchaos.cluster.state_machine.apply.tasks import submit_task, wind_down
+from raftchaos.cluster.state_machine.apply.transaction import Transaction
+from raftchaos.cluster.state_machine.results import CommandResult
+from raftchaos.common import limits
+from raftchaos.common.events import EventType
+from raftchaos.common.hints import InspectWith
+from raftchaos.common.identity.callers import Caller
+from raftchaos.common.text import clip
+from raftchaos.experiments.reasons.execution import ReplacedBySchedule
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.state import run_reasons, targeting
+from raftchaos.experiments.state.schedules import Firing, Schedule
+from raftchaos.experiments.state.statuses import ConcurrencyPolicy, TaskStatus
+
+
+def scheduled_task_id(schedule: str, at_ms: int) -> str:
+    """Return the ID of the task that a schedule starts for this time, such as `nightly-20270131-020000`."""
+    return f"{schedule}-{datetime.fromtimestamp(at_ms // 1000, UTC):%Y%m%d-%H%M%S}"
+
+
+def save_schedule(transaction: Transaction, command: commands.SaveSchedule) -> CommandResult:
+    """Add or replace a schedule."""
+    schedule = command.schedule
+    existing = transaction.schedules.get(schedule.name)
+    if existing is None and len(transaction.schedules) >= limits.MAX_SCHEDULES:
+        return results.refuse(
+            results.REFUSED, f"there are {len(transaction.schedules)} schedules, which is the maximum"
+        )
+    # Only a new schedule needs a due time. An existing one may already have had its only firing.
+    if existing is None and not schedule.next_due_ms:
+        message = f"the schedule {schedule.name} would never run: its only start time is in the past"
+        return results.refuse(results.REFUSED, message, hint="choose a time in the future")
+    orchestration = schedule.orchestration
+    nodes = transaction.base.nodes
+    refusals = admission.check_environment(nodes, targeting.select_nodes(nodes, orchestration).names, orchestration)
+    if refusals:
+        return refusals[0]
+    schedule = _rescheduled(transaction, schedule, schedule.next_due_ms, owner=transaction.context.caller)
+    existing_bytes = 0 if existing is None else admission.max_schedule_bytes(existing)
+    extra_bytes = admission.max_schedule_bytes(schedule) - existing_bytes
+    if extra_bytes > admission.free_bytes(transaction.base):
+        return results.refuse(
+            results.REFUSED, f"the replicated state has no space for the schedule ({extra_bytes} more bytes)"
+        )
+    firings = _trim_firings(transaction, existing.firings if existing is not None else (), schedule.history_limit)
+    transaction.schedules.put(schedule.name, replace(schedule, firings=firings))
+    return results.ok(schedule=schedule.name, nextMs=schedule.next_due_ms)
+
+
+def suspend_schedule(transaction: Transaction, command: commands.SuspendSchedule) -> CommandResult:
+    """Suspend or resume a schedule. A caller who resumes a schedule becomes its owner."""
+    schedule = transaction.schedules.get(command.name)
+    if schedule is None:
+        return _schedule_not_found(command.name)
+    new_owner = None if command.suspended else transaction.context.caller
+    updated = replace(schedule, suspended=command.suspended)
+    transaction.schedules.put(schedule.name, _rescheduled(transaction, updated, command.next_ms, owner=new_owner))
+    return results.ok(schedule=schedule.name)
+
+
+def drop_schedule(transaction: Transaction, command: commands.DropSchedule) -> CommandResult:
+    """Delete a schedule."""
+    if command.name not in transaction.schedules:
+        return _schedule_not_found(command.name)
+    transaction.schedules.drop(command.name)
+    return results.ok(schedule=command.name)
+
+
+def fire_schedule(transaction: Transaction, command: commands.FireSchedule) -> CommandResult:
+    """Start the task of a due schedule exactly once, and set the next due time."""
+    schedule = transaction.schedules.get(command.name)
+    if schedule is None:
+        return _schedule_not_found(command.name)
+    if schedule.suspended or schedule.next_due_ms != command.at_ms:
+        return results.refuse(results.CONFLICT, f"the schedule {schedule.name} is not due at {command.at_ms}")
+    # A command with neither an experiment (`orchestration`) nor a reason to skip the firing only corrects the due time.
+    if not (command.reason or command.orchestration):
+        transaction.schedules.put(schedule.name, _rescheduled(transaction, schedule, command.next_ms))
+        return results.ok(schedule=schedule.name)
+    unfinished_task_ids = [firing.task for firing in schedule.firings if _is_unfinished(transaction, firing)]
+    skip_reason = command.reason or _skip_reason(transaction, schedule, unfinished_task_ids)
+    if skip_reason or command.orchestration is None:
+        skipped = Firing(command.at_ms, reason=clip(skip_reason or "", limits.MAX_REASON_LENGTH))
+        return _record_firing(transaction, schedule, command, skipped)
+    if unfinished_task_ids and schedule.policy is ConcurrencyPolicy.REPLACE:
+        _cancel_replaced_tasks(transaction, unfinished_task_ids)
+        # The schedule stays due until these tasks have ended.
+        return results.ok(schedule=schedule.name, waiting=unfinished_task_ids)
+    task_id = scheduled_task_id(schedule.name, command.at_ms)
+    result = submit_task(transaction, commands.SubmitTask(task_id, command.orchestration), schedule)
+    error = "" if result["ok"] else clip(str(result["error"]), limits.MAX_REASON_LENGTH)
+    return _record_firing(transaction, schedule, command, Firing(command.at_ms, "" if error else task_id, error))
+
+
+def _is_unfinished(transaction: Transaction, firing: Firing) -> bool:
+    return firing.task in transaction.tasks  # A task leaves this table when it ends.
+
+
+def _skip_reason(transaction: Transaction, schedule: Schedule, unfinished_task_ids: Sequence[str]) -> str | None:
+    """Return why a due schedule may not start a task now, or None."""
+    if owner_problem := _owner_problem(transaction, schedule):
+        return owner_problem
+    if freeze_refusal := admission.check_freezes(transaction.base, transaction.context.wall_ms):
+        return str(freeze_refusal["error"])
+    if unfinished_task_ids and schedule.policy is ConcurrencyPolicy.FORBID:
+        return f"{unfinished_task_ids[0]} is unfinished"
+    return None
+
+
+def _cancel_replaced_tasks(transaction: Transaction, task_ids: Sequence[str]) -> None:
+    explanation = Explanation.of(None, ReplacedBySchedule())
+    for task in (transaction.tasks[task_id] for task_id in task_ids):
+        if task.status is not TaskStatus.REVERTING:
+            wind_down(
+                transaction, task, commands.CancelTask.kind, TaskStatus.CANCELLED, explanation, run_reasons.CANCELLED
+            )
+
+
+def _record_firing(
+    transaction: Transaction, schedule: Schedule, command: commands.FireSchedule, firing: Firing
+) -> CommandResult:
+    firings = _trim_firings(transaction, (*schedule.firings, firing), schedule.history_limit)
+    transaction.schedules.put(
+        schedule.name, _rescheduled(transaction, replace(schedule, firings=firings), command.next_ms)
+    )
+    data = {"schedule": schedule.name, "atMs": firing.at_ms, "reason": firing.reason}
+    transaction.emit(EventType.SCHEDULE_FIRED, data, task=firing.task)
+    return results.ok(schedule=schedule.name, task=firing.task, reason=firing.reason)
+
+
+def _rescheduled(transaction: Transaction, schedule: Schedule, next_ms: int, owner: Caller | None = None) -> Schedule:
+    """Return the schedule with its next due time, the time of that decision and, if one is given, its new owner."""
+    if owner is not None:
+        schedule = replace(schedule, saved_by=owner.name, saved_with_token=bool(owner.token), token_id=owner.token)
+    return replace(schedule, next_due_ms=next_ms, planned_ms=transaction.context.wall_ms)
+
+
+def _owner_problem(transaction: Transaction, schedule: Schedule) -> str | None:
+    """Return why the owner's token no longer allows the schedule to start tasks, or None."""
+    if not schedule.saved_with_token or is_token_valid(transaction, schedule.token_id):
+        return None
+    remedy = f"an operator can resume the schedule with `raftchaos schedule resume {schedule.name}`"
+    return f"the token of {schedule.saved_by}, who saved the schedule, was revoked or has expired; {remedy}"
+
+
+def _trim_firings(transaction: Transaction, firings: Sequence[Firing], count: int) -> tuple[Firing, ...]:
+    """Return at most `count` firings, dropping the oldest first.
+
+    Firings whose tasks are unfinished are dropped last, because the schedule's concurrency policy has to know about
+    those tasks.
+    """
+    retained = list(firings)
+    while len(retained) > count:
+        finished_firings = (firing for firing in retained if not _is_unfinished(transaction, firing))
+        retained.remove(next(finished_firings, retained[0]))
+    return tuple(retained)
+
+
+def add_freeze(transaction: Transaction, command: commands.AddFreeze) -> CommandResult:
+    """Add or replace a freeze."""
+    freeze = command.freeze
+    if freeze.to_ms <= freeze.from_ms:
+        return results.refuse(results.USAGE, "the freeze ends before it begins")
+    others = [other for key, other in transaction.freezes.items() if key != freeze.id]
+    unexpired_count = sum(other.to_ms > transaction.context.wall_ms for other in others)
+    if unexpired_count >= limits.MAX_FREEZES:
+        return results.refuse(results.REFUSED, f"there are {unexpired_count} freezes, which is the maximum")
+    # If the clock is temporarily ahead, all freezes look expired, so a freeze is not deleted when it expires. Instead,
+    # when the count reaches 2 * `MAX_FREEZES`, the freeze with the earliest end is deleted.
+    if len(others) >= 2 * limits.MAX_FREEZES:
+        transaction.freezes.drop(min(others, key=lambda other: (other.to_ms, other.id)).id)
+    transaction.freezes.put(freeze.id, replace(freeze, reason=clip(freeze.reason, limits.MAX_REASON_LENGTH)))
+    return results.ok(freeze=freeze.id)
+
+
+def drop_freeze(transaction: Transaction, command: commands.DropFreeze) -> CommandResult:
+    """Delete a freeze, ending it early."""
+    if command.id not in transaction.freezes:
+        return results.refuse(results.NOT_FOUND, f"there is no freeze {results.quoted(command.id)}")
+    transaction.freezes.drop(command.id)
+    return results.ok(freeze=command.id)
+
+
+def _schedule_not_found(name: str) -> CommandResult:
+    return results.refuse(
+        results.NOT_FOUND,
+        f"there is no schedule {results.quoted(name)}",
+        hint=InspectWith("raftchaos schedule list", "all"),
+    )

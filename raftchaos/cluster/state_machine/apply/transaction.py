@@ -1,0 +1,211 @@
+"""A transaction on the replicated state, which collects the changes and events of one command.
+
+The previous state is never modified. Each of its dicts is copied when the command first changes that dict.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from raftchaos.cluster.state_machine.apply import transitions
+from raftchaos.cluster.state_machine.notices import Notice
+from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
+from raftchaos.common import limits
+from raftchaos.common.events import Event, EventType
+from raftchaos.common.identity.callers import Caller
+from raftchaos.common.records.record import to_plain
+from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.common.text import clip
+from raftchaos.experiments.reasons.sentences import describe_explanation
+from raftchaos.experiments.state.nodes import Node
+from raftchaos.experiments.state.runs import Run
+from raftchaos.experiments.state.schedules import Freeze, Schedule
+from raftchaos.experiments.state.statuses import TaskStatus
+from raftchaos.experiments.state.tasks import Task
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+
+class EntryContext(Struct, frozen=True):
+    """The metadata of the log entry that carries a command."""
+
+    index: int
+    wall_ms: int
+    """The time at which the leader appended the entry."""
+    term: int
+    """The term of that leader."""
+    caller: Caller | None = None
+    """The API caller that sent the command, or None if raftchaos issued the command itself."""
+
+
+class CopyOnWriteDict(Mapping[K, V], Generic[K, V]):
+    """A view of a dict in the previous state, which is copied on the first change."""
+
+    __slots__ = ("_is_copied", "_items")
+
+    def __init__(self, items: dict[K, V]) -> None:
+        self._items = items
+        self._is_copied = False
+
+    def __getitem__(self, key: K) -> V:
+        return self._items[key]
+
+    def __iter__(self) -> Iterator[K]:
+        return iter(self._items)
+
+    def __len__(self) -> int:
+        return len(self._items)
+
+    def put(self, key: K, value: V) -> None:
+        """Set an item. A new key is added at the end."""
+        self._writable()[key] = value
+
+    def drop(self, key: K) -> None:
+        """Remove an item, if it exists."""
+        if key in self._items:
+            del self._writable()[key]
+
+    def to_dict(self) -> dict[K, V]:
+        """Return the dict for the new state, which is the original if nothing was changed."""
+        return self._items
+
+    def _writable(self) -> dict[K, V]:
+        if not self._is_copied:
+            self._items = dict(self._items)
+            self._is_copied = True
+        return self._items
+
+
+class Transaction:
+    """The changes of one command. `base` is the state before the command, and `commit` returns the new state.
+
+    The `CopyOnWriteDict` attributes are called *tables*. Each wraps the dict of the same name in `ClusterState`.
+    """
+
+    nodes: CopyOnWriteDict[str, Node]
+    tasks: CopyOnWriteDict[str, Task]
+    runs: CopyOnWriteDict[RunId, Run]
+    finished_tasks: CopyOnWriteDict[str, bytes]
+    """The encoded summaries of finished tasks."""
+    retired_task_hashes: CopyOnWriteDict[bytes, None]
+    """The hashed IDs of the tasks that were evicted from `finished_tasks`."""
+    unreverted_runs: CopyOnWriteDict[RunId, Run]
+    """The runs whose faults could not be reverted."""
+    halts: CopyOnWriteDict[str, HaltRecord]
+    """The emergency stops that are in effect."""
+    lifted_halts: CopyOnWriteDict[str, None]
+    """The IDs of recently lifted halts."""
+    outcome_counts: CopyOnWriteDict[str, int]
+    """The number of finished tasks for each combination of outcome and coordination mode."""
+    notices: CopyOnWriteDict[str, Notice]
+    """The notifications that have yet to be delivered."""
+    schedules: CopyOnWriteDict[str, Schedule]
+    freezes: CopyOnWriteDict[str, Freeze]
+    """The periods during which no task is accepted."""
+
+    def __init__(self, base: ClusterState, context: EntryContext) -> None:
+        self.base = base
+        self.context = context
+        self.access = base.access
+        self.notices_dropped = base.notices_dropped
+        self.leadership = (base.term, base.leader, base.leader_ms)
+        """The term, the name of its leader, and the time at which that leader announced itself."""
+        self.events: list[Event] = []
+        self._tables: dict[str, CopyOnWriteDict[Any, Any]] = {}
+
+    if not TYPE_CHECKING:  # A type checker that saw `__getattr__` would accept any attribute name.
+
+        def __getattr__(self, name):
+            """Create a table on first use, since most commands need only one or two."""
+            if name not in TABLE_NAMES:
+                raise AttributeError(name)
+            table = self._tables[name] = CopyOnWriteDict(getattr(self.base, name))
+            setattr(self, name, table)
+            return table
+
+    def emit(self, kind: EventType, data: dict[str, Any], *, task: str = "", run: str = "", node: str = "") -> None:
+        """Record an event of this command. If the command has a caller, it is added to the event's data as `by`."""
+        number = len(self.events)
+        if self.context.caller is not None:
+            data = {**data, "by": to_plain(self.context.caller)}
+        self.events.append(Event(self.context.index, number, kind, self.context.wall_ms, task, run, node, data))
+
+    def runs_of(self, task: str) -> list[Run]:
+        """Return the current runs of a task, sorted by ID."""
+        return [self.runs[key] for key in sorted(key for key in self.runs if key.task == task)]
+
+    def plan_run(self, run: Run) -> None:
+        """Add a new run."""
+        transitions.check_run(None, transitions.PLAN, run.status)
+        self.runs.put(run.id, run)
+        self._emit_run_status(run, "")
+
+    def transition_run(self, run: Run, cause: str, status: RunStatus, **changes: Any) -> Run:
+        """Change a run's status and other fields, and emit the event.
+
+        Raises:
+            IllegalTransitionError: If the transition table does not allow the change.
+        """
+        transitions.check_run(run.status, cause, status)
+        if "reason" in changes:
+            changes["reason"] = clip(changes["reason"], limits.MAX_RUN_REASON_BYTES)
+        updated = replace(run, status=status, **changes)
+        if updated.ended:
+            # The targets of a run's faults matter only while the faults may be active. Dropping the targets keeps an
+            # ended run small.
+            targets = updated.targets if status is RunStatus.REVERT_FAILED else ()
+            updated = replace(updated, ended_ms=self.context.wall_ms, targets=targets)
+        self.runs.put(run.id, updated)
+        if status is RunStatus.REVERT_FAILED:
+            self.unreverted_runs.put(run.id, updated)
+        self._emit_run_status(updated, str(run.status))
+        return updated
+
+    def transition_task(self, task: Task, cause: str, status: TaskStatus, **changes: Any) -> Task:
+        """Change a task's status and other fields, and emit the event.
+
+        Raises:
+            IllegalTransitionError: If the transition table does not allow the change.
+        """
+        transitions.check_task(task.status, cause, status)
+        updated = replace(task, status=status, **changes)
+        self.tasks.put(task.id, updated)
+        reason = clip(describe_explanation(updated.explanation), limits.MAX_REASON_LENGTH)
+        data = {"from": str(task.status), "to": str(status), "reason": reason}
+        self.emit(EventType.TASK_STATUS, data, task=task.id)
+        return updated
+
+    def commit(self) -> ClusterState:
+        """Return the state after the command."""
+        term, leader, leader_ms = self.leadership
+        return replace(
+            self.base,
+            **{name: table.to_dict() for name, table in self._tables.items()},
+            term=term,
+            leader=leader,
+            leader_ms=leader_ms,
+            access=self.access,
+            notices_dropped=self.notices_dropped,
+        )
+
+    def _emit_run_status(self, run: Run, previous_status: str) -> None:
+        data: dict[str, Any] = {
+            "from": previous_status,
+            "to": str(run.status),
+            "step": run.id.step,
+            "reason": run.reason,
+        }
+        if run.effects:
+            data["effects"] = [dict(effect) for effect in run.effects]
+        self.emit(EventType.RUN_STATUS, data, task=run.id.task, run=str(run.id), node=run.node)
+
+
+TABLE_NAMES: Final = frozenset(
+    name for name, kind in Transaction.__annotations__.items() if kind.startswith(CopyOnWriteDict.__name__)
+)
+"""The attribute names of the tables of `Transaction`."""

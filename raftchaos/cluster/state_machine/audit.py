@@ -1,0 +1,82 @@
+"""The audit trail: which caller sent which command, from where, and with what result.
+
+Each node stores the audit records itself, through an `AuditSink`. The replicated state holds only the Raft log index of
+the newest audited command. A command that repeats an earlier request or an earlier emergency stop changes nothing, so
+it produces no record. Records contain no secrets, no hashes of secrets, and no keys.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from raftchaos.cluster.messages.access import AuditCaller, AuditLine, AuditOutcome
+from raftchaos.cluster.replicated_log import CommittedEntry
+from raftchaos.cluster.state_machine import commands
+from raftchaos.cluster.state_machine.commands import Command
+from raftchaos.cluster.state_machine.results import CommandResult
+from raftchaos.common.identity.callers import Caller
+from raftchaos.common.records.record import to_plain
+
+ACCEPTED: Final = "ok"
+"""The outcome code of a command that succeeded."""
+_MAX_TEXT_LENGTH: Final = 256
+_MAX_ITEMS: Final = 10  # Further items of a list or dict are only counted.
+_MAX_DEPTH: Final = 3
+_OMITTED_FIELDS: Final[dict[type[Command], frozenset[str]]] = {
+    commands.AdmitNode: frozenset({"key"}),
+    commands.RegisterNode: frozenset({"capabilities"}),
+    commands.CreateToken: frozenset({"digest"}),
+    commands.CreateJoinToken: frozenset({"key"}),
+    commands.TrustAuthority: frozenset({"certificate"}),
+}
+"""For each command type, the fields that its audit record omits.
+
+These fields are derived from a secret, or are long and of no use to a reader.
+"""
+
+
+AuditSink = Callable[[int, AuditLine], None]
+"""A callback that stores an audit record. Its arguments are the log index of the previous record and the new record.
+
+The sink is called on the thread that applies commands, so it must not block or raise.
+"""
+
+
+def build_audit_line(entry: CommittedEntry, command: Command, caller: Caller, result: CommandResult) -> AuditLine:
+    """Return the audit record of an applied command."""
+    audit_caller = AuditCaller(caller.name, caller.role, caller.address, caller.auth_method)
+    outcome = AuditOutcome(ACCEPTED, "") if result["ok"] else AuditOutcome(result["code"], _truncate(result["error"]))
+    return AuditLine(entry.index, entry.wall_ms, audit_caller, command.kind, summarize_command(command), outcome)
+
+
+def summarize_command(command: Command) -> dict[str, Any]:
+    """Return the fields of a command for its audit record: truncated, JSON-safe, and named as in the API."""
+    if isinstance(command, commands.SubmitTask):
+        # The experiment (`orchestration`) may be long, and readers of the audit trail do not need the parameters of its
+        # faults. Record only a summary.
+        experiment = command.orchestration
+        summary = {
+            "name": experiment.name,
+            "mode": experiment.mode,
+            "steps": len(experiment.steps),
+            "sha256": experiment.digest,
+        }
+        return {"id": _truncate(command.id), "orchestration": summary}
+    omitted_fields = _OMITTED_FIELDS.get(type(command), ())
+    return {name: _truncate(value) for name, value in to_plain(command).items() if name not in omitted_fields}
+
+
+def _truncate(value: Any, depth: int = _MAX_DEPTH) -> Any:
+    """Truncate long strings, long collections and deep nesting in a value."""
+    if isinstance(value, str):
+        return value if len(value) <= _MAX_TEXT_LENGTH else value[: _MAX_TEXT_LENGTH - 1] + "…"
+    if not isinstance(value, list | tuple | dict):
+        return value
+    if not depth:
+        return f"{len(value)} more"
+    if isinstance(value, dict):
+        truncated = {_truncate(key): _truncate(value[key], depth - 1) for key in sorted(value)[:_MAX_ITEMS]}
+        return {**truncated, "…": f"{len(value) - _MAX_ITEMS} more"} if len(value) > _MAX_ITEMS else truncated
+    overflow_marker = [f"… {len(value) - _MAX_ITEMS} more"] if len(value) > _MAX_ITEMS else []
+    return [_truncate(item, depth - 1) for item in value[:_MAX_ITEMS]] + overflow_marker

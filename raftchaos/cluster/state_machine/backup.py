@@ -1,0 +1,48 @@
+"""The backup file format: a snapshot of the cluster's state with a version header and a checksum."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.common import limits
+from raftchaos.common.records import checksummed, formats
+from raftchaos.common.records.record import Count, Record, pack, unpack
+
+MAX_BACKUP_BYTES: Final = limits.MAX_SNAPSHOT_BYTES + 4 * 1024
+"""The maximum size of a backup: that of the largest snapshot, plus space for the other fields."""
+
+
+class Backup(Record, frozen=True):
+    """A consistent snapshot of the state, and where it came from."""
+
+    cluster: str
+    """The ID of the cluster."""
+    peer: str
+    """The name of the peer that made the backup."""
+    release: str
+    """The version of raftchaos that the peer ran."""
+    index: Count
+    """The index of the last Raft entry that the snapshot includes."""
+    wall_ms: Count
+    """The time of the backup, by the peer's clock."""
+    state: bytes
+    """The output of `ReplicatedState.snapshot`."""
+
+
+def encode(backup: Backup) -> bytes:
+    """Return the contents of the backup file."""
+    return checksummed.seal(formats.BACKUP.header, pack(backup))
+
+
+def decode(data: bytes, source: str = "the backup") -> Backup:
+    """Decode the contents of a backup file. `source` is the name of the file in error messages.
+
+    Raises:
+        UnsupportedFormat: If the backup has another format version.
+        ValueError: If the bytes are damaged or are not a backup.
+    """
+    body = formats.BACKUP.unseal(data, source)
+    try:
+        return unpack(body, Backup)
+    except ValueError as error:
+        raise ValueError(f"its content is damaged: {error}") from None

@@ -1,0 +1,566 @@
+"""The commands of the replicated log, which are the only way to change the replicated state.
+
+A command is plain data. Its proposer evaluates everything that could differ between nodes (clocks, templates, cron
+expressions, schemas) in advance, so applying the command is deterministic. On the wire and in the Raft log, a command
+is the msgpack array `[version, kind, fields, caller]`. The caller is the API client that requested the command, or nil
+if a node issued the command on its own.
+
+Terms:
+
+- A *node* is an instance of raftchaos in the cluster. Its *incarnation* number increases each time it starts.
+- A field named `directory` holds the ID of a node's data directory, which is unique even if a name is reused.
+- A field named `orchestration` holds a task's experiment.
+- A *halt* is an emergency stop of all faults.
+- A *lease* is the time until which a node is allowed to keep faults active without hearing from the leader.
+
+Once a kind of command is released, its meaning and its fields never change. A change needs a new kind, whose attribute
+`min_release` names the first release that has it. A new kind can be used only when all nodes are known to support it.
+Three kinds can therefore never be replaced: `Halt`, which must always work, and `RegisterNode` and `AdmitNode`, which
+are sent before the cluster knows the node's release.
+"""
+
+from __future__ import annotations
+
+from typing import Any, ClassVar, Final
+
+from msgspec import Raw, Struct, field
+
+from raftchaos.common.errors import RaftchaosError, UsageError
+from raftchaos.common.identity.callers import Caller
+from raftchaos.common.identity.roles import ASSIGNABLE_ROLES
+from raftchaos.common.records import migrations, record
+from raftchaos.common.records.formats import EARLIER_BUILD_HINT, UPGRADE_HINT
+from raftchaos.common.records.record import Count, Finite, Integer, Record
+from raftchaos.experiments.evaluation.scan_verdict import ScanCounts
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.reasons.steady_state import SteadyStateReason
+from raftchaos.experiments.state.evaluation import BreachLocation, Evaluation
+from raftchaos.experiments.state.probe_counts import CountsDuringFaults
+from raftchaos.experiments.state.resolved import HookAt, ResolvedOrchestration
+from raftchaos.experiments.state.runs import Survival
+from raftchaos.experiments.state.schedules import EpochMs, Freeze, Schedule
+from raftchaos.faults.spec.resolved import Pod
+from raftchaos.probes.results.probe_failures import ProbeFailure
+from raftchaos.probes.results.response_shapes import TaskBaselines
+from raftchaos.proxy.results.scan_obstacles import ScanObstacle
+
+VERSION = 13
+"""The format version of commands; see `raftchaos.common.records.formats` for when to raise it."""
+FIRST_RELEASE = "0.1.0"
+"""The first release of raftchaos. Every release supports the commands of this one."""
+
+_NO_CALLER: Final = Raw(record.pack(None))
+
+
+class Command(Record, frozen=True):
+    """The base class of all commands. `kind` identifies a command's class on the wire, and is derived from its name."""
+
+    kind: ClassVar[str]
+    min_release: ClassVar[str] = FIRST_RELEASE
+    """The release that introduced this kind. No node proposes the command until all nodes run at least that release."""
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        cls.kind = cls.__name__[0].lower() + cls.__name__[1:]
+
+
+class LeaderCommand(Command, frozen=True):
+    """The base class of commands that only the leader proposes. They are refused once a later term has begun."""
+
+    term: Count
+
+
+class LeaderStarted(LeaderCommand, frozen=True):
+    """Announce a new leader and its term. This is every leader's first command."""
+
+    leader: str
+
+
+class AdmitNode(Command, frozen=True):
+    """Reserve a node name for a node that is about to join, and bind it to that node's data directory and key."""
+
+    name: str
+    directory: str
+    raft_address: str
+    api_address: str
+    key: str = ""
+    """The SHA-256 hash of the public key in the node's certificate request, or empty if it requested no certificate."""
+
+
+class RegisterNode(Command, frozen=True):
+    """Register a new incarnation of a node. The node has already reverted all faults of its earlier incarnations."""
+
+    name: str
+    incarnation: Count
+    directory: str
+    raft_address: str
+    api_address: str
+    labels: dict[str, str] = field(default_factory=dict)
+    capabilities: list[str] = field(default_factory=list)
+    proxies: list[str] = field(default_factory=list)
+    version: str = ""
+    notifiers: list[str] = field(default_factory=list)
+    """The names of the receivers to which the node delivers notifications while it is the leader."""
+    environment: str = ""
+
+
+class UpdateProxies(Command, frozen=True):
+    """Update the names of a node's proxies."""
+
+    name: str
+    incarnation: Count
+    proxies: list[str]
+    recently_used_proxies: list[str] = field(default_factory=list)
+    """The proxies that clients have used recently."""
+
+
+class NodeFailed(LeaderCommand, frozen=True):
+    """Mark a node as failed, because its lease expired and the time allowed for reverting its faults has passed."""
+
+    name: str
+    incarnation: Count
+
+
+class NodeActive(LeaderCommand, frozen=True):
+    """Mark a failed node as active again.
+
+    The leader proposes this once the node responds and has applied the `NodeFailed` command about itself.
+    """
+
+    name: str
+    incarnation: Count
+
+
+class NodeDegraded(LeaderCommand, frozen=True):
+    """Mark a responsive node as degraded, or as healthy again if `reasons` is empty."""
+
+    name: str
+    incarnation: Count
+    reasons: list[str]
+
+
+class DrainNode(Command, frozen=True):
+    """Drain a node so that it gets no new runs, or undo that if `drained` is false."""
+
+    name: str
+    drained: bool
+
+
+class RemoveNode(Command, frozen=True):
+    """Remove a node from the cluster's registry. The command is refused while the node might still have active faults.
+
+    If `directory` is set, it must match the node's data directory. A removal may be retried after a leader change, when
+    a new node has already taken the same name. The check keeps the retry from removing that new node.
+    """
+
+    name: str
+    directory: str = ""
+
+
+class SubmitTask(Command, frozen=True):
+    """Accept an experiment as a task. The submitter chooses `id`, which also deduplicates the request."""
+
+    id: str
+    orchestration: ResolvedOrchestration
+
+
+class ApproveTask(Command, frozen=True):
+    """Approve a task that is awaiting approval. The caller must differ from the one who submitted the task."""
+
+    id: str
+
+
+class CancelTask(Command, frozen=True):
+    """Revert a task's active faults and end it as cancelled."""
+
+    id: str
+    reason: str = ""
+
+
+class PauseTask(Command, frozen=True):
+    """Revert a task's active faults and suspend it until `ResumeTask`."""
+
+    id: str
+
+
+class ResumeTask(Command, frozen=True):
+    """Resume a paused task. Each interrupted run is repeated for the time that it had left."""
+
+    id: str
+
+
+class PlanRuns(LeaderCommand, frozen=True):
+    """Add planned runs to a task. Each run is given as its ID and its duration in seconds."""
+
+    task: str
+    runs: list[tuple[str, Finite]]
+
+
+class OmitRuns(LeaderCommand, frozen=True):
+    """Add runs like `PlanRuns`, but skip them immediately because their step's condition does not hold."""
+
+    task: str
+    runs: list[tuple[str, Finite]]
+
+
+class ReplacePods(LeaderCommand, frozen=True):
+    """Update the Kubernetes pods that each step of a task targets, because some pods have been replaced."""
+
+    id: str
+    pods: list[tuple[Pod, ...]]
+    ended_ms: Count
+    """The end time of the task's most recently ended run, as of the moment when the pods were looked up.
+
+    If another run ends after this time, the pods of that run may have been replaced as well.
+    """
+
+
+class SkipRun(LeaderCommand, frozen=True):
+    """Skip a planned run."""
+
+    run: str
+    reason: str
+
+
+class WindDownTask(LeaderCommand, frozen=True):
+    """Begin to end a task. `final_status` is the status that the task gets once all faults are reverted."""
+
+    id: str
+    final_status: str
+    explanation: Explanation = Explanation()
+
+
+class RecordBaselines(LeaderCommand, frozen=True):
+    """Record what the service's good HTTP responses look like. This is possible only once, before the first fault."""
+
+    id: str
+    baselines: TaskBaselines
+
+
+class RecordStepEvaluation(LeaderCommand, frozen=True):
+    """Record whether the service survived a step.
+
+    Some steps search for the fault strength at which the service breaks. If such a step broke the service, this command
+    also ends the step.
+    """
+
+    id: str
+    iteration: Count
+    step: Count
+    survival: Survival
+    """Whether the service survived the step."""
+    node: str = ""
+    """The node that the result is about, or empty for all nodes."""
+    inconclusive_reason: SteadyStateReason | None = None
+    """The reason why `survival` is unclear, if it is."""
+    probe_counts: tuple[CountsDuringFaults, ...] = ()
+    """For each probe (health check), the counts of its results during the step."""
+    needs_recovery: bool = False
+    """Whether the service has to recover before the next fault."""
+    breach_location: BreachLocation | None = None
+    """The step and the time at which the service broke. The field is set only if that breach ends the task."""
+
+
+class FinishScan(Command, frozen=True):
+    """Record the summary of a scan's result, and revert its faults. The caller must be the scan's submitter."""
+
+    id: str
+    counts: ScanCounts
+
+
+class AbandonScan(Command, frozen=True):
+    """End a scan without a result, because its node cannot continue it."""
+
+    id: str
+    obstacle: ScanObstacle
+
+
+class WatchRecovery(LeaderCommand, frozen=True):
+    """Begin to wait for the service to recover, after all runs of a task have ended."""
+
+    id: str
+    evaluation: Evaluation = Evaluation()
+    """The evaluation of the time during which faults were active."""
+
+
+class CallHooks(LeaderCommand, frozen=True):
+    """Mark the hooks (actions at the start or end of a task) as due. The task waits until they have been called."""
+
+    id: str
+    at: HookAt
+    """The point in the task whose hooks are due."""
+    evaluation: Evaluation = Evaluation()
+    """The final evaluation. It is recorded before the hooks run, because a hook might stop the service."""
+
+
+class HookCalled(Command, frozen=True):
+    """Record that a node has called a hook. `failure` is None if the call succeeded."""
+
+    id: str
+    hook: Count
+    """The hook's index in the experiment."""
+    at: HookAt
+    failure: ProbeFailure | None = None
+
+
+class FinishTask(LeaderCommand, frozen=True):
+    """Finish a task after all its runs have ended: set its final status, and derive its verdict from `evaluation`."""
+
+    id: str
+    evaluation: Evaluation = Evaluation()
+    """The leader's final evaluation of the service."""
+
+
+class StartRun(Command, frozen=True):
+    """Ask for permission to start a run on a node. `targets` names what the run's faults will affect on that node."""
+
+    run: str
+    node: str
+    incarnation: Count
+    directory: str
+    targets: list[str]
+
+
+class RunActive(Command, frozen=True):
+    """Report that the faults of a run are active, after its `StartRun` was granted."""
+
+    run: str
+    node: str
+    incarnation: Count
+
+
+class RunFinished(Command, frozen=True):
+    """Report that a run has ended. Its faults are reverted, unless the status is `revertFailed`."""
+
+    run: str
+    node: str
+    incarnation: Count
+    status: str
+    reason: str = ""
+    effects: list[dict[str, Integer]] = field(default_factory=list)
+    """For each fault of the step, named counters that measure the fault's effect."""
+
+
+class SaveSchedule(Command, frozen=True):
+    """Add a schedule, or replace the one with the same name and keep its history."""
+
+    schedule: Schedule
+
+
+class SuspendSchedule(Command, frozen=True):
+    """Suspend a schedule, or resume it if `suspended` is false. A resumed schedule is next due at `next_ms`."""
+
+    name: str
+    suspended: bool
+    next_ms: EpochMs
+
+
+class DropSchedule(Command, frozen=True):
+    """Delete a schedule. Tasks that it has started continue."""
+
+    name: str
+
+
+class FireSchedule(LeaderCommand, frozen=True):
+    """Start the task of a schedule that was due at `at_ms`, and make the schedule due again at `next_ms`.
+
+    If `reason` is set, no task starts, and the schedule records `reason` as the explanation. If neither `reason` nor
+    `orchestration` is set, the command only corrects a due time that was computed from a clock that was running ahead.
+    A second command with the same `at_ms` is refused.
+    """
+
+    name: str
+    at_ms: EpochMs
+    next_ms: EpochMs
+    orchestration: ResolvedOrchestration | None = None
+    """The experiment to start, with its target pods looked up again for this occasion."""
+    reason: str = ""
+
+
+class AddFreeze(Command, frozen=True):
+    """Add a freeze: a period during which no task is accepted."""
+
+    freeze: Freeze
+
+
+class DropFreeze(Command, frozen=True):
+    """Delete a freeze, ending it early."""
+
+    id: str
+
+
+class Halt(Command, frozen=True):
+    """Stop all faults until the halt is lifted.
+
+    The state machine remembers `id`, so a delayed duplicate of this command has no effect.
+    """
+
+    id: str
+    reason: str
+    origin: str
+    """The name of the node at which the halt was requested."""
+
+
+class Resume(Command, frozen=True):
+    """Lift the halts with these IDs. Other halts stay in effect."""
+
+    halts: list[str]
+
+
+class CreateToken(Command, frozen=True):
+    """Issue an API token that is valid for `seconds`. `digest` is the SHA-256 hash of its secret."""
+
+    id: str
+    name: str
+    role: str
+    digest: bytes
+    seconds: Finite
+
+
+class CreateJoinToken(Command, frozen=True):
+    """Issue a token with which nodes can join the cluster. It is valid for `seconds`, and `key` is its public key."""
+
+    id: str
+    key: bytes
+    seconds: Finite
+    is_single_use: bool
+    """Whether only one node is allowed to use the token."""
+
+
+class RevokeToken(Command, frozen=True):
+    """Revoke a token. `id` is either the token's ID or its name."""
+
+    id: str
+
+
+class SpendJoinToken(Command, frozen=True):
+    """Use a join token that the node `name` has presented. The result says whether the token is valid for that node."""
+
+    id: str
+    name: str
+    directory: str
+
+
+class TrustAuthority(Command, frozen=True):
+    """Trust an additional certificate authority (CA), or replace all trusted CAs with it if `replaces_all` is set."""
+
+    fingerprint: str
+    certificate: str
+    replaces_all: bool = False
+
+
+class SignWith(Command, frozen=True):
+    """Make a trusted CA the one that signs new certificates."""
+
+    fingerprint: str
+
+
+class DropAuthority(Command, frozen=True):
+    """Stop trusting a CA."""
+
+    fingerprint: str
+
+
+class ReportIdentity(Command, frozen=True):
+    """Report the CAs that a node trusts, and the issuer of the node's certificate.
+
+    A node that votes in Raft elections reports a CA as trusted only if the node also has that CA's private key.
+    """
+
+    name: str
+    incarnation: Count
+    trusted_fingerprints: list[str]
+    issuer: str
+
+
+class NoticesDelivered(Command, frozen=True):
+    """Record that the leader has delivered the notifications `ids` to the receiver named `notifier`."""
+
+    notifier: str
+    ids: list[str]
+
+
+KINDS: dict[str, type[Command]] = {
+    cls.kind: cls for cls in (*Command.__subclasses__(), *LeaderCommand.__subclasses__()) if cls is not LeaderCommand
+}
+"""The class of each command, by its kind."""
+
+
+class UnknownCommandError(RaftchaosError):
+    """A command comes from another release of raftchaos, and this release cannot apply it.
+
+    The node must stop, because its state would diverge from that of the other nodes if it skipped the command.
+    """
+
+
+class _CommandEnvelope(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """An encoded command. Its fields stay undecoded until its kind is known."""
+
+    version: int
+    kind: str
+    fields: Raw
+    caller: Raw = _NO_CALLER
+
+
+def encode(command: Command, caller: Caller | None = None) -> bytes:
+    """Encode a command and its caller. Equal commands give equal bytes on every node."""
+    return record.pack((VERSION, command.kind, command, caller))
+
+
+def kind_of(data: bytes) -> type[Command]:
+    """Return the class of an encoded command without decoding its fields.
+
+    Raises:
+        KeyError: If the kind is unknown.
+    """
+    return KINDS[record.unpack(data, _CommandEnvelope).kind]
+
+
+def decode(data: bytes) -> Command:
+    """Decode a command and discard its caller. See `decode_with_caller` for the errors."""
+    return decode_with_caller(data)[0]
+
+
+def decode_with_caller(data: bytes) -> tuple[Command, Caller | None]:
+    """Decode and type-check a command and its caller.
+
+    Every node raises the same class of error for the same bytes, but the messages may differ.
+
+    Raises:
+        UnknownCommandError: If the kind, the version, a field or the caller's role is from another release.
+        UsageError: If the bytes are not a valid command.
+    """
+    try:
+        envelope = record.unpack(data, _CommandEnvelope)
+        if migrations.can_migrate("commands", envelope.version, VERSION):
+            envelope = record.unpack(migrations.migrate("commands", envelope.version, VERSION, data), _CommandEnvelope)
+    except ValueError as error:
+        raise UsageError(f"the {len(data)} bytes are not a valid command ({error})") from None
+    command_type = KINDS.get(envelope.kind)
+    if envelope.version != VERSION or command_type is None:
+        description = f"{envelope.kind!r} of version {envelope.version} (this release knows version {VERSION})"
+        raise _unknown_command_error(description, EARLIER_BUILD_HINT if envelope.version < VERSION else UPGRADE_HINT)
+    try:
+        command = record.unpack(envelope.fields, command_type)
+        caller = None if envelope.caller == _NO_CALLER else record.unpack(envelope.caller, Caller)
+    except ValueError as error:
+        unknown_fields = _unknown_fields(envelope.fields, command_type)
+        if unknown_fields:
+            names = ", ".join(sorted(unknown_fields))
+            raise _unknown_command_error(
+                f"{envelope.kind!r} with fields that this release does not know: {names}"
+            ) from None
+        raise UsageError(f"the command {envelope.kind!r} has invalid fields: {error}") from None
+    if caller is not None and caller.role not in ASSIGNABLE_ROLES:
+        raise _unknown_command_error(f"{envelope.kind!r} from a caller with the role {caller.role!r}")
+    return command, caller
+
+
+def _unknown_fields(fields: Raw, command_type: type[Command]) -> set[str]:
+    try:
+        return record.unpack(fields, dict[str, Raw]).keys() - set(command_type.__struct_encode_fields__)
+    except ValueError:
+        return set()
+
+
+def _unknown_command_error(description: str, hint: str = UPGRADE_HINT) -> UnknownCommandError:
+    return UnknownCommandError(f"unsupported command {description}", hint=hint)

@@ -1,0 +1,209 @@
+"""The invariants of the replicated state, which hold after any sequence of commands.
+
+Tests and simulations check all invariants after every command. A peer checks the referential integrity of each snapshot
+that it restores.
+
+A run is *granted* when the cluster permits it to start. It is *live* while its faults may be active, and *open* until
+it has ended. A *slot* is the work that one node does for a step. A slot has at most one open run. An *incarnation* is
+one start of a node, and a *halt* is an emergency stop of all faults.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import product
+
+from raftchaos.cluster.planning.blast_radius import fault_keys, nodes_of, pods_of, runs_in_blast_radius
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.common import limits
+from raftchaos.common.runs import RunStatus
+from raftchaos.experiments.state.nodes import NodeStatus
+from raftchaos.experiments.state.progress import slot_of
+from raftchaos.experiments.state.runs import ANY_NODE, Run
+from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus
+from raftchaos.experiments.state.tasks import Task
+from raftchaos.proxy.catalog import SCAN
+
+_STARTED_STATUSES = (RunStatus.GRANTED, RunStatus.ACTIVE)
+
+
+def check(state: ClusterState) -> list[str]:
+    """Return a message for each invariant that the state violates."""
+    return [
+        *check_integrity(state),
+        *_check_live_runs(state),
+        *_check_blast_radius(state),
+        *_check_scans(state),
+        *_check_tasks(state),
+        *_check_halts(state),
+        *_check_sizes(state),
+    ]
+
+
+def check_integrity(state: ClusterState) -> list[str]:
+    """Return a message for each inconsistent key or dangling reference. A snapshot with such a defect is rejected."""
+    return [*_check_keys(state), *_check_references(state)]
+
+
+def _check_keys(state: ClusterState) -> Iterator[str]:
+    ids_by_kind: Iterable[tuple[str, dict[object, object]]] = (
+        ("node", {key: node.name for key, node in state.nodes.items()}),
+        ("task", {key: task.id for key, task in state.tasks.items()}),
+        ("run", {key: run.id for key, run in state.runs.items()}),
+        ("unreverted run", {key: run.id for key, run in state.unreverted_runs.items()}),
+        ("halt", {key: record.id for key, record in state.halts.items()}),
+        ("schedule", {key: schedule.name for key, schedule in state.schedules.items()}),
+        ("freeze", {key: freeze.id for key, freeze in state.freezes.items()}),
+    )
+    for kind, id_by_key in ids_by_kind:
+        yield from (
+            f"the {kind} {record_id} is stored under the key {key}"
+            for key, record_id in id_by_key.items()
+            if key != record_id
+        )
+    if state.access.signer and state.access.signer not in state.access.authorities:
+        yield "the signing CA is not trusted"
+    yield from (
+        f"the task {key} is both unfinished and finished" for key in sorted(state.tasks) if key in state.finished_tasks
+    )
+    yield from (
+        f"the halt {key} is both lifted and in effect" for key in sorted(state.halts) if key in state.lifted_halts
+    )
+
+
+def _check_references(state: ClusterState) -> Iterator[str]:
+    for key in sorted(state.runs):
+        run = state.runs[key]
+        task = state.tasks.get(key.task)
+        if task is None:
+            yield f"the run {key} belongs to no unfinished task"
+        elif not 0 <= key.step < len(task.orchestration.steps):
+            yield f"the run {key} belongs to no step"
+        elif run.node != ANY_NODE and run.node not in task.targets:
+            yield f"the run {key} is on {run.node}, which is not a target"
+        elif key.node != ANY_NODE and key.node != run.node:
+            yield f"the run {key} is on {run.node}, not on the node in its id"
+    for key in sorted(state.unreverted_runs):
+        run = state.unreverted_runs[key]
+        if run.status is not RunStatus.REVERT_FAILED:
+            yield f"the unreverted run {key} is {run.status}"
+        if run.node not in state.nodes:
+            yield f"the unreverted run {key} is on {run.node}, which is not a node"
+
+
+def _check_live_runs(state: ClusterState) -> Iterator[str]:
+    for key in sorted(state.runs):
+        run = state.runs[key]
+        if not run.live:
+            continue
+        node = state.nodes.get(run.node)
+        if node is None or node.incarnation != run.incarnation:
+            yield f"the run {key} is {run.status} on an incarnation of {run.node} that is not registered"
+        elif node.status is NodeStatus.FAILED:
+            yield f"the run {key} is {run.status} on {run.node}, which has failed"
+        if not run.granted_ms:
+            yield f"the run {key} is {run.status} and was never granted"
+
+
+def _check_blast_radius(state: ClusterState) -> Iterator[str]:
+    """Check the limits on simultaneous faults (guarantees G5 and G7 of `docs/explanations/guarantees.md`).
+
+    A sequential task has faults on at most one node. No two runs inject the same fault into one target. The number of
+    affected nodes and pods in the whole cluster stays within each task's limits. A task's limits are checked only while
+    the task has faults of its own, because a waiting task affects nothing.
+    """
+    runs = runs_in_blast_radius(state)
+    affected_nodes = nodes_of(runs)
+    affected_pods = pods_of(state, runs)
+    for key in sorted(state.tasks):
+        task = state.tasks[key]
+        task_runs = [run for run in runs if run.id.task == key]
+        has_started = any(run.status in _STARTED_STATUSES for run in task_runs)
+        if task.status is TaskStatus.RUNNING and has_started and len(affected_nodes) > task.max_nodes:
+            yield f"{len(affected_nodes)} nodes have faults, but the task {key} allows {task.max_nodes}"
+        max_pods = task.orchestration.limits.max_pods
+        if max_pods is not None and task.status is TaskStatus.RUNNING and has_started and len(affected_pods) > max_pods:
+            yield f"{len(affected_pods)} pods have faults, but the task {key} allows {max_pods}"
+        if task.orchestration.mode is CoordinationMode.SEQUENTIAL and len(nodes_of(task_runs)) > 1:
+            yield f"the sequential task {key} is on several nodes at once: {sorted(nodes_of(task_runs))}"
+    run_by_injection: dict[tuple[str, str, str], str] = {}
+    for run in sorted(runs, key=lambda run: run.id):
+        for target, fault in product(run.targets, sorted(fault_keys(state, run))):
+            first_run_id = run_by_injection.setdefault((run.node, target, fault), str(run.id))
+            if first_run_id != str(run.id):
+                yield f"both {first_run_id} and {run.id} inject {fault} into {target} of {run.node}"
+
+
+def _check_scans(state: ClusterState) -> Iterator[str]:
+    """Check that no scan shares a target with another run."""
+    runs = sorted(runs_in_blast_radius(state), key=lambda run: run.id)
+    scan_runs = [run for run in runs if SCAN in fault_keys(state, run)]
+    for scan_run, run in product(scan_runs, runs):
+        if run.id != scan_run.id and run.node == scan_run.node and not set(run.targets).isdisjoint(scan_run.targets):
+            yield f"the scan {scan_run.id} shares a target with {run.id}"
+
+
+def _check_tasks(state: ClusterState) -> Iterator[str]:
+    runs_by_task: dict[str, list[Run]] = {key: [] for key in state.tasks}
+    for run in state.runs.values():
+        runs_by_task.get(run.id.task, []).append(run)
+    for key in sorted(state.tasks):
+        yield from _check_task(state.tasks[key], sorted(runs_by_task[key], key=lambda run: run.id))
+
+
+def _check_task(task: Task, runs: list[Run]) -> Iterator[str]:
+    statuses = {run.status for run in runs}
+    running_statuses = {RunStatus.PLANNED, RunStatus.GRANTED, RunStatus.ACTIVE}
+    if task.status is not TaskStatus.RUNNING and statuses & running_statuses:
+        yield f"the task {task.id} is {task.status} and has runs that are {sorted(statuses & running_statuses)}"
+    if not task.unfinished:
+        yield f"the task {task.id} is {task.status} but is listed as unfinished"
+    is_reverting = task.status is TaskStatus.REVERTING
+    has_final_status = task.final_status is not None
+    if task.status is not TaskStatus.RECOVERING and is_reverting != has_final_status:
+        yield f"the task {task.id} is {task.status} but its final status is {task.final_status}"
+    open_slots: set[tuple[int, str]] = set()
+    live_step_nodes: set[tuple[int, str]] = set()
+    for run in runs:
+        if run.ended:
+            continue
+        slot = (run.id.step, slot_of(task, run.id))
+        if slot in open_slots:
+            yield f"the task {task.id} has two open runs in the slot {slot}"
+        open_slots.add(slot)
+        if run.live and (run.id.step, run.node) in live_step_nodes:
+            yield f"the task {task.id} has two live runs of the step {run.id.step} on {run.node}"
+        if run.live:
+            live_step_nodes.add((run.id.step, run.node))
+
+
+def _check_halts(state: ClusterState) -> Iterator[str]:
+    if not state.halted:
+        return
+    for key in sorted(state.tasks):
+        if state.tasks[key].status is not TaskStatus.REVERTING:
+            yield f"the cluster is halted and the task {key} is {state.tasks[key].status}"
+
+
+def _check_sizes(state: ClusterState) -> Iterator[str]:
+    bounds = (
+        ("nodes", len(state.nodes), limits.MAX_NODES),
+        ("unfinished tasks", len(state.tasks), limits.MAX_UNFINISHED_TASKS),
+        ("finished tasks", len(state.finished_tasks), limits.MAX_FINISHED_TASKS),
+        ("forgotten tasks", len(state.retired_task_hashes), limits.MAX_RETIRED_TASK_IDS),
+        ("halts", len(state.halts), limits.MAX_ACTIVE_HALTS),
+        ("lifted halts", len(state.lifted_halts), limits.MAX_LIFTED_HALTS),
+        # Expired tokens are kept too, up to the same limit as unexpired ones.
+        ("API tokens", len(state.access.tokens), 2 * limits.MAX_API_TOKENS),
+        ("join tokens", len(state.access.join_tokens), 2 * limits.MAX_JOIN_TOKENS),
+        ("trusted CAs", len(state.access.authorities), 2),
+        ("revoked data directories", len(state.access.revoked_directories), limits.MAX_REVOKED_DIRECTORIES),
+    )
+    yield from (
+        f"there are {size} {label}, but the limit is {max_size}" for label, size, max_size in bounds if size > max_size
+    )
+    yield from (
+        f"the finished task {key} takes {len(data)} bytes, but the limit is {limits.MAX_FINISHED_TASK_BYTES}"
+        for key, data in state.finished_tasks.items()
+        if len(data) > limits.MAX_FINISHED_TASK_BYTES
+    )

@@ -1,0 +1,229 @@
+"""The replicated state machine, which applies committed Raft entries and publishes the resulting state.
+
+Each entry is decoded into a command, and repeated requests are deduplicated.
+
+A *checkpoint* is a hash of the state at some log index. Peers compare checkpoints to detect whether their states have
+diverged.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections import deque
+from typing import Any
+
+from raftchaos.cluster.replicated_log import CommittedEntry
+from raftchaos.cluster.state_machine import results, snapshot
+from raftchaos.cluster.state_machine.apply.dispatch import ApplyOutcome, apply
+from raftchaos.cluster.state_machine.apply.transaction import EntryContext
+from raftchaos.cluster.state_machine.audit import AuditSink, build_audit_line
+from raftchaos.cluster.state_machine.commands import Command, Halt, SubmitTask, UnknownCommandError, decode_with_caller
+from raftchaos.cluster.state_machine.dedup import ResultCache
+from raftchaos.cluster.state_machine.events import EventLog
+from raftchaos.cluster.state_machine.results import CommandResult
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.common import limits
+from raftchaos.common.errors import HostEnvironmentError, UsageError
+from raftchaos.common.hints import HINT_KEYS
+from raftchaos.common.identity.callers import Caller
+from raftchaos.common.text import clip
+
+MAX_INTERNAL_ERRORS = 100
+"""The number of messages about internal errors that are kept."""
+MIN_CHECKPOINT_INTERVAL = 16
+"""The smallest number of log entries between two checkpoints. A large state uses a longer interval."""
+
+
+class ReplicatedState:
+    """The implementation of `raftchaos.cluster.replicated_log.StateMachine`.
+
+    All methods are called from one thread. `state` is immutable, so any thread may keep a reference to it.
+    """
+
+    def __init__(self) -> None:
+        self.state = ClusterState()
+        """The state after `applied_index`."""
+        self.previous_state = self.state
+        """The state before the last command. If that command ended a task, this state still contains the task."""
+        self.applied_index = 0
+        """The index of the last entry that was applied, or that the restored snapshot includes."""
+        self.events = EventLog()
+        self.last_audited_index = 0
+        """The index of the newest command that belongs in the audit trail."""
+        self.audit_sink: AuditSink | None = None
+        """The receiver of audit records."""
+        self.incompatibility_reason: str | None = None
+        """The reason why this peer cannot continue, or None.
+
+        It is set when the log contains a command from a newer release. Skipping that command would make this peer's
+        state diverge, so nothing more is applied, and the peer exits with this message.
+        """
+        self.internal_errors: deque[str] = deque(maxlen=MAX_INTERNAL_ERRORS)
+        """Messages about internal errors (bugs in raftchaos), oldest first, for the peer to log and count."""
+        self.checkpoint: tuple[int, str] = (0, "")
+        """The log index and the state hash of the latest checkpoint.
+
+        The index is 0 until the first checkpoint. The interval between checkpoints grows with the size of the state, so
+        the cost per entry stays low.
+        """
+        self.wall_ms = 0
+        """The timestamp of the newest entry. It never decreases while a task is unfinished."""
+        self._requests = ResultCache()
+        self._cached_hash: tuple[int, str] | None = None
+
+    def apply(self, entry: CommittedEntry) -> CommandResult:
+        """Apply a committed entry and return its result. A repeated request gets its cached result."""
+        if self.incompatibility_reason:
+            return results.refuse(results.INTERNAL, self.incompatibility_reason)
+        cached_result = self._requests.find(entry.request_id) if entry.request_id else None
+        if entry.index <= self.applied_index:
+            # The restored snapshot already includes this entry.
+            unknown_outcome = results.refuse(results.OUTCOME_UNKNOWN, f"the log entry {entry.index} was applied before")
+            return unknown_outcome if cached_result is None else {**cached_result, "repeated": True}
+        self._update_checkpoint(entry.index - 1)
+        if self.state.tasks:  # A new leader's clock may be slightly behind its predecessor's.
+            entry = entry._replace(wall_ms=max(entry.wall_ms, self.wall_ms))
+        self.wall_ms = entry.wall_ms
+        try:
+            command, caller = decode_with_caller(entry.command)
+        except UnknownCommandError as error:
+            self.incompatibility_reason = (
+                f"entry {entry.index} of the log is unknown to this release: {error}; {error.hint}"
+            )
+            return results.refuse(results.INTERNAL, self.incompatibility_reason)
+        except UsageError as error:
+            self.applied_index = entry.index
+            return results.refuse(results.USAGE, str(error))
+        if cached_result is not None and not _handler_deduplicates(command, cached_result):
+            self.applied_index = entry.index
+            return _repeated_result(command, cached_result)
+        return self._execute(entry, command, caller)
+
+    def snapshot(self) -> bytes:
+        """Return the whole state in its canonical encoding.
+
+        Raises:
+            HostEnvironmentError: If the log contains a command from a newer release, which the snapshot would omit.
+        """
+        if self.incompatibility_reason:
+            raise HostEnvironmentError(self.incompatibility_reason)
+        return self._pack_snapshot()
+
+    def _pack_snapshot(self) -> bytes:
+        return snapshot.pack(
+            snapshot.Snapshot(self.applied_index, self.state, self._requests, self.last_audited_index, self.wall_ms)
+        )
+
+    def restore(self, data: bytes) -> None:
+        """Replace the state with a snapshot. Nothing changes if the snapshot is rejected.
+
+        Raises:
+            ValueError: If the snapshot is invalid.
+            UnsupportedFormat: If it has another format version.
+        """
+        restored = snapshot.unpack(data)
+        self.state = restored.state
+        self.applied_index = restored.applied_index
+        self._requests = restored.requests
+        self.last_audited_index = restored.last_audited_index
+        self.wall_ms = restored.wall_ms
+        self._cached_hash = None
+        self.events.reset(restored.applied_index)
+
+    def state_hash(self) -> str:
+        """Return a hash of the whole state at `applied_index`, for comparison with peers of the same release."""
+        if self._cached_hash is not None:
+            hashed_index, digest = self._cached_hash
+            if hashed_index == self.applied_index:
+                return digest
+        digest = hashlib.sha256(self._pack_snapshot()).hexdigest()
+        self._cached_hash = (self.applied_index, digest)
+        return digest
+
+    def _update_checkpoint(self, index: int) -> None:
+        """Take a checkpoint if one is due at or before the log index `index`.
+
+        The caller must ensure that no entry after `applied_index`, up to and including `index`, changes the state.
+        """
+        previous_index, _ = self.checkpoint
+        if index < previous_index + MIN_CHECKPOINT_INTERVAL:
+            return
+        state = self.state
+        record_count = len(state.nodes) + len(state.tasks) + len(state.runs) + len(state.finished_tasks)
+        # The interval is a power of two, so that peers with different intervals still have some checkpoint indexes in
+        # common.
+        interval = max(MIN_CHECKPOINT_INTERVAL, 1 << record_count.bit_length())
+        checkpoint_index = index - index % interval
+        if checkpoint_index >= max(self.applied_index, previous_index + 1):
+            data = snapshot.pack(snapshot.Snapshot(checkpoint_index, state, ResultCache()))
+            self.checkpoint = checkpoint_index, hashlib.sha256(data).hexdigest()
+
+    def _execute(self, entry: CommittedEntry, command: Command, caller: Caller | None) -> CommandResult:
+        context = EntryContext(entry.index, entry.wall_ms, entry.term, caller)
+        try:
+            outcome = apply(self.state, command, context)
+        except Exception as error:
+            # This is a bug in a command handler, so every peer hits it. All peers keep their state and return the same
+            # result. Raising the error would crash them one by one, and again after each restart.
+            if isinstance(error, MemoryError | RecursionError):
+                # Other peers may not hit these errors, so continuing would make this peer's state diverge.
+                raise
+            message = f"applying {command.kind} at {entry.index} raised {type(error).__name__}: {error}"
+            self.internal_errors.append(message)
+            outcome = ApplyOutcome(
+                self.state,
+                results.refuse(results.INTERNAL, f"{command.kind} failed because of a bug in raftchaos"),
+                (),
+            )
+        if caller is not None and not _is_duplicate_halt(command, outcome.result):
+            if self.audit_sink is not None:
+                self.audit_sink(self.last_audited_index, build_audit_line(entry, command, caller, outcome.result))
+            self.last_audited_index = entry.index
+        return self._commit(entry, outcome)
+
+    def _commit(self, entry: CommittedEntry, outcome: ApplyOutcome) -> CommandResult:
+        self.previous_state = self.state
+        self.state = outcome.state
+        self.applied_index = entry.index
+        result: dict[str, Any] = outcome.result
+        if not self._requests.contains(entry.request_id):
+            self._requests.remember(entry.request_id, result)
+        self.internal_errors.extend(self.events.add(outcome.events))
+        return result
+
+
+def _handler_deduplicates(command: Command, cached_result: CommandResult) -> bool:
+    """Return whether a repeated command is passed to its handler instead of being answered from the cache.
+
+    This is true only for a task submission that was accepted before. Its handler checks whether the resubmitted
+    experiment matches the existing task.
+    """
+    return isinstance(command, SubmitTask) and bool(cached_result["ok"])
+
+
+def _is_duplicate_halt(command: Command, result: CommandResult) -> bool:
+    """Return whether the command repeats a halt that is already in effect (`existing`) or has been lifted (`lifted`).
+
+    Duplicates are normal, because every peer that obeys a halt also proposes that halt to the log.
+    """
+    return isinstance(command, Halt) and bool(result.get("existing") or result.get("lifted"))
+
+
+def _repeated_result(command: Command, cached_result: CommandResult) -> CommandResult:
+    """Return the result for a repeated request.
+
+    A task submission reaches this function only if it was refused before. Its result also says that the task ID cannot
+    be reused, because the original reason for the refusal may no longer apply and could mislead on its own.
+    """
+    if not isinstance(command, SubmitTask):
+        return {**cached_result, "repeated": True}
+    message = clip(
+        f"the task id {command.id} was refused before: {cached_result['error']}", limits.MAX_RESULT_TEXT_LENGTH
+    )
+    refusal = {key: value for key, value in cached_result.items() if key not in HINT_KEYS}
+    return {
+        **refusal,
+        "repeated": True,
+        "error": message,
+        "hint": "a refused id cannot be reused; submit with another id",
+    }

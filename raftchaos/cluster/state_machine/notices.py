@@ -1,0 +1,58 @@
+"""Notices: notifications for receivers outside the cluster. The replicated state keeps each until it is delivered.
+
+A task ends with a *verdict*, such as passed or failed.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Annotated
+
+from msgspec import Meta
+
+from raftchaos.common.records.record import Count, Record
+from raftchaos.experiments.reasons.explanation import Explanation
+
+
+class NoticeKind(StrEnum):
+    """The kinds of notices."""
+
+    REVERT_FAILED = "revertFailed"
+    """A fault could not be reverted."""
+    HALTED = "halted"
+    VERDICT = "verdict"
+    """A task has ended."""
+
+
+class Notice(Record, frozen=True):
+    """A message about an event that receivers must not miss."""
+
+    id: Annotated[str, Meta(pattern=r"^\d+-\d+$")]
+    """The event's ID as "INDEX-NUMBER": the index of its log entry, and its number among that entry's events.
+
+    The ID does not change when the leader does.
+    """
+    kind: str
+    """The value of a `NoticeKind`."""
+    wall_ms: Count
+    """The time of the event, in milliseconds since the Unix epoch."""
+    task: str
+    run: str
+    node: str
+    status: str
+    """The new status of the run or task, or empty for a halt."""
+    verdict: str
+    reason: str
+    """The reason for a halt, or the error of a failed revert. Empty for a verdict."""
+    caller_name: str
+    """The name of the API caller that caused the event, or empty if the cluster itself caused it."""
+    pending_receivers: tuple[str, ...]
+    """The sorted names of the receivers that are not known to have received the notice."""
+    explanation: Explanation = Explanation()
+    """The structured reasons for a verdict, which are turned into text on delivery. Empty for other notices."""
+
+    @property
+    def position(self) -> tuple[int, int]:
+        """The log index and number of the event, for sorting."""
+        index, _, number = self.id.partition("-")
+        return int(index), int(number)

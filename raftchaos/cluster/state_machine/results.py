@@ -1,0 +1,63 @@
+"""The results of commands. The replicated state machine returns each result to the peer that proposed the command.
+
+A result is a plain dict that is identical on every peer. It is either `{"ok": True, ...}`, or a *refusal* with the keys
+`ok` (False), `code`, `error` and optionally a hint. The codes are those of `raftchaos.common.errors`, plus `STALE_TERM`, which
+only a deposed leader receives.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from raftchaos.common import limits
+from raftchaos.common.errors import (
+    Conflict,
+    Halted,
+    NotFound,
+    OutcomeUnknown,
+    RaftchaosError,
+    Refused,
+    Unauthenticated,
+    UsageError,
+)
+from raftchaos.common.hints import Hint, InspectWith, encode_hint
+from raftchaos.common.text import clip
+
+CommandResult = dict[str, Any]
+
+REFUSED: Final = Refused.spec.code
+HALTED: Final = Halted.spec.code
+CONFLICT: Final = Conflict.spec.code
+NOT_FOUND: Final = NotFound.spec.code
+UNAUTHENTICATED: Final = Unauthenticated.spec.code
+USAGE: Final = UsageError.spec.code
+INTERNAL: Final = RaftchaosError.spec.code
+OUTCOME_UNKNOWN: Final = OutcomeUnknown.spec.code
+STALE_TERM: Final = "stale-term"
+_MASK_CONTROL_CHARACTERS: Final = dict.fromkeys([*range(32), *range(127, 160)], "?")
+_MAX_QUOTED_BYTES: Final = 120
+
+
+def ok(**data: Any) -> CommandResult:
+    """Return the result of a command that took effect."""
+    return {"ok": True, **data}
+
+
+def refuse(code: str, error: str, *, hint: Hint = "", **data: Any) -> CommandResult:
+    """Return the result of a refused command. `error` is the message for the user."""
+    refusal: CommandResult = {"ok": False, "code": code, "error": clip(error, limits.MAX_RESULT_TEXT_LENGTH), **data}
+    if hint:
+        refusal |= encode_hint(clip(hint, limits.MAX_RESULT_TEXT_LENGTH) if isinstance(hint, str) else hint)
+    return refusal
+
+
+def task_not_found(task: str) -> CommandResult:
+    """Return the refusal of a command about a task that does not exist or has ended."""
+    return refuse(
+        NOT_FOUND, f"there is no unfinished task {quoted(task)}", hint=InspectWith("raftchaos task list", "the tasks")
+    )
+
+
+def quoted(text: str) -> str:
+    """Truncate and quote text for a message. Unlike `repr`, the output is the same in every Python version."""
+    return f"'{clip(text, _MAX_QUOTED_BYTES).translate(_MASK_CONTROL_CHARACTERS)}'"

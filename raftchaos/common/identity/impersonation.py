@@ -1,0 +1,34 @@
+"""The user on whose behalf an intermediary, such as the Kubernetes operator, submits an experiment."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Annotated, Final
+
+from msgspec import Meta, field
+
+from raftchaos.common import limits
+from raftchaos.common.records.record import Record
+
+MAX_GROUPS: Final = 200
+
+_Text = Annotated[str, Meta(max_length=limits.MAX_CALLER_LENGTH)]
+
+
+class Impersonation(Record, frozen=True, omit_defaults=True):
+    """The Kubernetes user on whose behalf an experiment was submitted.
+
+    This identity can only restrict an experiment, and never grants it additional rights. The user must be allowed to
+    create ChaosOrchestration resources (experiments) in every namespace that the experiment affects.
+    """
+
+    user: _Text = ""
+    """The user's name according to the Kubernetes API server, or "" if the user is unknown."""
+    uid: _Text = ""
+    groups: Annotated[tuple[_Text, ...], Meta(max_length=MAX_GROUPS)] = ()
+    extra: Mapping[str, tuple[_Text, ...]] = field(default_factory=dict)
+    """The API server's additional attributes for the user. Kubernetes authorizers may consult them."""
+    allowed_namespace: _Text = ""
+    """The only namespace that the experiment may affect, or "" for no such limit. Set only if the user is unknown."""
+    protected_namespaces: tuple[_Text, ...] = ()
+    """The protected namespaces, whose pods the experiment must not affect."""

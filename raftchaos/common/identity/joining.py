@@ -1,0 +1,68 @@
+"""The first step of joining a cluster: fetching the certificate of the cluster's certificate authority (CA).
+
+A new peer receives a *join token* as its credential. The token contains the fingerprint of the CA's certificate, and so
+*pins* the CA: the peer accepts no other CA certificate.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from typing import Any, Final
+
+from raftchaos.common.errors import Refused, Unreachable
+from raftchaos.common.identity.certificates import der_fingerprint
+from raftchaos.common.identity.tls import explain_tls_error
+
+HANDSHAKE_TIMEOUT_SECONDS: Final = 5.0
+
+
+async def fetch_pinned_ca(host: str, port: int, expected_fingerprint: str, *, now: float) -> bytes:
+    """Connect to a server, and return the CA certificate (PEM) in its chain that has the expected fingerprint.
+
+    Nothing but the TLS handshake is sent to the server.
+
+    Args:
+        now: The current Unix time. It is used only to explain a failed handshake.
+
+    Raises:
+        Refused: The chain has no such certificate.
+        Unreachable: No TLS server responds at the address.
+    """
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE  # The fingerprint is checked below, and no data is sent.
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    try:
+        async with asyncio.timeout(HANDSHAKE_TIMEOUT_SECONDS):
+            _, writer = await asyncio.open_connection(host, port, ssl=context)
+    except (OSError, TimeoutError) as error:
+        reason = explain_tls_error(error, now) or getattr(error, "strerror", None) or "no response in time"
+        raise Unreachable(f"{host}:{port}: {reason}", hint="--join takes the API address of a live peer") from error
+    try:
+        chain = _unverified_chain(writer.get_extra_info("ssl_object"))
+    finally:
+        writer.transport.abort()
+    for certificate in chain:
+        if der_fingerprint(certificate) == expected_fingerprint:
+            return ssl.DER_cert_to_PEM_cert(certificate).encode()
+    raise Refused(
+        f"{host}:{port} does not belong to the token's cluster: the server has no CA with the fingerprint "
+        f"{expected_fingerprint[:16]}…; nothing was sent to it",
+        hint="if the cluster's CA was replaced, get the new fingerprint with `raftchaos ca show` on a peer's machine, "
+        "put that fingerprint after the @ in your API token, and create a new join token; "
+        "otherwise another server is intercepting the connection",
+    )
+
+
+def _unverified_chain(connection: Any) -> list[bytes]:
+    """Return all certificates that the server sent, as DER.
+
+    Before Python 3.13, `get_unverified_chain` is available only on the private `_sslobj`.
+    """
+    get_chain = getattr(connection, "get_unverified_chain", None) or connection._sslobj.get_unverified_chain
+    chain = get_chain() or []
+    return [
+        bytes(certificate) if isinstance(certificate, bytes) else ssl.PEM_cert_to_DER_cert(certificate.public_bytes())
+        for certificate in chain
+    ]

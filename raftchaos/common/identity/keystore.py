@@ -1,0 +1,123 @@
+"""The storage of a peer's keys and certificates on disk.
+
+Files are replaced atomically, and are read only if no other user can access them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from raftchaos.common.errors import HostEnvironmentError
+from raftchaos.common.identity.certificates import (
+    CertificateAuthority,
+    certificate_to_pem,
+    fingerprint_of,
+    key_to_pem,
+    load_certificates,
+    load_key,
+    new_key,
+)
+from raftchaos.common.identity.private_files import check_private_directory, check_private_file
+from raftchaos.common.system.files import write_atomically
+
+KEYSTORE_DIRECTORY: Final = "identity"
+PEER_FILE: Final = "peer.pem"
+KEY_FILE: Final = "peer.key"
+"""The file that holds the peer's key until the peer has a certificate. The key then moves to `PEER_FILE`."""
+AUTHORITIES_FILE: Final = "authorities.pem"
+
+
+class Keystore:
+    """The `identity` directory inside a data directory.
+
+    All methods raise HostEnvironmentError if a file is unreadable or accessible to other users, and DataCorrupt if it
+    does not hold a valid certificate or key.
+    """
+
+    def __init__(self, data_dir: Path) -> None:
+        """Create the directory if necessary, and check its permissions."""
+        self.path = data_dir / KEYSTORE_DIRECTORY
+        try:
+            self.path.mkdir(mode=0o700, exist_ok=True)
+        except OSError as error:
+            raise HostEnvironmentError(f"cannot create {self.path}: {error.strerror}") from error
+        check_private_directory(self.path)
+
+    # ---- the peer's own certificate
+
+    @property
+    def peer_file(self) -> Path:
+        """The file that holds the peer's key, its certificate, and the certificate of the issuing CA."""
+        return self.path / PEER_FILE
+
+    def certificate(self) -> x509.Certificate | None:
+        """Return the peer's certificate, or None if it has none yet."""
+        data = self._read(PEER_FILE)
+        return None if data is None else load_certificates(data, str(self.peer_file))[0]
+
+    def issuer_fingerprint(self) -> str | None:
+        """Return the fingerprint of the CA that signed the peer's certificate, or None if there is no certificate."""
+        data = self._read(PEER_FILE)
+        chain = [] if data is None else load_certificates(data, str(self.peer_file))
+        return fingerprint_of(chain[1]) if len(chain) > 1 else None
+
+    def key(self) -> ec.EllipticCurvePrivateKey:
+        """Return the peer's private key. If none is stored yet, create and store one."""
+        data = self._read(PEER_FILE) or self._read(KEY_FILE)
+        if data is None:
+            key = new_key()
+            write_atomically(self.path / KEY_FILE, key_to_pem(key))
+            return key
+        return load_key(data, f"{self.path}")
+
+    def write_certificate(self, chain: bytes) -> None:
+        """Store a new certificate chain together with the peer's key."""
+        write_atomically(self.peer_file, key_to_pem(self.key()) + chain)
+        (self.path / KEY_FILE).unlink(missing_ok=True)
+
+    # ---- the CAs
+
+    def authorities(self) -> list[x509.Certificate]:
+        """Return the CAs that this peer trusts, oldest first."""
+        data = self._read(AUTHORITIES_FILE)
+        return [] if data is None else load_certificates(data, str(self.path / AUTHORITIES_FILE))
+
+    def write_authorities(self, trusted: list[x509.Certificate]) -> None:
+        """Replace the list of trusted CAs, and delete the keys of all other CAs."""
+        write_atomically(self.path / AUTHORITIES_FILE, b"".join(map(certificate_to_pem, trusted)))
+        self.prune_authority_keys(trusted)
+
+    def authority(self, certificate: x509.Certificate) -> CertificateAuthority | None:
+        """Return a CA together with its private key, or None if this peer does not have the key."""
+        file = self._authority_key_file(fingerprint_of(certificate))
+        data = self._read(file.name)
+        return None if data is None else CertificateAuthority.load(certificate, data, str(file))
+
+    def write_authority(self, authority: CertificateAuthority) -> None:
+        """Store the private key of a CA."""
+        write_atomically(self._authority_key_file(authority.fingerprint), key_to_pem(authority.key))
+
+    def prune_authority_keys(self, trusted: Sequence[x509.Certificate] = ()) -> None:
+        """Delete the private keys of all CAs except the trusted ones."""
+        trusted_files = {self._authority_key_file(fingerprint_of(certificate)) for certificate in trusted}
+        for file in self.path.glob("authority-*.key"):
+            if file not in trusted_files:
+                file.unlink(missing_ok=True)
+
+    def _authority_key_file(self, fingerprint: str) -> Path:
+        return self.path / f"authority-{fingerprint[:16]}.key"
+
+    def _read(self, name: str) -> bytes | None:
+        file = self.path / name
+        if not file.exists():
+            return None
+        check_private_file(file)
+        try:
+            return file.read_bytes()
+        except OSError as error:
+            raise HostEnvironmentError(f"cannot read {file}: {error.strerror}") from error

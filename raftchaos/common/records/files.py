@@ -1,0 +1,56 @@
+"""Files that each hold one record (a typed msgspec value), with a format version and a checksum."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+
+from raftchaos.common.errors import HostEnvironmentError
+from raftchaos.common.records import checksummed
+from raftchaos.common.records.formats import DATA_DIRECTORY_FILES, MAX_HEADER_BYTES, Format
+from raftchaos.common.records.record import unpack
+from raftchaos.common.system.files import corruption_error, read_regular_file, write_atomically
+
+T = TypeVar("T")
+
+
+def write_record(path: Path, file_format: Format, value: Any) -> None:
+    """Atomically replace the file's content with `value`, which may consist of records and built-in types."""
+    write_atomically(path, checksummed.seal(file_format.header, msgspec.msgpack.encode(value)))
+
+
+def read_record(path: Path, file_format: Format, value_type: type[T]) -> T | None:
+    """Return the value that `write_record` wrote, or None if the file does not exist.
+
+    Raises:
+        UnsupportedFormat: If the file has another version of the format.
+        DataCorrupt: If the file is damaged, has a different format, or does not hold a valid `value_type`.
+        HostEnvironmentError: If the file cannot be read.
+    """
+    try:
+        data = path.read_bytes()
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise HostEnvironmentError(f"cannot read {path}: {error.strerror}") from error
+    try:
+        return unpack(file_format.unseal(data, path), value_type)
+    except ValueError as error:
+        raise corruption_error(path, str(error)) from error
+
+
+def check_format_versions(data_dir: Path) -> None:
+    """Raise `UnsupportedFormat` if a file in the data directory has a version that this build of raftchaos cannot read.
+
+    No file is changed. Damaged or unreadable files are ignored here, because only the code that uses a file knows
+    whether raftchaos can run without that file.
+    """
+    for pattern, file_format in DATA_DIRECTORY_FILES.items():
+        for path in sorted(data_dir.glob(pattern)):
+            try:
+                header = read_regular_file(path, MAX_HEADER_BYTES)
+            except OSError:
+                continue
+            file_format.check_version(header, path)

@@ -1,0 +1,33 @@
+"""Evaluation: what the service did under the faults, and the verdict that follows from it.
+
+Nodes run its *probes*, which are repeated checks of the service, and send the results (*samples*) to the leader. The
+leader assigns the samples to *fault windows*, the periods in which each step's faults were active. It then checks the
+samples against the probe's *objectives* (SLOs).
+
+A *breach* (a violated objective) must be statistically significant. A pass requires that the service was observed for
+long enough. Any other result is inconclusive. A breach is also inconclusive if a *confounder*, an event other than the
+fault, could explain it.
+
+Nothing here reads a clock or performs I/O. Results are explained by data objects from `raftchaos.experiments.reasons`, not by
+strings.
+
+The main modules, in the order in which data flows:
+
+- `check_schedule`: when a probe checks the service.
+- `load_schedule`: when a load sends its requests.
+- `samples` and `traffic`: what the nodes send, and how requests are counted per second.
+- `baseline`: the responses, statuses and calls to dependencies before the first fault.
+- `windows` and `probe_series`: the fault windows, and the assignment of samples to them.
+- `window_stats`: the observed time, errors, outages and error bursts in one window.
+- `slo`: the rules for a breach, a pass and the current health, using the tests in `sequential_test`.
+- `recovery`: whether the service recovered after the faults.
+- `causes`: explanations for a breach other than the faults.
+- `task_monitor`: holds the samples of one task, and shows them by fault window.
+- `evaluator`: combines all of these for the planner, which decides what a task does next. Start reading here.
+- `verdict`: the final verdict. It uses `fault_coverage` to check that the faults were strong enough and missed
+  nothing, and `exposure` to summarize them.
+- `reach`: whether the faults on dependencies reached the judged requests.
+
+`assertions` evaluates a task's assertions, with the help of `retry_analysis` and `write_audit`. `bisection` finds the
+strength at which a fault breaks a service.
+"""

@@ -1,0 +1,185 @@
+"""Decide whether a service recovered in time after the last fault.
+
+A service has recovered if all probes are healthy again within `recoveryTimeoutSeconds`, and remain healthy for
+`CONFIRMATION_SECONDS`. After a one-shot fault, such as a killed process, the length of the outage is checked as well.
+
+A *breach* is proof that the service violated an objective. A run of a one-shot fault lasts until the target is serving
+again, or until the run times out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from raftchaos.experiments.evaluation.probe_series import ProbeSeries
+from raftchaos.experiments.evaluation.slo import SloStatus
+from raftchaos.experiments.evaluation.window_stats import MIN_HEALTHY_STREAK
+from raftchaos.experiments.evaluation.windows import FaultWindow, window_since
+from raftchaos.experiments.reasons.steady_state import (
+    AfterOneShotFault,
+    Confounded,
+    FirstSeenHealthyLate,
+    NotRecovered,
+    PeriodicOutage,
+    RecoveredLate,
+    RecoveryFinding,
+    RecoveryUnknown,
+    TargetNotBack,
+)
+from raftchaos.experiments.state.runs import Run, Survival
+from raftchaos.experiments.state.tasks import Task
+
+CONFIRMATION_SECONDS: Final = 10.0
+"""The time for which a service is still observed after it has recovered.
+
+Connection pools and load balancers often fail once more, when they retry a connection or a server that failed earlier.
+"""
+
+_MAX_SAMPLING_SECONDS: Final = 180.0
+"""The longest time to wait for further probe results that may still change the outcome."""
+_RUN_DURATION_TOLERANCE_MS: Final = 400
+"""The time by which a run may appear shorter in the replicated log than it really was."""
+
+
+class RecoveryEvaluation(NamedTuple):
+    """The result of evaluating the time after the faults."""
+
+    is_decided: bool
+    """False while the service has to be observed for longer."""
+    breach: RecoveryFinding | None = None
+    """The evidence that the service did not recover in time."""
+    inconclusive: RecoveryFinding | Confounded | None = None
+    """The reason why the result is inconclusive."""
+    time_to_recovery_ms: int | None = None
+    """The time from the end of the faults to the recovery, if the service recovered in time."""
+    breach_interval: tuple[int, int] = (0, 0)
+    """The start and end of the period in which the breach was observed, in milliseconds."""
+    periodic_outage: PeriodicOutage | None = None
+    """The evidence that the service also fails without faults."""
+
+
+def evaluate_recovery(now_ms: int, task: Task, faults_ended_ms: int, statuses: list[SloStatus]) -> RecoveryEvaluation:
+    """Return whether the service recovered in time and has stayed healthy for long enough.
+
+    Args:
+        now_ms: The current time.
+        task: The task.
+        faults_ended_ms: The time at which the last fault ended.
+        statuses: The current status of each probe that applies after the faults. `SloStatus.holds` is True if the
+            probe's objectives are met, False if they are breached, and None if that is undecided.
+    """
+    limit_seconds = task.orchestration.recovery_timeout_seconds
+    if not statuses:
+        return RecoveryEvaluation(is_decided=True)
+    unmet_statuses = [status for status in statuses if not status.holds]
+    late_statuses = [status for status in statuses if status.last_unhealthy_ms - faults_ended_ms > limit_seconds * 1000]
+    if unmet_statuses:
+        breached_statuses = [status for status in unmet_statuses if status.holds is False and status in late_statuses]
+        worst_status = breached_statuses[0] if breached_statuses else unmet_statuses[0]
+        extra_wait_seconds = (
+            slowest_probe_seconds(task) if breached_statuses else decision_timeout_seconds(task, unmet_statuses)
+        )
+        if now_ms - faults_ended_ms <= (limit_seconds + CONFIRMATION_SECONDS + extra_wait_seconds) * 1000:
+            return RecoveryEvaluation(is_decided=False)
+        assert worst_status.observation is not None  # `observation` is None only if the objectives are met.
+        if breached_statuses:
+            return RecoveryEvaluation(
+                is_decided=True,
+                breach=NotRecovered(limit_seconds, worst_status.observation),
+                breach_interval=worst_status.breach_interval,
+            )
+        return RecoveryEvaluation(
+            is_decided=True, inconclusive=RecoveryUnknown(limit_seconds, worst_status.observation)
+        )
+
+    time_to_recovery_ms = max([faults_ended_ms, *(status.healthy_since_ms for status in statuses)]) - faults_ended_ms
+    if now_ms - faults_ended_ms - time_to_recovery_ms < CONFIRMATION_SECONDS * 1000:
+        return RecoveryEvaluation(is_decided=False)
+    if late_statuses:
+        finding = RecoveredLate(time_to_recovery_ms, limit_seconds)
+        return RecoveryEvaluation(
+            is_decided=True, breach=finding, breach_interval=(faults_ended_ms, faults_ended_ms + time_to_recovery_ms)
+        )
+    if time_to_recovery_ms >= limit_seconds * 1000:
+        return RecoveryEvaluation(
+            is_decided=True, inconclusive=FirstSeenHealthyLate(time_to_recovery_ms, limit_seconds)
+        )
+    # Only probes that were ever unhealthy contribute to the reported recovery time.
+    healthy_since_ms = max(
+        [faults_ended_ms, *(status.healthy_since_ms for status in statuses if status.last_unhealthy_ms)]
+    )
+    return RecoveryEvaluation(is_decided=True, time_to_recovery_ms=healthy_since_ms - faults_ended_ms)
+
+
+def evaluate_one_shot_recovery(
+    now_ms: int, task: Task, runs: list[Run], probe_series: list[ProbeSeries], window: FaultWindow
+) -> RecoveryEvaluation | None:
+    """Return a breach or an inconclusive result for the time after a one-shot fault, or None if there is neither.
+
+    The check applies only if the last fault in `runs` was a one-shot fault. An outage in `window` that is longer than
+    the probe tolerates is then attributed to that fault, even if the service recovered within `recoveryTimeoutSeconds`.
+    """
+    steps = task.orchestration.steps
+    # The effects of a one-shot fault may appear after its run has ended. If steps run in parallel, the run is therefore
+    # treated as ending later when the last run is chosen.
+    aftereffect_ms = 1000 * CONFIRMATION_SECONDS if task.orchestration.steps_in_parallel else 0
+
+    def effect_end_ms(run: Run) -> float:
+        return run.ended_ms if steps[run.id.step].runs_full_duration else run.ended_ms + aftereffect_ms
+
+    last_run = max(runs, key=effect_end_ms, default=None)
+    if last_run is None or steps[last_run.id.step].runs_full_duration or last_run.survival is Survival.BROKE:
+        return None
+    step_name = steps[last_run.id.step].name
+    objectives = [objective for series in probe_series for objective in series.objectives_in(window)]
+    overlaps_later_step = any(
+        run.ended_ms > last_run.ended_ms and steps[run.id.step].runs_full_duration for run in runs
+    )
+    for objective in objectives:
+        outage = objective.outage_breach(now_ms)
+        if outage and overlaps_later_step:
+            return RecoveryEvaluation(
+                is_decided=True, inconclusive=AfterOneShotFault(step_name, outage, overlaps_later_step=True)
+            )
+        if outage:
+            return RecoveryEvaluation(
+                is_decided=True,
+                breach=AfterOneShotFault(step_name, outage),
+                breach_interval=objective.breach_interval(now_ms),
+            )
+
+    if task.evaluation.inconclusive_reason:
+        # The task is already inconclusive, and later steps may still prove a breach.
+        return None
+    for objective in objectives:
+        if possible_outage := objective.possible_outage_breach(now_ms):
+            return RecoveryEvaluation(is_decided=True, inconclusive=AfterOneShotFault(step_name, possible_outage))
+
+    # If the run timed out before its target was serving again, the fault may have lasted until the last failed or slow
+    # request.
+    last_bad_ms = max((objective.stats.last_bad_ms for objective in objectives), default=0)
+    timed_out = last_run.ended_ms - last_run.active_ms >= 1000 * last_run.duration_seconds - _RUN_DURATION_TOLERANCE_MS
+    if timed_out and last_bad_ms >= last_run.ended_ms:
+        extended_window = window_since(last_run.active_ms, last_bad_ms + 1)
+        replayed_objectives = [objective for series in probe_series for objective in series.replay(extended_window)]
+        for objective in replayed_objectives:
+            if error_evidence := objective.possible_error_breach():
+                return RecoveryEvaluation(is_decided=True, inconclusive=TargetNotBack(step_name, error_evidence))
+    return None
+
+
+def decision_timeout_seconds(task: Task, statuses: Iterable[SloStatus]) -> float:
+    """Return how long to wait for undecided statuses before the result counts as inconclusive."""
+    return (
+        _MAX_SAMPLING_SECONDS if any(status.needs_more_samples for status in statuses) else slowest_probe_seconds(task)
+    )
+
+
+def slowest_probe_seconds(task: Task) -> float:
+    """Return the time that the slowest probe needs to determine its status, even if the service never responds."""
+    durations = (
+        max(MIN_HEALTHY_STREAK, probe.success_threshold) * probe.interval_seconds + 2 * probe.timeout_seconds
+        for probe in task.probes
+    )
+    return max(durations, default=0.0)

@@ -1,0 +1,241 @@
+"""The samples of one task, and what they show about each of its fault windows.
+
+A `TaskMonitor` passes each sample to the probe series and assertions that use it. A `WindowEvidence` is a view of those
+series in one fault window. `raftchaos.experiments.evaluation.evaluator` defines the terms, and draws the conclusions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Final, NamedTuple
+
+from raftchaos.common.records.record import MAX_INT64
+from raftchaos.experiments.evaluation.assertions.evaluator import AssertionEvaluator
+from raftchaos.experiments.evaluation.baseline.responses import BaselineCollector
+from raftchaos.experiments.evaluation.probe_series import ObjectiveFactory, ProbeSeries, series_for
+from raftchaos.experiments.evaluation.reach import ReachEvaluator
+from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS, slowest_probe_seconds
+from raftchaos.experiments.evaluation.samples import ProbeSource, TaskSample
+from raftchaos.experiments.evaluation.sequential_test import ALPHA
+from raftchaos.experiments.evaluation.slo import Objective, objectives_for
+from raftchaos.experiments.evaluation.windows import FaultWindow, last_fault_ms, window_since, window_since_one_shot
+from raftchaos.experiments.reasons.observations import Observation
+from raftchaos.experiments.reasons.steady_state import Confounded, PulseWindow, SteadyStateReason
+from raftchaos.experiments.state.evaluation import BreachLocation
+from raftchaos.experiments.state.probe_counts import CountsDuringFaults
+from raftchaos.experiments.state.resolved import AssertionKind
+from raftchaos.experiments.state.runs import Run, Survival
+from raftchaos.experiments.state.tasks import Task
+from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
+
+_MIN_ONE_SHOT_MEASUREMENTS: Final = 5
+"""The number of measurements to wait for after a one-shot fault. The wait is subject to a timeout."""
+SAMPLE_DELIVERY_SECONDS: Final = 3.0
+"""The longest wait for the samples of the nodes to arrive."""
+
+
+class WindowOutcome(NamedTuple):
+    """The result of evaluating one fault window."""
+
+    survival: Survival
+    reason: SteadyStateReason | None = None
+    """The reason why the service broke or the result is unclear. None if the service survived."""
+    probe_counts: tuple[CountsDuringFaults, ...] = ()
+    """The counts of each probe in the window."""
+    outage_continues: bool = False
+    """Whether the service was still down at the end of the window."""
+    breach_location: BreachLocation | None = None
+    """The step and the time at which the service broke."""
+
+    @property
+    def is_confounded(self) -> bool:
+        """Whether something other than the faults may have broken the service."""
+        return isinstance(self.reason, Confounded)
+
+
+def current_phase(task: Task, runs: Sequence[Run]) -> tuple[ProbePhase, int]:
+    """Return the phase of a task, and the time from which samples are used to assess the service's current health.
+
+    The time between two steps also belongs to `ProbePhase.AFTER`.
+    """
+    if not task.may_have_injected:
+        return ProbePhase.BEFORE, max(task.approved_ms, task.awaiting_health_since_ms)
+    since_ms = task.recovering_since_ms or max([task.awaiting_health_since_ms, *(run.ended_ms for run in runs)])
+    if not task.recovering_since_ms and any(run.live for run in runs):
+        return ProbePhase.CHAOS, since_ms
+    began_with_end_of_run = any(run.active_ms and run.ended_ms == since_ms for run in runs)
+    if began_with_end_of_run:
+        return ProbePhase.AFTER, last_fault_ms(task, runs)
+    # The phase began when the task was resumed after a pause.
+    return ProbePhase.AFTER, since_ms
+
+
+class TaskMonitor:
+    """The probe series and the assertions of one task."""
+
+    def __init__(self, task: Task) -> None:
+        orchestration = task.orchestration
+        self._allowed_error_shares = {
+            assertion.subject: 1 - assertion.threshold
+            for assertion in orchestration.assertions
+            if assertion.kind is AssertionKind.MIN_SUCCESS_RATE
+        }
+        # The traffic probes divide the significance level among them (Bonferroni correction).
+        self._alpha = ALPHA / max(1, sum(probe.type == "traffic" for probe in orchestration.steady_state))
+        self.probe_series: list[ProbeSeries] = [
+            series_for(probe, self._objective_factory(probe)) for probe in task.probes
+        ]
+        self.assertions = AssertionEvaluator(orchestration, task.approved_ms or task.submitted_ms)
+        self.baselines = BaselineCollector(orchestration)
+        self.reach = ReachEvaluator(orchestration)
+        self.phase_and_start = current_phase(task, ())
+        self.first_fault_ms = MAX_INT64
+        self.one_shot_window = window_since_one_shot(task, ())
+        self.parallel_windows: list[FaultWindow] = []
+        self.last_healthy_ms = 0
+        """The last time at which the service was healthy while no fault was active."""
+
+    def _objective_factory(self, probe: ResolvedProbe) -> ObjectiveFactory:
+        return partial(objectives_for, probe, self._allowed_error_shares.get(probe.name), self._alpha)
+
+    def adopt_timeouts(self, task: Task) -> None:
+        """Evaluate later windows with the timeouts that the task's probes have derived from the baseline."""
+        for series, probe in zip(self.probe_series, task.probes, strict=True):
+            if probe.timeout_seconds != series.probe.timeout_seconds:
+                series.replace_probe(probe, self._objective_factory(probe))
+
+    def on_sample(self, now_ms: int, node: str, task_sample: TaskSample) -> None:
+        """Pass a sample to the parts of the evaluation that use it."""
+        self.assertions.on_sample(node, task_sample)
+        if (timings := task_sample.sample.call_timings) is not None:
+            self.reach.on_timings(node, timings, now_ms - task_sample.sample.at_ms)
+        if isinstance(task_sample.source, ProbeSource) and task_sample.source.index < len(self.probe_series):
+            self.probe_series[task_sample.source.index].on_sample(now_ms, node, task_sample.sample)
+
+    def series_in_phase(self, phase: ProbePhase) -> list[ProbeSeries]:
+        """Return the series of the probes that apply in a phase."""
+        return [series for series in self.probe_series if phase in series.probe.during]
+
+    def update(self, now_ms: int, windows: list[FaultWindow], until_ms: int = 0) -> None:
+        """Assign the buffered samples to the steps' fault windows, and to additional windows.
+
+        The additional windows are the pulse views (see `WindowEvidence`), the time since the first fault, the time
+        since the last one-shot fault, and the combined time of overlapping steps.
+        """
+        views = [view for window in windows for view in window.pulse_views]
+        all_windows = [
+            *windows,
+            *views,
+            window_since(self.first_fault_ms),
+            self.one_shot_window,
+            *self.parallel_windows,
+        ]
+        _, phase_start_ms = self.phase_and_start
+        for series in self.probe_series:
+            series.set_phase(phase_start_ms, self.first_fault_ms)
+            series.retain_windows(all_windows)
+            series.update(now_ms, all_windows, until_ms)
+
+
+class WindowEvidence:
+    """The results of all probes in one fault window, at one moment.
+
+    A window with pulsing faults is also evaluated in variants called *pulse views*. If all faults pulse together, the
+    only view includes the time between the pulses. Otherwise, each view covers only the pulses of one fault.
+    """
+
+    def __init__(self, monitor: TaskMonitor, window: FaultWindow, now_ms: int) -> None:
+        self._monitor = monitor
+        self._window = window
+        self._now_ms = now_ms
+        self._probe_series = monitor.series_in_phase(ProbePhase.CHAOS)
+        self._objectives = [objective for series in self._probe_series for objective in series.objectives_in(window)]
+        self._views = {
+            objective: view
+            for view in window.pulse_views
+            for series in self._probe_series
+            for objective in series.objectives_in(view)
+        }
+        self._view_window = PulseWindow.BETWEEN_PULSES if window.pulse else PulseWindow.WITHIN_PULSES
+        self._outage_continues = any(
+            objective.stats.current_outage(now_ms).measurements for objective in self._objectives
+        )
+
+    def breaches(self, task: Task) -> Iterator[tuple[Objective, Observation, PulseWindow | None]]:
+        """Yield each objective that is certainly breached.
+
+        The objective comes with the evidence and, if a pulse view showed the breach, the kind of that view.
+        """
+        window = self._window
+        step = task.orchestration.steps[window.step_scope.step_index]
+        has_constant_faults = not (window.is_one_shot or window.pulse_views or step.affects_calls_unevenly)
+        for objective in [*self._objectives, *self._views]:
+            breach = objective.breach(self._now_ms, has_ended=window.has_ended)
+            if breach is None and has_constant_faults:
+                breach = objective.blocked_probe_breach(window)
+            if breach:
+                yield objective, breach, self._view_window if objective in self._views else None
+
+    def inconclusive_reasons(self) -> Iterator[tuple[Observation, PulseWindow | None]]:
+        """Yield each reason why the service is not certain to have survived the window. The window must have ended."""
+        window = self._window
+        window_ms = window.active_duration_ms(window.end_ms)
+        for objective in self._objectives:
+            if reason := objective.inconclusive_reason(self._now_ms, window_ms, is_one_shot=window.is_one_shot):
+                yield reason, None
+        for objective, view in self._views.items():
+            if window.pulse or objective.stats.bad:
+                view_ms = min(window_ms, view.active_duration_ms(window.end_ms))
+                if reason := objective.inconclusive_reason(self._now_ms, view_ms, is_one_shot=False):
+                    yield reason, self._view_window
+        if window.is_one_shot:
+            # Also evaluate, as a window of its own, the time during which the target of the one-shot fault was down.
+            for series in self._probe_series:
+                for objective in series.replay(window.until_targets_returned):
+                    if window_ms < objective.tolerated_outage_ms:
+                        continue
+                    if reason := objective.inconclusive_reason(window.end_ms, window_ms, is_one_shot=True):
+                        yield reason, None
+
+    def awaits_responses(self, task: Task, *, is_inconclusive: bool) -> bool:
+        """Return whether responses that may change the outcome can still arrive."""
+        if self._now_ms - self._window.end_ms < self._grace_seconds(task, is_inconclusive=is_inconclusive) * 1000:
+            return True
+        return any(series.awaits_responses(self._now_ms, self._window) for series in self._monitor.probe_series)
+
+    def outcome(
+        self, survival: Survival, reason: SteadyStateReason | None = None, breach: BreachLocation | None = None
+    ) -> WindowOutcome:
+        """Return an outcome with the counts of all probes."""
+        counts = tuple(counts_in_window(series, self._window, self._now_ms) for series in self._monitor.probe_series)
+        return WindowOutcome(survival, reason, counts, self._outage_continues, breach)
+
+    def _grace_seconds(self, task: Task, *, is_inconclusive: bool) -> float:
+        """Return for how long after the end of the window its evaluation is postponed."""
+        slowest_sample_seconds = SAMPLE_DELIVERY_SECONDS + slowest_probe_seconds(task)
+        if not self._window.is_one_shot:
+            return slowest_sample_seconds if is_inconclusive else 0.0
+        if (
+            is_inconclusive
+            or self._outage_continues
+            or not all(objective.stats.streak_length for objective in self._objectives)
+        ):
+            # The outage might still be in progress, and its length decides the outcome.
+            return task.orchestration.recovery_timeout_seconds
+        has_few_measurements = any(
+            objective.stats.measurements < _MIN_ONE_SHOT_MEASUREMENTS for objective in self._objectives
+        )
+        seconds = slowest_sample_seconds if has_few_measurements else 0.0
+        if not self._monitor.series_in_phase(ProbePhase.AFTER):
+            # No probe runs during recovery, so the window must stay open long enough to catch delayed effects.
+            return max(seconds, CONFIRMATION_SECONDS)
+        return seconds
+
+
+def counts_in_window(series: ProbeSeries, window: FaultWindow, now_ms: int) -> CountsDuringFaults:
+    """Return the counts of a probe in a window, taken from the objective and probing node with the most errors."""
+    all_stats = (objective.reported_stats for objective in series.objectives_in(window))
+    worst = max(all_stats, key=lambda stats: (stats.bad, stats.total))
+    outage = worst.longest_outage(now_ms)
+    return CountsDuringFaults(int(worst.total), int(worst.bad), outage.estimated_ms if outage.measurements else 0)

@@ -1,0 +1,293 @@
+"""Derive the final status of a task, and its verdict, from its runs and the evaluation of its service.
+
+The status says whether the experiment was carried out. The verdict says what the experiment showed about the service:
+*failed* if an objective or assertion was breached, *passed* if all were met under faults that had an effect, *observed*
+if nothing was checked, and otherwise *inconclusive*.
+
+A *slot* is one unit of work of a step, which may take several runs (attempts). A *fault window* is the time in which
+one step's faults were active. A *one-shot* fault, such as killing a process, is over at once.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from raftchaos.common.runs import RunStatus
+from raftchaos.common.schema.reason import NameSample
+from raftchaos.experiments.evaluation import bisection
+from raftchaos.experiments.evaluation.exposure import affected_pods, errors_outside_faults
+from raftchaos.experiments.evaluation.fault_coverage import shortfall
+from raftchaos.experiments.reasons import scan
+from raftchaos.experiments.reasons.execution import (
+    AmountNotReached,
+    ContinuedWithoutNodes,
+    FaultAffectedNothing,
+    FaultFellShort,
+    FaultNotReverted,
+    MissingEvidence,
+    NoConditionHeld,
+    NoNodeMatched,
+    RequestsNotReached,
+    StepCutShort,
+    StepFailed,
+    StepIncomplete,
+    StepOutcome,
+    TargetPartlyMissed,
+)
+from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
+from raftchaos.experiments.state import run_reasons
+from raftchaos.experiments.state.evaluation import Evaluation
+from raftchaos.experiments.state.progress import FAILING_STATES, Progress, SlotState, may_have_happened, slot_of
+from raftchaos.experiments.state.resolved import AssertionKind
+from raftchaos.experiments.state.runs import ANY_NODE, Run
+from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus, Verdict
+from raftchaos.experiments.state.tasks import Task
+from raftchaos.probes.spec.resolved import ProbePhase
+from raftchaos.proxy.results.coverage import CAUSES_WITH_SOURCES
+from raftchaos.proxy.results.effects import AFFECTED_COUNTER
+
+_SUCCESS_STATUSES: Final = (RunStatus.SUCCEEDED, RunStatus.DONE)
+_SELF_ENDED_STATUSES: Final = (*_SUCCESS_STATUSES, RunStatus.FAILED)
+"""The statuses of runs that ended without being interrupted.
+
+If the faults of such a run had no effect, the run's `reason` says why.
+"""
+_CUT_SHORT_REASONS: Final = (run_reasons.PAUSED, run_reasons.NODE_DRAINED)
+"""The reasons for which a run of a one-shot fault ends without waiting until its target is serving again."""
+_EARLY_END_REASONS: Final = (*_CUT_SHORT_REASONS, run_reasons.STAGE_BROKE_SERVICE)
+"""The reasons with which the cluster ends a run early but successfully. They replace the node's own description."""
+_NODE_LOST_REASONS: Final = (run_reasons.NODE_FAILED, run_reasons.NODE_REMOVED, run_reasons.NOT_REQUESTED)
+"""The reasons that a run records if its node was lost or never started the run."""
+
+
+class Conclusion(NamedTuple):
+    """The final status, the verdict and the explanation of a task."""
+
+    status: TaskStatus
+    verdict: Verdict
+    explanation: Explanation
+
+
+def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
+    """Return the conclusion of a task, once all its runs have ended and the leader has evaluated its service.
+
+    The verdict is *failed* if the service broke in any fault window, *passed* if it survived all of them, and otherwise
+    *inconclusive*.
+    """
+    for run in progress.runs:
+        if run.status is RunStatus.REVERT_FAILED:
+            return Conclusion(TaskStatus.REVERT_FAILED, Verdict.FAILED, Explanation.of(None, not_reverted(run)))
+    early_end_status = progress.task.final_status
+    if early_end_status is not None:
+        return Conclusion(early_end_status, *_verdict_after_early_end(progress, evaluation))
+    if progress.task.orchestration.is_scan:
+        return _conclude_scan(progress)
+    if failure := first_failure(progress):
+        explanation = Explanation.of(None, failure, progress.rollout_position)
+        return Conclusion(TaskStatus.FAILED, Verdict.INCONCLUSIVE, explanation)
+    return Conclusion(TaskStatus.COMPLETED, *_verdict(progress, evaluation))
+
+
+def _conclude_scan(progress: Progress) -> Conclusion:
+    """Return the conclusion of a scan from the result that its client has delivered, if any."""
+    counts = progress.task.scan_counts
+    if counts is None:
+        run_reason = next((run.reason for run in progress.runs), "")
+        return Conclusion(
+            TaskStatus.FAILED, Verdict.INCONCLUSIVE, Explanation.of(None, scan.ScanInterrupted(run_reason))
+        )
+    incomplete = None if counts.is_complete else scan.ScanIncomplete()
+    if counts.verdict is Verdict.FAILED:
+        explanation = Explanation.of(
+            None, scan.ScanFoundWeaknesses(counts.new_findings, counts.accepted_findings), incomplete
+        )
+    elif counts.verdict is Verdict.PASSED:
+        explanation = Explanation.of(
+            None, scan.ScanPassed(counts.passed_cases, counts.accepted_findings, counts.untested_cases)
+        )
+    else:
+        explanation = Explanation.of(ReasonCategory.NO_EVIDENCE, incomplete or scan.ScanTestedNothing())
+    return Conclusion(TaskStatus.COMPLETED, counts.verdict, explanation)
+
+
+def aborted_for_steady_state(task: Task) -> bool:
+    """Return whether the task was ended early because its service lost the steady state."""
+    return task.final_status is TaskStatus.ABORTED and task.explanation.category is ReasonCategory.STEADY_STATE
+
+
+def first_assertion(evaluation: Evaluation, *, passed: bool | None) -> AnyReason | None:
+    """Return the reason of the first assertion whose result equals `passed`, or None if there is no such assertion.
+
+    `passed` is True for an assertion that was met, False for one that was violated, and None for an undecided one.
+    """
+    return next((assertion.reason for assertion in evaluation.assertions if assertion.passed is passed), None)
+
+
+def _verdict_after_early_end(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Explanation]:
+    task = progress.task
+    if not aborted_for_steady_state(task):
+        if evaluation.recovery_failure:
+            return Verdict.FAILED, Explanation.of(
+                ReasonCategory.STEADY_STATE, evaluation.recovery_failure, progress.rollout_position
+            )
+        return Verdict.INCONCLUSIVE, task.explanation
+    if evaluation.alternative_cause:
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, evaluation.alternative_cause)
+    if task.evaluation.breach is None:
+        # The task ended between two steps because the service did not recover, as the explanation already says.
+        return Verdict.FAILED, task.explanation
+    return Verdict.FAILED, task.explanation.extended(
+        evaluation.recovery_failure or errors_outside_faults(evaluation.probes)
+    )
+
+
+def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Explanation]:
+    """Return the verdict of a task that ran to its end. The order of the checks is their precedence."""
+    orchestration = progress.task.orchestration
+    if not progress.task.targets:
+        return Verdict.INCONCLUSIVE, Explanation.of(None, NoNodeMatched())
+    # A bisection tries a fault at several strengths (stages) to find the one at which the service breaks.
+    bisection_results = list(bisection.breaking_points(progress))
+    breaking_points = [point for point, _ in bisection_results]
+    rollout_position = progress.rollout_position
+
+    if evaluation.recovery_failure:
+        return Verdict.FAILED, Explanation.of(
+            ReasonCategory.STEADY_STATE, evaluation.recovery_failure, evaluation.fault_summary, rollout_position
+        )
+    if violation_reason := first_assertion(evaluation, passed=False):
+        return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violation_reason, evaluation.fault_summary)
+    # The task fails if even the weakest stage, which has the index 0, broke the service.
+    if any(bracket.weakest_breaking == 0 for _, bracket in bisection_results):
+        return Verdict.FAILED, Explanation.of(None, *breaking_points, evaluation.fault_summary)
+
+    if evidence_gap := missing_evidence(progress):
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, evidence_gap)
+    if evaluation.inconclusive_reason:
+        return Verdict.INCONCLUSIVE, Explanation.of(
+            ReasonCategory.UNKNOWN, *breaking_points, evaluation.inconclusive_reason, rollout_position
+        )
+    if undecided_reason := first_assertion(evaluation, passed=None):
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided_reason)
+
+    if all(probe.is_recovery_check or probe.during == (ProbePhase.BEFORE,) for probe in orchestration.steady_state):
+        return _verdict_without_probes(progress, evaluation)
+    if breaking_points:
+        explanation = Explanation.of(None, *breaking_points, evaluation.fault_summary)
+    else:
+        summary = evaluation.fault_summary or _write_audit_result(progress, evaluation)
+        explanation = Explanation.of(None, summary, errors_outside_faults(evaluation.probes))
+    return _pass_if_reached(evaluation, explanation.extended(_tolerated_losses(progress)))
+
+
+def _pass_if_reached(evaluation: Evaluation, explanation: Explanation) -> tuple[Verdict, Explanation]:
+    """Return *passed* with this explanation, unless a fault on a dependency reached no judged request."""
+    if isinstance(evaluation.reach, RequestsNotReached):
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, evaluation.reach)
+    return Verdict.PASSED, explanation.extended(evaluation.reach)
+
+
+def _verdict_without_probes(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Explanation]:
+    """Return the verdict of a task whose assertions all hold, but that states no objective during or after its faults.
+
+    Such a task passes only if it has a write audit (`AssertionKind.AUDIT`): the service has then kept the confirmed
+    writes, and the recovery check of the load has seen it accept writes again. The other assertions prove nothing,
+    because a dead service would satisfy them too.
+    """
+    if audit_result := _write_audit_result(progress, evaluation):
+        return _pass_if_reached(evaluation, Explanation.of(None, audit_result))
+    return Verdict.OBSERVED, Explanation.of(None, first_assertion(evaluation, passed=True) or evaluation.client_summary)
+
+
+def _write_audit_result(progress: Progress, evaluation: Evaluation) -> AnyReason | None:
+    """Return the result of the task's first write audit, or None if it has none."""
+    results = zip(progress.task.orchestration.assertions, evaluation.assertions, strict=False)
+    return next((result.reason for assertion, result in results if assertion.kind is AssertionKind.AUDIT), None)
+
+
+def _tolerated_losses(progress: Progress) -> ContinuedWithoutNodes | None:
+    """Return the nodes that were lost during steps with `continue_on_failure`, or None if there are none."""
+    steps = progress.task.orchestration.steps
+    nodes = {
+        run.node for run in progress.runs if run.reason in _NODE_LOST_REASONS and steps[run.id.step].continue_on_failure
+    }
+    return ContinuedWithoutNodes(NameSample.from_names(sorted(nodes))) if nodes else None
+
+
+def first_failure(progress: Progress) -> StepFailed | None:
+    """Return the failure of the first step that had to succeed and did not, or None."""
+    for index, step in enumerate(progress.task.orchestration.steps):
+        if step.continue_on_failure:
+            continue
+        for slot, state in progress.states(index).items():
+            if state in FAILING_STATES:
+                return step_failure(progress, index, slot, state)
+    return None
+
+
+def step_failure(progress: Progress, index: int, slot: str, state: SlotState) -> StepFailed:
+    """Return the failure of a step, taken from the last attempt in the given slot."""
+    step = progress.task.orchestration.steps[index]
+    run = progress.attempts(index, slot)[-1]
+    outcome: StepOutcome = "notRun"
+    if state is SlotState.FAILED:
+        outcome = "failed"
+    elif run.status is RunStatus.INTERRUPTED:
+        outcome = "lost"
+    node = "" if run.node == ANY_NODE else run.node
+    return StepFailed(step.name, node, outcome, run.reason or str(run.status), may_have_happened(step, run))
+
+
+def not_reverted(run: Run) -> FaultNotReverted:
+    """Return the description of a run's failure to revert its fault."""
+    return FaultNotReverted(str(run.id), run.node, run.reason)
+
+
+def effect_count(runs: list[Run], fault_index: int) -> int:
+    """Return how many requests, processes or resources one fault of a step affected, summed over the runs."""
+    return sum(run.effects[fault_index].get(AFFECTED_COUNTER, 0) for run in runs if fault_index < len(run.effects))
+
+
+def missing_evidence(progress: Progress) -> MissingEvidence | None:
+    """Return the first reason why the faults did not really test the service, or None if they did.
+
+    A task cannot pass if a step did not take place on some node, or if a fault had no effect, was too weak, or missed a
+    part of its target.
+    """
+    steps = progress.task.orchestration.steps
+    if progress.runs and all(run.reason == run_reasons.CONDITION_FALSE for run in progress.runs):
+        return NoConditionHeld()
+    runs_by_step: dict[tuple[int, int], list[Run]] = {}
+    for run in progress.runs:
+        if run.reason != run_reasons.CONDITION_FALSE and not bisection.is_superseded_stage(progress, run.id.step):
+            runs_by_step.setdefault((run.id.iteration, run.id.step), []).append(run)
+    for (iteration, index), runs in runs_by_step.items():
+        step_name = steps[index].name
+        for slot, state in progress.for_iteration(iteration).states(index).items():
+            last_run = next((run for run in reversed(runs) if slot_of(progress.task, run.id) == slot), None)
+            if state in (SlotState.SKIPPED, SlotState.FAILED) and last_run is not None:
+                return StepIncomplete(step_name, last_run.node, state is SlotState.FAILED, last_run.reason)
+        if not steps[index].runs_full_duration and (
+            cut_reason := next((run.reason for run in runs if run.reason in _CUT_SHORT_REASONS), "")
+        ):
+            return StepCutShort(step_name, cut_reason)
+        for fault_index, fault in enumerate(steps[index].faults):
+            for run in runs:
+                if len(run.effects) > fault_index and (deficit := shortfall(fault.type, run.effects[fault_index])):
+                    pods = affected_pods(steps[index], [run.node])
+                    return FaultFellShort(fault.type, step_name, run.node, deficit, _miss_sources(run, deficit), pods)
+            if effect_count(runs, fault_index) <= 0:
+                run_reason = next((run.reason for run in runs if run.status in _SELF_ENDED_STATUSES and run.reason), "")
+                return FaultAffectedNothing(
+                    fault.type, step_name, "" if run_reason == run_reasons.STAGE_BROKE_SERVICE else run_reason
+                )
+    return None
+
+
+def _miss_sources(run: Run, deficit: AmountNotReached | TargetPartlyMissed) -> str:
+    """Return the node's description of what caused the misses of a run's first fault that has any, or ""."""
+    has_sources = isinstance(deficit, TargetPartlyMissed) and any(
+        miss.cause in CAUSES_WITH_SOURCES for miss in deficit.misses
+    )
+    is_described_by_node = run.status in _SUCCESS_STATUSES and run.reason not in _EARLY_END_REASONS
+    return run.reason if has_sources and is_described_by_node else ""

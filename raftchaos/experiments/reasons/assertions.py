@@ -1,0 +1,344 @@
+"""Reasons that state what was measured for an assertion, or why nothing could be measured.
+
+A *reason* is a record that explains part of an experiment's verdict. The classes are grouped by the field of the
+experiment document that declares the assertion.
+
+An *answer* is the result of one check by a probe. It is *good* if it meets the probe's expectation. The *write audit*
+of a load checks that confirmed writes can still be read after the faults. Each sending
+node records its writes in a *write log*, and later compares that log with the service's data store.
+"""
+
+from __future__ import annotations
+
+from raftchaos.common.schema.reason import BaseReason
+from raftchaos.experiments.reasons.observations import LoadRemoved, TooFewBaselineRequests
+from raftchaos.probes.results.probe_failures import JobLedgerFailure, JobRefused, ProbeFailure
+
+# ---- minSuccessRate
+
+
+class SuccessRate(BaseReason, frozen=True):
+    """The share of a probe's answers that were good while faults were active."""
+
+    probe: str
+    total: int
+    share: float
+    required_share: float
+
+
+class NoResultsDuringFaults(BaseReason, frozen=True):
+    """The probe had no answers while faults were active."""
+
+    probe: str
+
+
+# ---- maxRecoverySeconds
+
+
+class ProbeRecovered(BaseReason, frozen=True):
+    """The time from the end of the last fault until the probe's answers were good again."""
+
+    probe: str
+    after_seconds: float
+    limit_seconds: float
+
+
+class ProbeHealthyAtOnce(BaseReason, frozen=True):
+    """The probe's answers were good from the first check after the last fault."""
+
+    probe: str
+    limit_seconds: float
+
+
+class ProbeStillFailing(BaseReason, frozen=True):
+    """The probe was still failing after the last fault, and did not recover."""
+
+    probe: str
+    limit_seconds: float
+
+
+class RecoveryTimeUnknown(BaseReason, frozen=True):
+    """The probe could not determine when the service recovered."""
+
+    probe: str
+
+
+# ---- maxDetectionSeconds. A probe detects a fault by failing.
+
+
+class FaultDetected(BaseReason, frozen=True):
+    """The time from the start of the first fault until the probe failed."""
+
+    probe: str
+    after_seconds: float
+    limit_seconds: float
+
+
+class FaultNotDetected(BaseReason, frozen=True):
+    """The probe never failed, so it did not detect the faults."""
+
+    probe: str
+    limit_seconds: float
+
+
+class AlarmBeforeFaults(BaseReason, frozen=True):
+    """The probe was already failing before the first fault."""
+
+    probe: str
+
+
+class DetectorCouldNotRun(BaseReason, frozen=True):
+    """The probe could not run while faults were active."""
+
+    probe: str
+
+
+class FaultsTooShortToDetect(BaseReason, frozen=True):
+    """The faults ended before the detection time limit had passed."""
+
+    probe: str
+    active_seconds: float
+
+
+ProbeAssertionReason = (
+    SuccessRate
+    | NoResultsDuringFaults
+    | ProbeRecovered
+    | ProbeHealthyAtOnce
+    | ProbeStillFailing
+    | RecoveryTimeUnknown
+    | FaultDetected
+    | FaultNotDetected
+    | AlarmBeforeFaults
+    | DetectorCouldNotRun
+    | FaultsTooShortToDetect
+)
+"""Any result of an assertion about a probe."""
+
+
+# ---- maxRetryAmplification and maxBreakerTripSeconds. Rates are requests per second.
+
+
+class NoBaselineRate(BaseReason, frozen=True):
+    """The usual request rate of a proxy was unknown when the first fault began."""
+
+    shortage: TooFewBaselineRequests
+    """The number of requests and seconds observed before the fault, and the minimum required of each."""
+
+
+class NoRateDuringFaults(BaseReason, frozen=True):
+    """A proxy reported no request counts while faults were active."""
+
+    proxy: str
+
+
+class RequestsNotCountable(BaseReason, frozen=True):
+    """A proxy's traffic is not HTTP, so the proxy cannot count requests."""
+
+    proxy: str
+
+
+class RetryAmplification(BaseReason, frozen=True):
+    """The factor by which the request rate grew while faults were active."""
+
+    proxy: str
+    factor: float
+    rate_before: float
+    rate_during: float
+    limit: float
+
+
+class BaselineRateTooLow(BaseReason, frozen=True):
+    """The request rate before the faults was too low to distinguish an open circuit breaker from a random pause."""
+
+    proxy: str
+    rate_before: float
+
+
+class RequestsStopped(BaseReason, frozen=True):
+    """The time from the first fault until clients stopped sending requests."""
+
+    proxy: str
+    after_seconds: int
+    limit_seconds: float
+
+
+class RequestsContinued(BaseReason, frozen=True):
+    """Clients kept sending requests while faults were active."""
+
+    proxy: str
+    rate_during: float
+    limit_seconds: float
+
+
+class FaultsTooShortForBreaker(BaseReason, frozen=True):
+    """The faults ended while the circuit breaker still had time to open."""
+
+    proxy: str
+    rate_during: float
+    active_seconds: float
+
+
+ProxyAssertionReason = (
+    NoBaselineRate
+    | NoRateDuringFaults
+    | RequestsNotCountable
+    | RetryAmplification
+    | BaselineRateTooLow
+    | RequestsStopped
+    | RequestsContinued
+    | FaultsTooShortForBreaker
+)
+"""Any result of an assertion about the requests that reach a proxy."""
+
+
+# ---- maxUnexpectedAnomalies
+
+
+class UnexplainedAnomalies(BaseReason, frozen=True):
+    """The number of anomalies that no fault explains."""
+
+    count: int
+    limit: float
+    example: ProbeFailure | None = None
+    example_node: str = ""
+
+
+class AnomaliesNotReported(BaseReason, frozen=True):
+    """A node has not reported its anomalies."""
+
+    node: str
+
+
+# ---- The write audit of a load
+
+
+class DefectiveWrites(BaseReason, frozen=True):
+    """The confirmed writes that share one defect: they were lost, duplicated or reordered."""
+
+    count: int
+    number_ranges: tuple[tuple[int, int], ...]
+    """The first few ranges of the writes' sequence numbers. Each range includes both ends."""
+    first_sent_ms: int
+    """The time at which the first of these writes was sent, relative to the start of the first fault."""
+    last_sent_ms: int
+    """The time at which the last of these writes was sent, relative to the start of the first fault."""
+
+
+class WritesVerified(BaseReason, frozen=True):
+    """The result of comparing the confirmed writes of a load with the store."""
+
+    load: str
+    confirmed: int
+    failed: int
+    """The number of writes that the service did not confirm."""
+    failed_but_stored: int
+    complete: bool
+    """False if some write logs were not compared, in which case the defect counts are lower bounds."""
+    lost: DefectiveWrites | None = None
+    duplicated: DefectiveWrites | None = None
+    """The writes that were stored more than once."""
+    out_of_order: DefectiveWrites | None = None
+
+
+class AuditNotFinished(BaseReason, frozen=True):
+    """A node never compared its write log with the store."""
+
+    load: str
+    node: str
+
+
+class AuditReadFailed(BaseReason, frozen=True):
+    """A node tried to compare its write log with the store, and failed."""
+
+    load: str
+    node: str
+    failure: ProbeFailure
+
+
+class AuditStateLost(BaseReason, frozen=True):
+    """A node that sent writes became unavailable, and its write log was lost with it."""
+
+    load: str
+
+
+WriteAuditGap = AuditNotFinished | AuditReadFailed | AuditStateLost
+"""Any reason why the writes of a load could not all be verified."""
+
+
+# ---- The job ledger of `audit_jobs`. Times count from the end of the last fault, and `load` names the function that
+# submits the jobs. Tasks that earlier builds have stored may also have these results.
+
+
+class DefectiveJobs(BaseReason, frozen=True):
+    """The jobs that share one defect: they are not done, or were done more than once."""
+
+    count: int
+    example: str
+    """The ID of the first of these jobs."""
+    first_submitted_seconds: float
+    last_submitted_seconds: float
+
+
+class JobsCounted(BaseReason, frozen=True):
+    """The result of comparing the accepted jobs of a load with their completions."""
+
+    load: str
+    accepted: int
+    refused: int
+    waited_seconds: float
+    drain_seconds: float
+    """The time until the backlog was gone. It has no meaning if `not_done` is set."""
+    median_delay_seconds: float
+    max_delay_seconds: float
+    not_done: DefectiveJobs | None = None
+    done_twice: DefectiveJobs | None = None
+
+
+class JobsStillRefused(BaseReason, frozen=True):
+    """The queue still refuses jobs after the faults, as it does if the producer does not reconnect."""
+
+    load: str
+    waited_seconds: float
+    refusal: JobRefused
+
+
+class JobsNotCounted(BaseReason, frozen=True):
+    """The jobs of a load could not all be counted. Without a `failure`, a node has not delivered its ledger."""
+
+    load: str
+    failure: JobLedgerFailure | None = None
+
+
+class BacklogDrained(BaseReason, frozen=True):
+    """The time until all jobs that were submitted before the end of the faults were done."""
+
+    load: str
+    after_seconds: float
+    limit_seconds: float
+
+
+class BacklogNotDrained(BaseReason, frozen=True):
+    """Jobs were still not done when the time for the recovery was over."""
+
+    load: str
+    count: int
+    waited_seconds: float
+    limit_seconds: float
+
+
+JobReason = JobsCounted | JobsStillRefused | JobsNotCounted | BacklogDrained | BacklogNotDrained
+"""Any result of a job ledger."""
+
+
+AssertionReason = (
+    ProbeAssertionReason
+    | ProxyAssertionReason
+    | UnexplainedAnomalies
+    | AnomaliesNotReported
+    | WritesVerified
+    | WriteAuditGap
+    | JobReason
+    | LoadRemoved
+)
+"""Any result of an assertion."""

@@ -1,0 +1,246 @@
+"""Reasons that state what was observed at one probe, proxy or load during a period of time.
+
+A *reason* is a record that explains part of an experiment's verdict. An *answer* is the result of one check by a probe.
+It is *good* if it meets the probe's expectation, and *bad* otherwise. A *traffic probe* counts the requests of real
+clients instead of sending its own.
+"""
+
+from __future__ import annotations
+
+from raftchaos.common.schema.reason import BaseReason
+from raftchaos.probes.results.probe_failures import ProbeFailure
+
+# ---- Error counts
+
+
+class FailedChecks(BaseReason, frozen=True):
+    """The number of a probe's answers (`total`), and how many of them were bad (`wrong`)."""
+
+    probe: str
+    total: float
+    wrong: float
+    last_failure: ProbeFailure | None = None
+
+
+class FailedRequests(BaseReason, frozen=True):
+    """The client requests that failed, as a traffic probe counted them."""
+
+    probe: str
+    total: float
+    failed: float
+    changed_status: str = ""
+    """The status class, such as "4xx", if most of the failures are responses that were rare before the faults."""
+    last_failure: ProbeFailure | None = None
+    """An example of a failure, if the requests are those of a load."""
+
+
+class SlowRequests(BaseReason, frozen=True):
+    """The client requests that exceeded the latency limit of a traffic probe."""
+
+    probe: str
+    total: float
+    slow: float
+    limit_ms: float
+
+
+class LowThroughput(BaseReason, frozen=True):
+    """The measured rate of successful client requests, and the rate that a traffic probe requires."""
+
+    probe: str
+    per_second: float
+    promised_per_second: float
+    """The rate that the probe requires."""
+
+
+ErrorCount = FailedChecks | FailedRequests | SlowRequests | LowThroughput
+"""Any measurement that supports a conclusion about a probe."""
+
+
+# ---- Violated objectives and inconclusive results
+
+
+class TooManyErrors(BaseReason, frozen=True):
+    """The share of errors is above the limit, or close to it."""
+
+    errors: ErrorCount
+    allowed_share: float
+    too_close_to_tell: bool = False
+    """Whether the share is within the limit, but too close to it to call the service healthy."""
+
+
+class OutageTooLong(BaseReason, frozen=True):
+    """The time without a good answer exceeded the probe's limit."""
+
+    errors: ErrorCount
+    duration_ms: float
+
+
+class OutageMaybeTooLong(BaseReason, frozen=True):
+    """The length of an outage is known only within bounds, and the upper bound exceeds the limit."""
+
+    probe: str
+    at_least_ms: float
+    at_most_ms: float
+    limit_ms: float
+
+
+class NoResponseInTime(BaseReason, frozen=True):
+    """The probe had no answer at all, neither a good nor a bad one."""
+
+    probe: str
+
+
+class NoSuccessfulCheck(BaseReason, frozen=True):
+    """All answers were bad, but there were too few of them to prove that the probe's objective was violated."""
+
+    errors: ErrorCount
+
+
+class SeenTooBriefly(BaseReason, frozen=True):
+    """The service was observed to be healthy for too little of the evaluated period."""
+
+    probe: str
+    healthy_ms: float
+    total_ms: float
+
+
+class StatusesMayHaveChanged(BaseReason, frozen=True):
+    """Redirects or client errors were more common under the faults than before, but chance could explain that."""
+
+    probe: str
+    total: float
+    """The number of requests."""
+    additional: int
+    """The number of such responses beyond their usual share."""
+    status_class: str
+
+
+class ResultsMissing(BaseReason, frozen=True):
+    """The answers for part of the evaluated period never reached the cluster's leader, which evaluates them."""
+
+    probe: str
+    gap_ms: float
+    errors: ErrorCount | None = None
+    """The error counts of the answers that did arrive, or None if none of them was bad."""
+
+
+class TooFewSuccessfulChecks(BaseReason, frozen=True):
+    """The probe has not had enough consecutive good answers yet."""
+
+    probe: str
+    count: int
+
+
+class NotProbedYet(BaseReason, frozen=True):
+    """The probe has not run yet."""
+
+    probe: str
+
+
+class RequestsHanging(BaseReason, frozen=True):
+    """Requests are pending, and none has received a response in the last `seconds` seconds."""
+
+    probe: str
+    seconds: int
+
+
+class LatestRequestsFailed(BaseReason, frozen=True):
+    """Requests failed during the last few seconds, and those seconds have not been evaluated yet."""
+
+    probe: str
+
+
+# ---- The service cannot be observed
+
+
+class NoNodeCanProbe(BaseReason, frozen=True):
+    """No active node is able to run the probe."""
+
+    probe: str
+
+
+class ProbeCouldNotRun(BaseReason, frozen=True):
+    """A node failed to run the probe. This failure says nothing about the health of the service."""
+
+    probe: str
+    node: str
+    attempts: int
+    last_failure: ProbeFailure | None = None
+
+
+class ProbeNotReported(BaseReason, frozen=True):
+    """The node that runs the probe has stopped sending its results."""
+
+    probe: str
+    node: str
+    seconds: float
+
+
+class NoTrafficToObserve(BaseReason, frozen=True):
+    """A traffic probe has not seen any request for a long time."""
+
+    probe: str
+    seconds: float
+    from_load: bool
+    """Whether the probe watches a load of the experiment, rather than the proxies."""
+
+
+# ---- An assertion or a load lacks data that it needs before the first fault can start
+
+
+class TooFewBaselineRequests(BaseReason, frozen=True):
+    """Too few requests reached a proxy to establish its usual request rate."""
+
+    proxy: str
+    requests: int
+    seconds: int
+    required_requests: int
+    required_seconds: int
+
+
+class LoadRemoved(BaseReason, frozen=True):
+    """An earlier build stored a load of a kind that no longer exists."""
+
+    load: str
+
+
+class NoWriteConfirmed(BaseReason, frozen=True):
+    """A load has a write audit, but the service has not confirmed any of the load's writes."""
+
+    load: str
+    node: str = ""
+    """A node whose writes fail, if one is known."""
+    failure: ProbeFailure | None = None
+
+
+class NoResponseBaseline(BaseReason, frozen=True):
+    """An HTTP load has had too few good responses to show what the service's responses normally look like."""
+
+    load: str
+    good: int
+    last_failure: ProbeFailure | None = None
+
+
+Observation = (
+    TooManyErrors
+    | OutageTooLong
+    | OutageMaybeTooLong
+    | NoResponseInTime
+    | NoSuccessfulCheck
+    | SeenTooBriefly
+    | StatusesMayHaveChanged
+    | ResultsMissing
+    | TooFewSuccessfulChecks
+    | NotProbedYet
+    | RequestsHanging
+    | LatestRequestsFailed
+    | NoNodeCanProbe
+    | ProbeCouldNotRun
+    | ProbeNotReported
+    | NoTrafficToObserve
+    | TooFewBaselineRequests
+    | NoWriteConfirmed
+    | LoadRemoved
+    | NoResponseBaseline
+)
+"""Any reason why a service is unhealthy, or not known to be healthy."""

@@ -1,0 +1,117 @@
+"""Suggest next steps to the reader of a report, based on the task's verdict and the kind of reason for that verdict.
+
+How to fix the service is the subject of `raftchaos.experiments.report.fixes`.
+
+A task's *steady state* is the set of health checks (*probes*) that the service must pass.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from raftchaos.common.runs import RunStatus
+from raftchaos.experiments.report import fixes
+from raftchaos.experiments.report import text as report_text
+from raftchaos.experiments.results.report import TaskReport
+from raftchaos.experiments.state.resolved import AssertionKind
+from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus, Verdict
+
+_ADVICE_BY_FAILED_CLAIM: Final = {
+    AssertionKind.MIN_SUCCESS_RATE: "Check the service's logs for the times when the probe failed.",
+    AssertionKind.MAX_DETECTION_SECONDS: "Add an alert for this fault, or make it fire sooner.",
+    AssertionKind.MAX_RECOVERY_SECONDS: (
+        "Check what delays the recovery of the service: timeouts, backoff, or dead connections."
+    ),
+    AssertionKind.MAX_RETRY_AMPLIFICATION: fixes.limit_retries(),
+    AssertionKind.MAX_BREAKER_TRIP_SECONDS: (
+        "Add a circuit breaker, so that clients pause when most of their requests fail."
+    ),
+    AssertionKind.AUDIT: "Confirm a write only when a replica has it, and give each write an idempotency key.",
+    AssertionKind.MAX_UNEXPECTED_ANOMALIES: "Check what else the fault affected.",
+}
+"""The advice for a failed assertion, keyed by the assertion's kind."""
+
+
+class Advice(NamedTuple):
+    """A suggested next step."""
+
+    text: str
+    command: str = ""
+    """A command that carries out the step, or an empty string if there is none."""
+
+
+def advice_for(report: TaskReport) -> list[Advice]:
+    """Return the suggested next steps for a report."""
+    task = report.task
+    if task.is_scan and task.status is not TaskStatus.REVERT_FAILED:
+        return [Advice("This scan has no stored result. Run the scan again.")]
+    return _advice_for_outcome(report)
+
+
+def _advice_for_outcome(report: TaskReport) -> list[Advice]:
+    task = report.task
+    rerun = Advice("Then run the same experiment again and compare.", f"raftchaos task rerun {task.id}")
+    if task.status is TaskStatus.REVERT_FAILED:
+        return [Advice("A fault may still be active. See which, and where.", "raftchaos fault list")]
+    if task.verdict is Verdict.PASSED:
+        run_regularly = Advice("Run it again after each release.", "raftchaos run FILE --report report.xml")
+        find_limit = Advice("Find the limit of the service: let a step search for the strength at which it breaks.")
+        return [run_regularly] if _has_bisection(report) else [run_regularly, find_limit]
+    if task.verdict is Verdict.OBSERVED:
+        add_steady_state = "Define a steady state, and the next report will show whether the service kept it."
+        return [Advice(add_steady_state, "raftchaos template steady-state")]
+    if task.status in (TaskStatus.CANCELLED, TaskStatus.HALTED):
+        return [Advice("The experiment was stopped before it could prove anything. Run it again.")]
+    category = task.reason_category
+    if category is ReasonCategory.ASSERTION:
+        return [*map(Advice, _advice_for_assertions(report)), rerun]
+    if category is ReasonCategory.UNDECIDED:
+        return [
+            Advice("See what was asserted, and what was missing to decide it."),
+            Advice("Then run the experiment again."),
+        ]
+    if category is ReasonCategory.STEADY_STATE:
+        failed_probe = next(
+            (probe for probe in report.probes if report_text.caused_verdict(report, probe) and probe.failures), None
+        )
+        time_phrase = ""
+        if failed_probe:
+            first_failure = failed_probe.failures[0]
+            time_phrase = f" from {report_text.format_timestamp(first_failure.at_ms)} on"
+        return [Advice(f"Check the service's logs{time_phrase}."), rerun]
+    if category is ReasonCategory.UNHEALTHY_BASELINE:
+        return [
+            Advice("Make the service healthy first: no fault was injected."),
+            Advice("Then run the experiment again."),
+        ]
+    if category is ReasonCategory.UNKNOWN:
+        return [
+            Advice(
+                "Make sure that each probe can run on its node, and that the faults last long enough to show "
+                "what they do. Then run the experiment again."
+            )
+        ]
+    if category is ReasonCategory.NO_EVIDENCE:
+        return [
+            Advice(
+                "Send requests through the proxies while the experiment runs, and check that the faults match them."
+            ),
+            Advice("See what each step would affect.", "raftchaos run FILE --dry-run"),
+        ]
+    failed_node = next((run.node for _, run in report_text.all_runs(report) if run.status is RunStatus.FAILED), "")
+    node_phrase = f" on {failed_node}" if failed_node else ""
+    return [Advice(f"See what the peer{node_phrase} lacks for this fault.", "raftchaos fault types"), rerun]
+
+
+def _advice_for_assertions(report: TaskReport) -> list[str]:
+    """Return the advice for the failed assertions, without repetitions."""
+    failed_claims = {assertion.kind for assertion in report_text.assertion_results(report) if assertion.passed is False}
+    return [text for claim, text in _ADVICE_BY_FAILED_CLAIM.items() if claim in failed_claims]
+
+
+def _has_bisection(report: TaskReport) -> bool:
+    """Return whether the experiment used bisection to find the fault strength at which the service breaks.
+
+    The steps of a bisection have a `stage`, which is their position in the bisection.
+    """
+    return report.experiment is not None and any(step.stage for step in report.experiment.steps)

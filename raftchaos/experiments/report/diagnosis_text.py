@@ -1,0 +1,122 @@
+"""The wording of diagnoses. The command line, all report formats, the console and the MCP server show these sentences.
+
+The first sentence of a diagnosis states only what was measured. Likely causes belong in the advice.
+"""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import assert_never
+
+from raftchaos.experiments.report import fixes
+from raftchaos.experiments.results import diagnosis as diagnoses
+from raftchaos.experiments.results.diagnosis import Diagnosis, ReportedDiagnosis
+from raftchaos.experiments.results.explanations import format_names
+from raftchaos.experiments.results.report import SERVER_ERROR_CLASS
+from raftchaos.probes.results.probe_failure_text import describe_failure
+
+
+def describe_diagnosis(diagnosis: Diagnosis) -> ReportedDiagnosis:
+    """Return a diagnosis together with its description and its advice, both in full sentences."""
+    text, advice = _text_and_advice(diagnosis)
+    return ReportedDiagnosis(diagnosis, text, advice)
+
+
+def _text_and_advice(diagnosis: Diagnosis) -> tuple[str, str]:
+    request = diagnosis.request
+    names = format_names(diagnosis.dependencies)
+    during = f"During the fault at {names}" if names else "During the fault"
+    cause = fixes.errors_from(names)
+    match diagnosis:
+        case diagnoses.NoTimeout():
+            return f"{during}, {request} {_wait(diagnosis.waited_ms, diagnosis.was_answered)}.", fixes.add_timeout(
+                names
+            )
+        case diagnoses.LatencyAmplified():
+            return _amplification(diagnosis, names)
+        case diagnoses.UnhandledError(status=status):
+            outcome = f"got status {status}" if status else "lost its connection without a response"
+            if status == SERVER_ERROR_CLASS:
+                outcome = "got server errors or broken responses"
+            return (
+                f"{during}, {request} {outcome}.",
+                f"This looks like an unhandled error: find it in the service's log. Catch {cause}, and use a fallback "
+                "or respond with 503.",
+            )
+        case diagnoses.NoFallback(status=status):
+            meaning = "it had too many requests" if status == HTTPStatus.TOO_MANY_REQUESTS else "it was unavailable"
+            return (
+                f"{during}, {request} got status {status}: the service reported that {meaning}.",
+                "If this request must keep working, add a fallback such as a cache, a default or a queue. Otherwise, "
+                "test only that it recovers: add `during: [before, after]` to the probe.",
+            )
+        case diagnoses.WrongStatus():
+            return _wrong_status(diagnosis, during, names)
+        case diagnoses.IncompleteResponse(failure=failure):
+            return (
+                f"{during}, {request} got an incomplete or wrong response: {describe_failure(failure)}.",
+                f"Clients may take it for a success. {fixes.report_failure(names)}",
+            )
+        case diagnoses.ProcessExited(came_back=came_back):
+            ending = "for a while" if came_back else "and still did when the experiment ended"
+            return (
+                f"After the fault{f' at {names}' if names else ''} began, the service refused connections for "
+                f"{request} {ending}.",
+                _exit_advice(names),
+            )
+        case diagnoses.NoReconnect(failed_requests=failed_requests, calls=calls, unit=unit):
+            return (
+                f"After the fault had ended, {request} failed {failed_requests} more times, while the number of {unit} "
+                f"to {names} was {calls}: the service did not reconnect.",
+                fixes.reconnect(names),
+            )
+        case diagnoses.FaultInFront(proxy=proxy):
+            return (
+                f"The fault was at the proxy {proxy}, so it hit {request} directly.",
+                "To test how the service copes with a fault, inject it at a proxy in front of one of its dependencies.",
+            )
+        case _:
+            assert_never(diagnosis)
+
+
+def _wait(waited_ms: float, was_answered: bool) -> str:
+    return f"took {_duration(waited_ms)}" if was_answered else f"got no response within {_duration(waited_ms)}"
+
+
+def _exit_advice(names: str) -> str:
+    if not names:
+        return "Its process was not running or not listening. Run a second instance, or have it restarted sooner."
+    return f"Its process has probably exited: read the end of its log. {fixes.keep_running(names)}"
+
+
+def _amplification(diagnosis: diagnoses.LatencyAmplified, names: str) -> tuple[str, str]:
+    unit = diagnosis.unit
+    total = _duration(diagnosis.waited_ms)
+    if not diagnosis.was_answered:
+        total = f"more than {total}"
+    effect = f"A delay of {_duration(diagnosis.delay_per_call_ms)} at {names} became {total} for {diagnosis.request}"
+    if diagnosis.calls_per_request is None:
+        return (
+            f"{effect}.",
+            f"Look for {unit} to {names} that run one after another, for retries, and for requests that queue for a "
+            "connection.",
+        )
+    return (
+        f"{effect}, because one request makes {diagnosis.calls_per_request:.0f} {unit} in sequence.",
+        fixes.make_fewer_calls(names, unit),
+    )
+
+
+def _wrong_status(diagnosis: diagnoses.WrongStatus, during: str, names: str) -> tuple[str, str]:
+    if diagnosis.redirect:
+        outcome = f"was redirected to {diagnosis.redirect} (status {diagnosis.status})"
+    else:
+        outcome = f"got status {diagnosis.status}"
+    advice = fixes.correct_status(names, diagnosis.status, is_redirect=bool(diagnosis.redirect))
+    return f"{during}, {diagnosis.request} {outcome}.", advice
+
+
+def _duration(milliseconds: float) -> str:
+    """Format a duration with two significant digits, which is the precision of the latency histograms."""
+    rounded_ms = float(f"{milliseconds:.2g}")
+    return f"{rounded_ms:g} ms" if rounded_ms < 1000 else f"{rounded_ms / 1000:g} s"

@@ -1,0 +1,48 @@
+"""The parts of a stored report that all formats select in the same way."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from raftchaos.experiments.report.text import as_sentence
+from raftchaos.experiments.results.explanations import explain_verdict
+from raftchaos.experiments.results.scan_report import ReportedFinding, ScanReport
+from raftchaos.experiments.results.tasks import TaskView
+
+
+def scan_report_of(task: TaskView) -> ScanReport | None:
+    """Return the report of a scan's task, or None if the task has no stored scan."""
+    report = task.scan
+    if report is None or task.verdict is None or task.verdict is report.verdict:
+        return report
+    # Something other than the result has decided the task, such as a fault that could not be reverted.
+    return replace(report, verdict=task.verdict, summary=as_sentence(explain_verdict(task)))
+
+
+def new_findings(report: ScanReport) -> list[ReportedFinding]:
+    """Return the findings that are not accepted."""
+    return [finding for finding in report.findings if finding.accepted is None]
+
+
+def acceptance_notes(report: ScanReport) -> list[str]:
+    """Return a sentence for each accepted finding, including those that did not occur."""
+    notes = [
+        f"{finding.title}: {finding.accepted.reason}" if finding.accepted.reason else f"{finding.title}."
+        for finding in report.findings
+        if finding.accepted is not None
+    ]
+    notes += [
+        f"{entry.fingerprint} did not occur in this scan. If it is fixed, remove it from the file."
+        for entry in report.absent_findings
+    ]
+    return notes
+
+
+def check_label(check: str) -> str:
+    """Return the name of a check in words, such as "duplicate write"."""
+    return check.replace("_", " ")
+
+
+def replay_advice(finding: ReportedFinding) -> str:
+    """Return how to replay a finding. A report lacks the arguments of its scan, because they may contain secrets."""
+    return f"add `--replay={finding.replay}` to the options of the same scan."

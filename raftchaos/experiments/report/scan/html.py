@@ -1,0 +1,92 @@
+"""Render the report of a scan as a self-contained HTML page, in the style of an experiment's report."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from raftchaos.experiments.report.html_page import (
+    data_table,
+    definition_list,
+    render_page,
+    section,
+    verdict_box,
+    with_code_spans,
+)
+from raftchaos.experiments.report.markup import Markup, tag
+from raftchaos.experiments.report.scan.details import location_lines
+from raftchaos.experiments.report.scan.findings import acceptance_notes, new_findings, replay_advice
+from raftchaos.experiments.report.scan.sequence_diagram import sequence_diagram
+from raftchaos.experiments.report.text import format_duration
+from raftchaos.experiments.results.finding_details import FindingDetails, details_of
+from raftchaos.experiments.results.scan_report import DependencyMatrix, ReportedFinding, ScanReport, TrialTable
+
+
+def render(report: ScanReport) -> str:
+    """Return the report as an HTML page."""
+    facts = {**dict(report.facts), "Duration": format_duration(report.duration_seconds), "Task": report.task_id}
+    calls = data_table(["Request", "Dependency", "Calls"], report.calls)
+    header = [tag("h1", "Scan"), verdict_box(report.verdict, report.summary), definition_list(facts)]
+    findings = [_finding_item(finding) for finding in new_findings(report)]
+    sections = [
+        section("Findings", tag("ol", *findings, class_="findings")) if findings else None,
+        _matrix_section(report.matrix),
+        None if report.trials is None else _trials_section(report.trials),
+        _list_section("Accepted findings", ([note] for note in acceptance_notes(report))),
+        _list_section("Not tested", map(with_code_spans, report.not_tested)),
+        _list_section("Not touched", map(with_code_spans, report.untouched_destinations)),
+        section("Calls without faults", calls) if report.calls else None,
+    ]
+    return render_page(f"Scan: {report.verdict}", header, sections)
+
+
+def _finding_item(finding: ReportedFinding) -> Markup:
+    fix_code = details_of(finding).fix_code
+    return tag(
+        "li",
+        tag("b", finding.title),
+        " ",
+        tag("span", finding.severity, class_=f"severity {finding.severity}"),
+        tag("p", finding.text),
+        *_details(details_of(finding)),
+        tag("p", tag("b", "Fix: "), *with_code_spans(finding.fix)),
+        tag("pre", fix_code) if fix_code else None,
+        tag("p", tag("b", "Replay: "), *with_code_spans(replay_advice(finding))),
+        tag("p", "Fingerprint: ", tag("code", finding.fingerprint), class_="hint"),
+    )
+
+
+def _details(details: FindingDetails) -> Iterable[Markup]:
+    if details.location or details.logged_trace:
+        yield tag("pre", "\n".join(location_lines(details)))
+    timelines = {"With the fault": details.timeline, "Normally": details.normal_timeline}
+    names = (event.dependency for events in timelines.values() for event in events)
+    if dependencies := list(dict.fromkeys(filter(None, names))):
+        diagrams = (sequence_diagram(title, events, dependencies) for title, events in timelines.items() if events)
+        yield tag("div", *diagrams, class_="sequences")
+    for line in details.log_lines:
+        yield tag("p", tag("b", "Service log: "), tag("code", line))
+
+
+def _matrix_section(matrix: DependencyMatrix) -> Markup | None:
+    rows = [
+        [row.request, *(tag("span", cell.text, class_=f"criticality {cell.criticality}") for cell in row.cells)]
+        for row in matrix.rows
+    ]
+    if not rows:
+        return None
+    return section(
+        "What each request needs",
+        data_table(["Request", *matrix.dependencies], rows),
+        tag("p", matrix.legend, class_="hint"),
+        *(tag("p", note) for note in matrix.notes),
+    )
+
+
+def _trials_section(table: TrialTable) -> Markup:
+    notes = (tag("p", *with_code_spans(note), class_="hint") for note in table.notes)
+    return section("Trials", data_table(table.headers, table.rows), *notes)
+
+
+def _list_section(title: str, entries: Iterable[Sequence[str]]) -> Markup | None:
+    list_items = [tag("li", *fragments) for fragments in entries]
+    return section(title, tag("ul", *list_items)) if list_items else None

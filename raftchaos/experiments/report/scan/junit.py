@@ -1,0 +1,58 @@
+"""Render the report of a scan as JUnit XML.
+
+There is one test case for the verdict, and one for each request, dependency and check. Names are stable, so that a CI
+server can track a case across builds. A new finding is a failure. An accepted finding, and anything that the scan did
+not test, is skipped and never passed.
+"""
+
+from __future__ import annotations
+
+from raftchaos.experiments.report.junit import ELEMENT_BY_VERDICT, CaseOutcome, build_case, build_suite, render_suites
+from raftchaos.experiments.report.scan.details import detail_lines, fix_code_lines
+from raftchaos.experiments.report.scan.findings import check_label, replay_advice
+from raftchaos.experiments.results.finding_details import details_of
+from raftchaos.experiments.results.scan_report import CaseStatus, CheckOutcome, Criticality, ReportedFinding, ScanReport
+
+
+def render(report: ScanReport) -> str:
+    """Return an XML document with one test suite."""
+    verdict_outcome = (ELEMENT_BY_VERDICT.get(report.verdict), report.summary)
+    cases = [build_case("verdict", "summary", report.duration_seconds, verdict_outcome)]
+    for entry in report.checks:
+        outcome = _outcome(entry, report)
+        label = check_label(entry.check)
+        cases += [build_case(f"{subject}: {label}", entry.check, 0.0, outcome) for subject in entry.subjects]
+    matrix = report.matrix
+    matrix_lines = [
+        f"{row.request} at {dependency}: {cell.text}"
+        for row in matrix.rows
+        for dependency, cell in zip(matrix.dependencies, row.cells, strict=True)
+        if cell.criticality is not Criticality.UNUSED
+    ]
+    if report.trials is not None:
+        matrix_lines += [" | ".join(row) for row in (report.trials.headers, *report.trials.rows)]
+    untouched_lines = [f"Not touched: {destination}" for destination in report.untouched_destinations]
+    return render_suites([build_suite("scan", cases, [report.summary, *matrix_lines, *matrix.notes, *untouched_lines])])
+
+
+def _outcome(entry: CheckOutcome, report: ScanReport) -> CaseOutcome:
+    """Return the result element and the message of a test case."""
+    for finding in report.findings:
+        if finding.fingerprint == entry.fingerprint:
+            return _finding_outcome(finding, report)
+    if entry.status is CaseStatus.PASSED:
+        return None, ""
+    return "skipped", f"Not tested: {entry.explanation}."
+
+
+def _finding_outcome(finding: ReportedFinding, report: ScanReport) -> CaseOutcome:
+    if finding.accepted is not None:
+        return "skipped", f"Accepted: {finding.text} {finding.accepted.reason}".strip()
+    fix = "\n".join([finding.fix, *fix_code_lines(details_of(finding))])
+    evidence = "\n".join([finding.text, *detail_lines(details_of(finding))])
+    # The findings that fail the scan come first. The others are below the severity of `--fail-on`.
+    return (
+        "failure" if report.findings.index(finding) < report.counts.new_findings else "skipped",
+        f"{evidence}\nFix: {fix}\nReplay: {replay_advice(finding)}\n"
+        f"Severity: {finding.severity}\nFingerprint: {finding.fingerprint}",
+    )

@@ -1,0 +1,50 @@
+"""Render the report of a scan as Markdown, for the summary of a CI job or for a pull request."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from raftchaos.experiments.report.markdown import escape, escape_outside_code, table_lines
+from raftchaos.experiments.report.scan.details import detail_lines, fix_code_lines
+from raftchaos.experiments.report.scan.findings import acceptance_notes, new_findings, replay_advice
+from raftchaos.experiments.results.finding_details import details_of
+from raftchaos.experiments.results.scan_report import ScanReport
+
+
+def render(report: ScanReport) -> str:
+    """Return the report as Markdown."""
+    return "\n".join(_lines(report)) + "\n"
+
+
+def _lines(report: ScanReport) -> Iterator[str]:
+    yield from (f"# Scan: {report.verdict}", "", f"**{escape(report.summary)}**")
+    for number, finding in enumerate(new_findings(report), start=1):
+        yield from ("", f"## {number}. {escape(finding.title)} ({finding.severity})")
+        yield from ("", escape(finding.text))
+        if details := detail_lines(details_of(finding)):
+            # Unlike a fenced block of code, an indented one cannot be ended by its content.
+            yield from ("", *(f"    {' '.join(line.splitlines())}" for line in details))
+        yield from ("", f"**Fix:** {escape_outside_code(finding.fix)}")
+        yield from fix_code_lines(details_of(finding))
+        yield from ("", f"**Replay:** {escape_outside_code(replay_advice(finding))}")
+    matrix = report.matrix
+    if matrix.rows:
+        yield from ("", "## What each request needs", "")
+        rows = [[row.request, *(cell.text for cell in row.cells)] for row in matrix.rows]
+        yield from table_lines(["request", *matrix.dependencies], rows)
+        yield from ("", escape(" ".join((matrix.legend, *matrix.notes))))
+    if report.trials is not None:
+        yield from ("", "## Trials", "")
+        yield from table_lines(report.trials.headers, report.trials.rows)
+        for note in report.trials.notes:
+            yield from ("", escape_outside_code(note))
+    yield from _list_lines("Accepted findings", map(escape, acceptance_notes(report)))
+    yield from _list_lines("Not tested", map(escape_outside_code, report.not_tested))
+    yield from _list_lines("Not touched", map(escape_outside_code, report.untouched_destinations))
+    if report.task_id:
+        yield from ("", f"Task `{report.task_id}`.")
+
+
+def _list_lines(title: str, escaped_texts: Iterable[str]) -> list[str]:
+    bullets = [f"- {text}" for text in escaped_texts]
+    return ["", f"## {title}", "", *bullets] if bullets else []

@@ -1,0 +1,65 @@
+"""Render the report of a scan as SARIF 2.1.0 (OASIS), which code hosts show on the lines of a pull request."""
+
+from __future__ import annotations
+
+import json
+from pathlib import PurePath
+from typing import Any, Final
+from urllib.parse import quote
+
+from raftchaos._version import VERSION
+from raftchaos.experiments.report.scan.details import fix_code_lines
+from raftchaos.experiments.report.scan.findings import check_label, replay_advice
+from raftchaos.experiments.results.finding_details import SourceLine, details_of
+from raftchaos.experiments.results.scan_report import ReportedFinding, ScanReport, Severity
+
+_LEVELS: Final = {Severity.HIGH: "error", Severity.MEDIUM: "warning", Severity.LOW: "note"}
+_FALLBACK_LOCATION: Final = SourceLine("chaos/scan.yaml", 1)
+"""GitHub requires a location in each result. One that has no line in the project is attached to the scan's settings."""
+_INSTALLATION_FOLDERS: Final = frozenset({"site-packages", "node_modules"})
+
+
+def render(report: ScanReport) -> str:
+    """Return a SARIF log with one run. Accepted findings are suppressed results, and gaps are notifications."""
+    checks = dict.fromkeys(finding.check for finding in report.findings)
+    rules = [{"id": check, "shortDescription": {"text": check_label(check).capitalize()}} for check in checks]
+    notes = [report.summary, *(f"Not tested: {gap}" for gap in report.not_tested)]
+    invocation = {
+        "executionSuccessful": report.counts.is_complete,
+        "toolExecutionNotifications": [{"level": "note", "message": _message(note)} for note in notes],
+    }
+    run = {
+        "tool": {"driver": {"name": "raftchaos", "version": VERSION, "rules": rules}},
+        "invocations": [invocation],
+        "results": [_result(finding) for finding in report.findings],
+    }
+    return json.dumps({"version": "2.1.0", "runs": [run]}, indent=2) + "\n"
+
+
+def _result(finding: ReportedFinding) -> dict[str, Any]:
+    innermost, *callers = list(filter(_is_in_project, details_of(finding).location)) or [_FALLBACK_LOCATION]
+    fix = "\n".join([finding.fix, *fix_code_lines(details_of(finding))])
+    accepted = finding.accepted
+    return {
+        "ruleId": finding.check,
+        "level": _LEVELS[finding.severity],
+        "message": _message(f"{finding.title}. {finding.text}\nFix: {fix}\nReplay: {replay_advice(finding)}"),
+        "locations": [_location(innermost)],
+        "relatedLocations": [{"id": number, **_location(caller)} for number, caller in enumerate(callers, start=1)],
+        "partialFingerprints": {"raftchaosFingerprint/v1": finding.fingerprint},
+        "suppressions": [] if accepted is None else [{"kind": "external", "justification": accepted.reason}],
+    }
+
+
+def _is_in_project(source: SourceLine) -> bool:
+    path = PurePath(source.file)
+    return not path.is_absolute() and _INSTALLATION_FOLDERS.isdisjoint(path.parts)
+
+
+def _location(source: SourceLine) -> dict[str, Any]:
+    return {"physicalLocation": {"artifactLocation": {"uri": quote(source.file)}, "region": {"startLine": source.line}}}
+
+
+def _message(text: str) -> dict[str, str]:
+    """Escape brackets, with which a name from the service could form a link (section 3.11.6)."""
+    return {"text": text.replace("\\", "\\\\").replace("[", "\\[").replace("]", "\\]")}

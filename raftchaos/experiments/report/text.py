@@ -1,0 +1,285 @@
+"""The text that all report formats share: formatted numbers and durations, phrases, and the rows of tables.
+
+A report describes a task. A *phase* is the period before, during or after the faults.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Any, Final
+
+from raftchaos.analytics.results.recorded_metrics import metric_label
+from raftchaos.common.runs import RunStatus
+from raftchaos.common.schema.base import document_fields
+from raftchaos.experiments.results.explanations import format_names
+from raftchaos.experiments.results.report import ReportedProbe, TaskPeriod, TaskReport
+from raftchaos.experiments.results.tasks import AssertionOutcome, FaultView, RunView, StepView
+from raftchaos.experiments.state.statuses import InterruptReason, ReasonCategory, Verdict
+from raftchaos.probes.traffic.operation_view import OperationView
+from raftchaos.proxy.results.effects import AFFECTED_COUNTER, AWAY_MS_COUNTER, PROXY_TARGET_PREFIX
+
+VERDICT_SYMBOLS: Final = {
+    Verdict.PASSED: "✓",
+    Verdict.FAILED: "✕",
+    Verdict.INCONCLUSIVE: "?",
+    Verdict.OBSERVED: "◉",
+}
+VERDICT_BY_ASSERTION_RESULT: Final = {True: Verdict.PASSED, False: Verdict.FAILED, None: Verdict.INCONCLUSIVE}
+PHASE_LABELS: Final[dict[TaskPeriod, str]] = {"before": "before", "faults": "under faults", "after": "afterwards"}
+ANOMALY_HEADERS: Final = ("since", "where", "what", "explained by the faults")
+_IMMEDIATE_MS: Final = 100
+"""A shorter delay would be shown as 0 s."""
+_MAX_TABLE_RUNS: Final = 200
+
+
+def headline(report: TaskReport) -> str:
+    """Return the explanation of the verdict as a sentence."""
+    return as_sentence(report.summary) if report.summary else "The reason is unknown."
+
+
+def as_sentence(clause: str) -> str:
+    """Return a clause with a capital letter at the start and a period at the end."""
+    return f"{clause[:1].upper()}{clause[1:]}{'' if clause.endswith('.') else '.'}"
+
+
+def format_timestamp(wall_ms: int) -> str:
+    """Format a time as a date and a time of day in UTC."""
+    return f"{datetime.fromtimestamp(wall_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
+
+
+def time_of_day(wall_ms: int) -> str:
+    """Format a time as a time of day in UTC."""
+    return f"{datetime.fromtimestamp(wall_ms / 1000, UTC):%H:%M:%S} UTC"
+
+
+def format_duration(seconds: float) -> str:
+    """Format a duration, such as `0.4 s`, `42 s`, `3 min 5 s` or `2 h 10 min`."""
+    if seconds < 10:
+        return with_nonbreaking_spaces(f"{seconds:.1f}".removesuffix(".0") + " s")
+    whole_seconds = round(seconds)
+    if whole_seconds < 120:
+        return with_nonbreaking_spaces(f"{whole_seconds} s")
+    if whole_seconds < 7200:
+        return with_nonbreaking_spaces(f"{whole_seconds // 60} min {whole_seconds % 60} s".removesuffix(" 0 s"))
+    return with_nonbreaking_spaces(f"{whole_seconds // 3600} h {whole_seconds % 3600 // 60} min".removesuffix(" 0 min"))
+
+
+def format_percentage(count: int, total: int) -> str:
+    """Format `count` as a percentage of `total`, with two significant digits."""
+    percent = 100 * count / total if total else 0.0
+    return with_nonbreaking_spaces(f"{percent:.0f} %" if percent >= 10 or not percent else f"{percent:.2g} %")
+
+
+def format_count(count: int) -> str:
+    """Format an integer with spaces between its thousands."""
+    return with_nonbreaking_spaces(f"{count:,}".replace(",", " "))
+
+
+def count_of(count: int, noun: str) -> str:
+    """Return a count with a noun whose plural ends in "s", such as "1 request" or "2 requests"."""
+    return f"{format_count(count)} {noun}{'' if count == 1 else 's'}"
+
+
+def format_latency(latency_ms: float | None) -> str:
+    """Format a latency, or return a dash for None."""
+    if latency_ms is None:
+        return "–"
+    if latency_ms >= 10_000:
+        return format_duration(latency_ms / 1000)
+    return with_nonbreaking_spaces(f"{latency_ms:.0f} ms" if latency_ms >= 9.95 else f"{latency_ms:.1f} ms")
+
+
+def with_nonbreaking_spaces(text: str) -> str:
+    """Return the text with each space replaced by a nonbreaking space."""
+    return text.replace(" ", "\u00a0")
+
+
+def operations_table(report: TaskReport) -> tuple[list[str], list[list[str]]]:
+    """Return the headers and rows of the table of *operations*, the commands and queries that the proxies observed.
+
+    Each phase that had operations gets a column. The rows are sorted by the number of failures during the faults, and
+    then by frequency, both in descending order.
+    """
+    columns = {
+        label: {(operation.proxy, operation.name): operation for operation in report.operations[name]}
+        for name, label in PHASE_LABELS.items()
+        if report.operations.get(name)
+    }
+    by_failures = sorted(report.operations.get("faults", ()), key=lambda operation: -operation.failed)
+    keys = [(operation.proxy, operation.name) for operation in by_failures]
+    keys += [key for column in columns.values() for key in column]
+    rows = [[*key, *(_operation_cell(column.get(key)) for column in columns.values())] for key in dict.fromkeys(keys)]
+    return ["proxy", "name", *columns], rows
+
+
+def _operation_cell(operation: OperationView | None) -> str:
+    if operation is None:
+        return "–"
+    failed = f", {format_percentage(operation.failed, operation.requests)} failed" if operation.failed else ""
+    times = (
+        "" if operation.p50 is None else f"; p50 {format_latency(operation.p50)}, p95 {format_latency(operation.p95)}"
+    )
+    return f"{format_count(operation.requests)} sent{failed}{times}"
+
+
+def format_parameters(parameters: Mapping[str, Any]) -> str:
+    """Format parameters in one line, omitting those that are empty, zero or false."""
+    pairs = (
+        f"{name} {_format_parameter(value)}"
+        for name, value in parameters.items()
+        if value not in (None, [], {}, "", False)
+    )
+    return ", ".join(pairs)
+
+
+def _format_parameter(value: Any) -> str:
+    if isinstance(value, float):
+        return f"{value:g}"
+    if isinstance(value, Mapping):
+        return f"({format_parameters(value)})"
+    if isinstance(value, Sequence) and not isinstance(value, str):
+        return ", ".join(map(_format_parameter, value))
+    return str(value)
+
+
+def runs_for_table(report: TaskReport) -> tuple[list[tuple[StepView, RunView]], int]:
+    """Return the runs to show in a table, sorted by node, and the number of omitted runs.
+
+    If there are too many runs, only those that did not succeed are shown.
+    """
+
+    def sort_key(step_and_run: tuple[StepView, RunView]) -> tuple[str, int, int, int]:
+        step, run = step_and_run
+        return run.node, run.iteration, step.index, run.attempt
+
+    runs = sorted(all_runs(report), key=sort_key)
+    if len(runs) <= _MAX_TABLE_RUNS:
+        return runs, 0
+    unsuccessful_runs = [(step, run) for step, run in runs if run.status not in (RunStatus.SUCCEEDED, RunStatus.DONE)]
+    shown_runs = unsuccessful_runs[:_MAX_TABLE_RUNS]
+    return shown_runs, len(runs) - len(shown_runs)
+
+
+def all_runs(report: TaskReport) -> Iterator[tuple[StepView, RunView]]:
+    """Yield each run together with its step."""
+    for step in report.task.steps:
+        for run in step.runs:
+            yield step, run
+
+
+def step_label(step: StepView, run: RunView) -> str:
+    """Return the name of a run's step, followed by the number of the run's iteration if it is not the first.
+
+    In a staged rollout, which repeats a step in several stages, the iteration is the number of the stage.
+    """
+    return step.name if run.iteration == 1 else f"{step.name} (iteration {run.iteration})"
+
+
+def target_label(name: str) -> str:
+    """Return the name of a target without the prefix that marks a proxy."""
+    return name.removeprefix(PROXY_TARGET_PREFIX)
+
+
+def active_seconds(run: RunView) -> float:
+    """Return the number of seconds for which the faults of a run were active."""
+    return max(0, run.ended_ms - run.active_ms) / 1000 if run.active_ms and run.ended_ms else 0.0
+
+
+def format_time_to_stop(report: TaskReport) -> str:
+    """Return how long a step's faults were active before a breach stopped the run, and name the step.
+
+    If several runs were stopped, the longest time is used. If none was, the result is an empty string.
+    """
+    stopped_runs = [
+        (active_seconds(run), step.name) for step, run in all_runs(report) if run.reason == InterruptReason.STEADY_STATE
+    ]
+    seconds, step_name = max(stopped_runs, default=(0.0, ""))
+    return f"{format_duration(seconds)} into the step “{step_name}”" if stopped_runs else ""
+
+
+def format_effects(run: RunView) -> str:
+    """Format how often each fault of a run had an effect, and the downtime of any killed target."""
+    return ", ".join(
+        format_count(effect.get(AFFECTED_COUNTER, 0))
+        + (f" (down for {format_duration(effect[AWAY_MS_COUNTER] / 1000)})" if AWAY_MS_COUNTER in effect else "")
+        for effect in run.effects
+    )
+
+
+def format_time_to_breach(report: TaskReport) -> str:
+    """Return how long a step's faults were active before the breach that failed the task, and name the step.
+
+    `report.task.breach` records that breach. If it is None, the result is an empty string.
+    """
+    breach = report.task.breach
+    if breach is None:
+        return ""
+    step_name = report.task.steps[breach.step].name
+    if breach.after_ms < _IMMEDIATE_MS:
+        return f"as soon as the step “{step_name}” began"
+    return f"{format_duration(breach.after_ms / 1000)} into the step “{step_name}”"
+
+
+def format_time_to_detection(report: TaskReport) -> str:
+    """Return the time until a probe first noticed a fault, with the name of that probe.
+
+    The result is empty if no probe noticed a fault. It is also empty if a breach failed the task, because
+    `format_time_to_breach` reports that case.
+    """
+    if report.task.breach:
+        return ""
+    detections = ((probe.detected_ms, probe.name) for probe in report.probes if probe.detected_ms is not None)
+    earliest = min(detections, default=None)
+    if earliest is None:
+        return ""
+    detected_ms, probe_name = earliest
+    return f"{format_duration(detected_ms / 1000)} ({probe_name})"
+
+
+def assertion_results(report: TaskReport) -> Sequence[AssertionOutcome]:
+    """Return the results of the task's assertions."""
+    return report.task.service.assertions if report.task.service else ()
+
+
+def format_fault(fault: FaultView) -> str:
+    """Format a fault with its parameters.
+
+    A parameter that has its default value is omitted, unless that default is a number other than 0 or 1. Such a number
+    (a latency, for example) indicates the strength of the fault, and is therefore always shown.
+    """
+    from raftchaos.faults.spec.registry import FAULTS  # Imported late, since few callers need it.
+
+    fields = document_fields(FAULTS[fault.type].parameters) if fault.type in FAULTS else ()
+    defaults = {field.key: field.default for field in fields}
+    strength_names = {
+        name for name, value in defaults.items() if isinstance(value, int | float) and value not in (0, 1)
+    }
+    parameter_text = format_parameters(
+        {
+            name: value
+            for name, value in fault.parameters.items()
+            if name in strength_names or value != defaults.get(name)
+        }
+    )
+    return f"{fault.type} ({parameter_text})" if parameter_text else fault.type
+
+
+def caused_verdict(report: TaskReport, probe: ReportedProbe) -> bool:
+    """Return whether the task's verdict was caused by this probe, and not by another probe or by an assertion."""
+    if report.task.reason_category in (ReasonCategory.ASSERTION, ReasonCategory.UNDECIDED):
+        return False
+    return any(probe.name in reason.probes for reason in report.task.reasons)
+
+
+def anomaly_rows(report: TaskReport) -> list[list[str]]:
+    """Return a table row for each anomaly, with the columns of `ANOMALY_HEADERS`."""
+    return [
+        [
+            time_of_day(int(1000 * anomaly.opened_at)),
+            format_names(anomaly.nodes),
+            f"{anomaly.type.replace('_', ' ')} ({metric_label(anomaly.metric)})",
+            "yes" if anomaly.expected else "no",
+        ]
+        for anomaly in report.anomalies or ()
+    ]

@@ -1,0 +1,66 @@
+"""The parts of a finding that stay on the user's machine: source lines, statements and logs. No peer stores them."""
+
+from __future__ import annotations
+
+from raftchaos.common.schema.api_body import ApiObject
+from raftchaos.experiments.results.scan_report import ReportedFinding
+
+
+class SourceLine(ApiObject, frozen=True):
+    """A line of the user's own code."""
+
+    file: str
+    """The path, which is relative to the folder of the scan if the file is below it."""
+    line: int
+    function: str = ""
+    text: str = ""
+    """The code, without the contents of its strings."""
+
+
+class TimelineEvent(ApiObject, frozen=True):
+    """A call of a request, or the response."""
+
+    offset_ms: int
+    """The time since the request was sent."""
+    dependency: str
+    """It is empty for the response, and for a line that stands for omitted calls."""
+    text: str
+    fault: str = ""
+    """What the scan did to the call, such as "connection reset"."""
+    count: int = 1
+    """The number of equal calls in a row."""
+
+
+class FindingDetails(ApiObject, frozen=True):
+    """The source location of a finding, and the events of its trial. Whatever is not known is empty."""
+
+    location: tuple[SourceLine, ...] = ()
+    """The line that makes the call, followed by its callers."""
+    logged_trace: tuple[SourceLine, ...] = ()
+    """The user's lines in a stack trace that the service logged. They may handle the error, and not make the call."""
+    library_modules: tuple[str, ...] = ()
+    """The modules, packages or classes through which that line makes the call, the outermost first."""
+    language: str = ""
+    """The language of those modules: Python, JavaScript or Java."""
+    native_drivers: tuple[str, ...] = ()
+    """The drivers that the service has loaded, and that no stack shows because they are written in C."""
+    timeline: tuple[TimelineEvent, ...] = ()
+    normal_timeline: tuple[TimelineEvent, ...] = ()
+    """The same request without faults."""
+    log_lines: tuple[str, ...] = ()
+    """The errors that the service printed only during the trial, without their values."""
+    has_unhandled_error_event: bool = False
+    """Whether Node.js has reported an `error` event without a listener during the trial."""
+    fix_code: str = ""
+    """The tested code that fixes the finding in the service's client library."""
+
+
+class DetailedFinding(ReportedFinding, frozen=True):
+    """A finding in the output of `raftchaos scan` itself."""
+
+    details: FindingDetails
+
+
+def details_of(finding: ReportedFinding) -> FindingDetails:
+    """Return the details of a finding. They are empty if it comes from a peer."""
+    return finding.details if isinstance(finding, DetailedFinding) else FindingDetails()

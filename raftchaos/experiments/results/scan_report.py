@@ -1,0 +1,157 @@
+"""The report of a scan: its result in sentences and tables, from which every output format is rendered.
+
+This is all that a peer stores of a scan. It has no type that belongs to a particular check, so a new check changes no
+stored format. `raftchaos.scan.wording` builds it. The wording of its texts may change between releases.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Final
+
+from raftchaos.common.schema.api_body import ApiObject
+from raftchaos.experiments.evaluation.scan_verdict import ScanCounts
+from raftchaos.experiments.state.statuses import Verdict
+
+FORMAT_VERSION: Final = 2
+"""The version of the JSON form. It is raised if a field is removed or changes its meaning, but not if one is added."""
+
+
+class Severity(StrEnum):
+    """How much harm a weakness can do, from most to least."""
+
+    HIGH = "high"
+    """Data is lost or duplicated, or the service stays down after the fault."""
+    MEDIUM = "medium"
+    """A fault of one dependency does more harm than necessary while it lasts."""
+    LOW = "low"
+    """The service is slower than necessary, or fails briefly."""
+
+
+class Criticality(StrEnum):
+    """How much a request depends on a dependency."""
+
+    REQUIRED = "required"
+    """The request fails while the dependency is down."""
+    OPTIONAL = "optional"
+    """The request uses the dependency, but succeeds while it is down."""
+    DEGRADED = "degraded"
+    """The request succeeds while the dependency is down, but its response loses content, or a write is not made."""
+    FALLBACK = "fallback"
+    """The request calls the dependency while another one, such as a cache, is down or lacks the value."""
+    UNUSED = "unused"
+    UNKNOWN = "unknown"
+    """The outage was not tried, or did not show whether the request needs the dependency."""
+
+
+class CaseStatus(StrEnum):
+    """How one check has ended for one call of one request. The worst status comes first."""
+
+    FINDING = "finding"
+    NOT_TESTED = "not_tested"
+    PASSED = "passed"
+    NOT_APPLICABLE = "not_applicable"
+
+
+class AcceptedFinding(ApiObject, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """An entry of the accepted-findings file: a known weakness that does not fail a scan."""
+
+    fingerprint: str
+    description: str = ""
+    """What the finding was when it was accepted. It is meant for reviewers, and is never compared."""
+    reason: str = ""
+    """Why the finding is accepted."""
+
+
+class ReportedFinding(ApiObject, frozen=True):
+    """A weakness, with its evidence and its fix."""
+
+    fingerprint: str
+    """An identifier that is the same in every scan."""
+    check: str
+    severity: Severity
+    title: str
+    """The check and the dependency, such as "Retry storm against redis"."""
+    text: str
+    """What was observed, in full sentences."""
+    fix: str
+    """What to change, in full sentences. Code is enclosed in backticks."""
+    replay: str
+    """The value of `--replay` that runs the finding's trial again."""
+    accepted: AcceptedFinding | None
+    """The entry that accepts the finding, or null if the finding is new."""
+
+
+class MatrixCell(ApiObject, frozen=True):
+    """Whether a request needs a dependency."""
+
+    criticality: Criticality
+    text: str
+
+
+class MatrixRow(ApiObject, frozen=True):
+    """A request, with one cell for each dependency."""
+
+    request: str
+    cells: tuple[MatrixCell, ...]
+
+
+class DependencyMatrix(ApiObject, frozen=True):
+    """Which requests need which dependencies."""
+
+    dependencies: tuple[str, ...]
+    rows: tuple[MatrixRow, ...]
+    notes: tuple[str, ...]
+    """Sentences about the dependencies that a request cannot lose together, and what it leaves behind if it fails."""
+    legend: str
+
+
+class TrialTable(ApiObject, frozen=True):
+    """The trials of a worker, with the counts of their jobs."""
+
+    headers: tuple[str, ...]
+    rows: tuple[tuple[str, ...], ...]
+    notes: tuple[str, ...]
+    """Sentences about the table. Code is enclosed in backticks."""
+
+
+class CheckOutcome(ApiObject, frozen=True):
+    """The requests and dependencies for which a check has ended in the same way. The worst of their calls counts."""
+
+    check: str
+    status: CaseStatus
+    fingerprint: str
+    """The finding, or an empty string."""
+    explanation: str
+    """Why something was not tested, or an empty string."""
+    subjects: tuple[str, ...]
+    """Phrases such as "GET /cart at redis"."""
+
+
+class ScanReport(ApiObject, frozen=True, kw_only=True):
+    """The report of a scan."""
+
+    format_version: int
+    task_id: str
+    verdict: Verdict
+    """`failed` if a finding is new, `inconclusive` if the scan ended early or checked nothing, and else `passed`."""
+    summary: str
+    """The reason for the verdict, in full sentences."""
+    findings: tuple[ReportedFinding, ...]
+    """The new findings and then the accepted ones, each with the most severe first."""
+    matrix: DependencyMatrix
+    trials: TrialTable | None = None
+    """The trials of a worker, or null if requests were scanned."""
+    not_tested: tuple[str, ...]
+    """Sentences about the cases that were not tested, the largest gap first. Code is enclosed in backticks."""
+    untouched_destinations: tuple[str, ...]
+    """The destinations that got no faults, each with the reason. Code is enclosed in backticks."""
+    absent_findings: tuple[AcceptedFinding, ...]
+    """The accepted findings that did not occur in this scan."""
+    counts: ScanCounts
+    duration_seconds: float
+    facts: tuple[tuple[str, str], ...]
+    """Labels and values that give the size of the scan."""
+    checks: tuple[CheckOutcome, ...]
+    calls: tuple[tuple[str, str, str], ...]
+    """Rows of a request, a dependency, and the calls between them without faults."""

@@ -1,0 +1,80 @@
+"""The `safety` section of an experiment: limits on its blast radius and duration, and safeguards.
+
+A *safeguard* is a built-in protection that an experiment can disable.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, Literal
+
+from msgspec import Meta
+
+from raftchaos.common import limits
+from raftchaos.common.schema.base import UNIQUE_ITEMS, SpecModel
+from raftchaos.common.schema.values import NodeCount, WholePercent
+from raftchaos.experiments.state.resolved import SafetyLimits
+from raftchaos.probes.catalog import health
+from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe, SourcePolicy
+
+# Three samples must fail, because even a very brief anomaly can lower the health score in two consecutive samples.
+_HEALTH_FAILURE_THRESHOLD: Final = 3
+
+
+class Safety(SpecModel):
+    """Safety limits, which apply regardless of what the steps say."""
+
+    max_nodes: Annotated[NodeCount | None, "Maximum number of nodes that may have faults at the same time."] = None
+    max_percent: Annotated[
+        WholePercent | None,
+        "Maximum percentage of the active nodes that may have faults at the same time, 1 to 100. The result is "
+        "rounded down, but is at least one node.",
+    ] = None
+    max_pods: Annotated[
+        Annotated[int, Meta(ge=1, le=limits.MAX_STEP_PODS)] | None,
+        "Maximum number of Kubernetes pods that may have faults at the same time.",
+    ] = None
+    abort_on_health_below: Annotated[
+        Annotated[float, Meta(gt=0, le=100)] | None,
+        "Minimum health score of each target, above 0, at most 100. This is shorthand for a steady-state health probe "
+        "that applies from before the first fault until the last fault is reverted. The probe fails if the score is "
+        "lower or unknown in three consecutive 5 s samples.",
+    ] = None
+    deadline_seconds: Annotated[
+        float,
+        Meta(gt=0, le=limits.MAX_DEADLINE),
+        "Time limit for the task, in seconds, at most a week; default 3600. A task that takes longer is stopped, and "
+        "its faults are reverted.",
+    ] = limits.DEFAULT_DEADLINE
+    require_approval: Annotated[
+        bool,
+        "Whether the task waits until someone other than its submitter approves it (`raftchaos task approve`); "
+        "default false.",
+    ] = False
+    disable_safeguards: Annotated[
+        list[Literal["selfHarm", "kubeletProbes"]],
+        UNIQUE_ITEMS,
+        "Safeguards to switch off. selfHarm: rejects faults that would cut a peer off from its own cluster or from "
+        "loopback, network faults that name neither a host nor a port, and faults that fill the file system that "
+        "holds /, the peer's data or its logs; kubeletProbes: exempts the kubelet's probes from proxy faults, so that "
+        "pods stay in their service.",
+    ] = []
+
+    def to_limits(self) -> SafetyLimits:
+        """Return the limits on the blast radius in the form that the replicated log stores."""
+        return SafetyLimits(self.max_nodes, self.max_percent, self.max_pods)
+
+    def implied_probes(self) -> tuple[ResolvedProbe, ...]:
+        """Return the health probe that `abortOnHealthBelow` stands for, or an empty tuple if that field is not set."""
+        if self.abort_on_health_below is None:
+            return ()
+        probe = ResolvedProbe(
+            name=health.PROBE.type,
+            type=health.PROBE.type,
+            parameters={},
+            expect={"above": self.abort_on_health_below},
+            during=(ProbePhase.BEFORE, ProbePhase.CHAOS),
+            source_nodes=SourcePolicy.TARGETS,
+            interval_seconds=limits.HEALTH_SAMPLE_SECONDS,
+            failure_threshold=_HEALTH_FAILURE_THRESHOLD,
+        )
+        return (probe,)

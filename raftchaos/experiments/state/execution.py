@@ -1,0 +1,35 @@
+"""The part of the replicated state from which tasks are evaluated."""
+
+from __future__ import annotations
+
+from msgspec import Struct, field
+
+from raftchaos.common.runs import RunId
+from raftchaos.experiments.state.nodes import Node
+from raftchaos.experiments.state.runs import Run
+from raftchaos.experiments.state.tasks import Task
+
+
+class ExecutionState(Struct, frozen=True):
+    """The nodes of a cluster and what runs on them. `ClusterState` adds everything else that is replicated."""
+
+    nodes: dict[str, Node] = field(default_factory=dict)
+    tasks: dict[str, Task] = field(default_factory=dict)
+    """The unfinished tasks."""
+    runs: dict[RunId, Run] = field(default_factory=dict)
+    """The runs of unfinished tasks."""
+    finished_tasks: dict[str, bytes] = field(default_factory=dict)
+    """The summaries of the finished tasks by ID, oldest first.
+
+    Each summary is encoded by `raftchaos.cluster.state_machine.task_summary.summarize`.
+    """
+    unreverted_runs: dict[RunId, Run] = field(default_factory=dict)
+    """The runs whose faults could not be reverted, including runs of finished tasks.
+
+    Such a run counts toward the limits on simultaneous faults until its node reports a successful revert, restarts or
+    is removed.
+    """
+
+    def runs_of(self, task: str) -> list[Run]:
+        """Return the runs of a task, sorted by ID."""
+        return [self.runs[key] for key in sorted(key for key in self.runs if key.task == task)]

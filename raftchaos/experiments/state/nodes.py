@@ -1,0 +1,71 @@
+"""The nodes of a cluster."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from msgspec import field
+
+from raftchaos.common.records.record import Count, Record
+
+
+class NodeStatus(StrEnum):
+    """The health of a node as the leader sees it."""
+
+    ACTIVE = "active"
+    DEGRADED = "degraded"
+    FAILED = "failed"
+
+
+class NodeIncident(Record, frozen=True, array_like=True):
+    """A period in which a node was unhealthy, or the instant at which the node's peer restarted."""
+
+    reason: str
+    """The reason why the node was degraded, or why its runs were ended (see `raftchaos.experiments.state.run_reasons`)."""
+    since_ms: Count
+    """The time at which the cluster learned of the incident."""
+    until_ms: Count = 0
+    """The time at which the incident ended, or 0 if it is ongoing."""
+    had_clients: bool = False
+    """Whether clients had been using the node's proxies before the incident."""
+
+
+class Node(Record, frozen=True):
+    """A registered peer. Its name is its identity, while its addresses may change."""
+
+    name: str
+    incarnation: Count
+    """A number that increases with every start of the peer, and is never reused."""
+    data_directory_id: str
+    """The ID of the peer's data directory. A peer that has lost its data directory counts as a new member."""
+    raft_address: str
+    api_address: str
+    status: NodeStatus = NodeStatus.ACTIVE
+    drained: bool = False
+    """Whether the node has been drained, so that it gets no new runs."""
+    labels: dict[str, str] = field(default_factory=dict)
+    capabilities: tuple[str, ...] = ()
+    """The features that the node's host provides. Each fault type lists the features that it requires in `needs`."""
+    proxies: tuple[str, ...] = ()
+    """The names of the node's proxies."""
+    recently_used_proxies: tuple[str, ...] = ()
+    """The proxies that clients have used recently."""
+    version: str = ""
+    failed_index: Count = 0
+    """The log index of the latest command that declared this node failed.
+
+    The node must apply the log up to this index before it can become active again.
+    """
+    reasons: tuple[str, ...] = ()
+    """The reasons why the node is degraded or failed."""
+    notifiers: tuple[str, ...] = ()
+    """The names of the notification receivers, such as webhooks, that the node calls while it is the leader."""
+    environment: str = ""
+    """The deployment environment, such as "prod". If it is set, the node accepts only experiments for it."""
+    incidents: tuple[NodeIncident, ...] = ()
+    """The most recent incidents, oldest first."""
+
+    @property
+    def schedulable(self) -> bool:
+        """Whether new runs may be assigned to the node."""
+        return self.status is NodeStatus.ACTIVE and not self.drained

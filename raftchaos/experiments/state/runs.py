@@ -1,0 +1,90 @@
+"""The replicated state of a run, which is one step of a task on one node.
+
+The Raft leader *plans* a run, and *grants* it to a node as soon as the limits on simultaneous faults permit. The run is
+*active* while its faults are in effect. `raftchaos.cluster.state_machine.apply.transitions` lists the allowed status changes.
+
+A *one-shot* fault, such as killing a process, happens once and cannot be reverted.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from raftchaos.common.records.record import Count, Finite, Integer, Record
+from raftchaos.common.runs import RunId, RunStatus
+
+ANY_NODE = "*"
+"""The placeholder for the node of a run that has not been granted yet and that any eligible node may claim.
+
+Such runs exist only in the coordination mode `peerToPeer`.
+"""
+
+
+class Survival(StrEnum):
+    """Whether the service survived a step."""
+
+    SURVIVED = "survived"
+    BROKE = "broke"
+    UNCLEAR = "unclear"
+    """The outcome could not be determined."""
+
+
+LIVE_RUN_STATUSES = frozenset({RunStatus.GRANTED, RunStatus.ACTIVE, RunStatus.REVERTING})
+"""The statuses in which a run's faults may be active.
+
+Such a run counts toward the limits on simultaneous faults, and occupies its targets.
+"""
+
+ENDED_RUN_STATUSES = frozenset(
+    {
+        RunStatus.SUCCEEDED,
+        RunStatus.DONE,
+        RunStatus.FAILED,
+        RunStatus.INTERRUPTED,
+        RunStatus.REVERT_FAILED,
+        RunStatus.SKIPPED,
+    }
+)
+
+Effect = dict[str, Integer]
+"""The counters that measure the effect of one fault of a run. They are collected where the fault acted.
+
+`raftchaos.proxy.results.coverage` classifies the counters for the verdict.
+"""
+
+
+class Run(Record, frozen=True, array_like=True):
+    """A run in the replicated state. All times are wall-clock milliseconds, as stamped by a leader."""
+
+    id: RunId
+    status: RunStatus
+    node: str
+    """The node that executes the run, or `ANY_NODE` until a node has claimed the run."""
+    incarnation: Count = 0
+    """The node's incarnation when the run was granted, or 0 before the grant. Each restart of a node increases it."""
+    targets: tuple[str, ...] = ()
+    """The targets that the node found for the step's faults, such as `proxy:payments`."""
+    planned_ms: Count = 0
+    deferred_ms: Count = 0
+    """The last time that a node asked to start the run but had to wait because of a limit, or 0 if it never had to."""
+    granted_ms: Count = 0
+    active_ms: Count = 0
+    ended_ms: Count = 0
+    duration_seconds: Finite = 0.0
+    """The time for which the run is to be active: the step's duration, or the remainder after a pause."""
+    reason: str = ""
+    """The reason why the run is waiting, was interrupted, failed or was skipped."""
+    effects: tuple[Effect, ...] = ()
+    """The counters of each of the step's faults, in order. Empty until the run has ended."""
+    survival: Survival | None = None
+    """Whether the service survived the step on all nodes together. None until the step has been evaluated."""
+
+    @property
+    def live(self) -> bool:
+        """Whether the run's faults may be active, or may become active."""
+        return self.status in LIVE_RUN_STATUSES
+
+    @property
+    def ended(self) -> bool:
+        """Whether the run is over. Only its effects can still change."""
+        return self.status in ENDED_RUN_STATUSES

@@ -1,0 +1,139 @@
+"""The replicated state of a task, which is an experiment that the cluster has accepted.
+
+The Raft leader *grants* a run to allow the node to start it. A *hook* is an action before the first fault or after the
+last one. A *rollout* repeats the steps in *stages*, each on more nodes than the previous one.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from raftchaos.common.records.record import Count, Record
+from raftchaos.experiments.evaluation.scan_verdict import ScanCounts
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.state.evaluation import Evaluation
+from raftchaos.experiments.state.resolved import HookAt, ResolvedOrchestration
+from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, TaskStatus
+from raftchaos.probes.results.probe_failures import ProbeFailure
+from raftchaos.probes.results.response_shapes import TaskBaselines
+from raftchaos.probes.spec.resolved import ResolvedProbe
+
+
+class HookCall(Record, frozen=True, array_like=True):
+    """The result of calling a hook."""
+
+    hook_index: Count
+    phase: HookAt
+    failure: ProbeFailure | None = None
+    """The reason for the failure, or None if the call succeeded."""
+
+
+class Task(Record, frozen=True):
+    """A task that has not ended yet. All times are wall-clock milliseconds, as stamped by a leader."""
+
+    id: str
+    orchestration: ResolvedOrchestration
+    targets: tuple[str, ...]
+    """The sorted names of the nodes that the task may affect. They are fixed at submission."""
+    max_nodes: Count
+    """The maximum number of nodes that may have active faults while this task runs. Faults of other tasks count too."""
+    submitted_ms: Count
+    deadline_ms: Count
+    status: TaskStatus = TaskStatus.PENDING
+    final_status: TaskStatus | None = None
+    """The status with which the task will end. It is set when the task is stopped early."""
+    explanation: Explanation = Explanation()
+    """The reason why the task was stopped early."""
+    started_ms: Count = 0
+    awaiting_health_since_ms: Count = 0
+    """The time at which the task began to wait for a healthy service before its next fault.
+
+    This is set when a step leaves the service unhealthy, and when the task is resumed. It is reset to 0 when the next
+    fault is planned.
+    """
+    recovering_since_ms: Count = 0
+    """The time at which the last fault was reverted and the wait for the service's recovery began, or 0 before that."""
+    evaluation: Evaluation = Evaluation()
+    """The evaluation of the service during the finished steps."""
+    reserved_bytes: Count = 0
+    """The maximum number of bytes that the task and its runs may occupy in a Raft snapshot."""
+    submitted_by: str = ""
+    """The name of the caller who submitted the task, or who saved the schedule that started it."""
+    token_id: str = ""
+    """The ID of the API token that `submitted_by` used. The task ends if the token is revoked."""
+    leader_at_submission: str = ""
+    """The node that was the leader at submission."""
+    approved_by: str = ""
+    """The name of the caller who approved the task, if it required approval."""
+    approved_ms: Count = 0
+    hook_phase: HookAt | None = None
+    """The phase (start or end of the task) whose hooks are being called, or were called last."""
+    hooks_due_ms: Count = 0
+    """The time at which the hooks of `hook_phase` became due."""
+    hook_calls: tuple[HookCall, ...] = ()
+    """The results of the hooks that have been called."""
+    services: tuple[str, ...] = ()
+    """The services that the task's granted runs have targeted. Only the first few in alphabetical order are kept.
+
+    An entry is the name of the proxy in front of a service, or `node:NAME` for a run that targets no proxy.
+    """
+    pods_refreshed_after_ms: Count = 0
+    """The end time of the last run that ended before the latest lookup of the task's Kubernetes pods.
+
+    It is 0 if the pods have not been looked up again since the task was submitted.
+    """
+    pod_lookup_iteration: Count = 1
+    """The iteration for which the pods were last looked up. A later iteration may have begun since."""
+    first_stages: tuple[Count, ...] = ()
+    """In a rollout, the first stage in which each of the `targets` takes part. Each stage is one iteration."""
+    response_baselines: TaskBaselines | None = None
+    """The shapes of the good HTTP responses before the first fault, or None if none have been recorded."""
+    scan_counts: ScanCounts | None = None
+    """The summary of a scan's result, once its client has delivered it."""
+
+    def is_submitted_by(self, name: str, token_id: str) -> bool:
+        """Return whether the caller with this name and token has submitted the task."""
+        return (self.submitted_by, self.token_id) == (name, token_id)
+
+    @property
+    def iterations(self) -> int:
+        """The number of times that the sequence of steps runs. A rollout has one iteration per stage."""
+        return max(self.first_stages, default=self.orchestration.iterations)
+
+    def targets_in(self, iteration: int) -> tuple[str, ...]:
+        """Return the targets that take part in an iteration."""
+        if not self.first_stages:
+            return self.targets
+        return tuple(
+            name for name, first_stage in zip(self.targets, self.first_stages, strict=True) if first_stage <= iteration
+        )
+
+    @property
+    def may_have_injected(self) -> bool:
+        """Whether any of the task's faults may have been active.
+
+        This becomes true when the first run is granted, because the grant adds an entry to `services`. Until then, the
+        task is allowed to wait for the faults of other tasks to end.
+        """
+        return bool(self.services)
+
+    @property
+    def probes(self) -> tuple[ResolvedProbe, ...]:
+        """The probes of the experiment as they run now, with the timeouts that were derived from the baseline."""
+        if self.response_baselines is None or not self.response_baselines.timeouts:
+            return self.orchestration.steady_state
+        timeouts = self.response_baselines.timeouts
+        return tuple(
+            replace(probe, timeout_seconds=timeouts.get(probe.name, probe.timeout_seconds))
+            for probe in self.orchestration.steady_state
+        )
+
+    @property
+    def collects_baselines(self) -> bool:
+        """Whether the responses that arrive now still belong to the response baselines."""
+        return self.response_baselines is None and not self.may_have_injected
+
+    @property
+    def unfinished(self) -> bool:
+        """Whether the task's status can still change."""
+        return self.status not in FINAL_TASK_STATUSES

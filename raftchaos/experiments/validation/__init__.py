@@ -1,0 +1,18 @@
+"""The validation of whole documents, and their resolution into experiments.
+
+*Structural validation* checks one document against its model class. This package runs that validation, and adds the
+checks that a single class cannot make: references to scenarios, probes and other experiments, parameters that depend on
+the type of a fault or probe, and settings with which an experiment could never reach a verdict. *Resolution* happens in
+the same pass. It looks up every reference and fills in every default, which yields a `ResolvedOrchestration`.
+
+The functions here do not raise errors. They add problems to a `ValidationContext` and continue, so that a user sees all
+problems at once. Many of them read the *raw* data of a document rather than its model, because a document with a
+structural error has no model. `raftchaos.experiments.validation.loader` is the public entry point, and raises the collected problems.
+
+- `document` drives the validation, and builds the resolved experiment. Start reading here.
+- `application` replaces an experiment's references to an Application document, before anything is validated.
+- `faults` resolves the faults of scenarios and steps, and defines `ValidationContext`.
+- `probes` resolves probes and hooks, and checks assertions.
+- `steps` handles conditions, nested experiments and pod targets.
+- `trial_faults` applies the rules for faults to those that a scan injects. It is the only module that raises errors.
+"""

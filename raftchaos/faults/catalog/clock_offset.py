@@ -1,0 +1,45 @@
+"""The `clock_offset` fault: a command runs with a clock that is ahead or behind.
+
+The command is started by the peer on the target machine.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Meta
+
+from raftchaos.common.schema.base import Constraint
+from raftchaos.common.schema.fault_type import FaultParameters, FaultType
+from raftchaos.common.schema.plugin_command import Command
+
+_MAX_OFFSET_SECONDS: Final = 3.2e9  # About a hundred years.
+
+
+class ClockOffsetParameters(FaultParameters):
+    """Runs a command with libfaketime. Programs that do not use the C library see the real clock."""
+
+    command: Annotated[
+        Command,
+        "File name of an executable in the peer's --plugins folder, followed by its arguments. The command runs "
+        "without a shell and is stopped when the fault ends.",
+    ]
+    offset_seconds: Annotated[
+        float,
+        Meta(ge=-_MAX_OFFSET_SECONDS, le=_MAX_OFFSET_SECONDS),
+        Constraint(bool, "an offset other than 0, which would have no effect"),
+        "Offset of the command's clock, in seconds: positive for ahead, negative for behind; default 3600.",
+    ] = 3600.0
+
+
+FAULT = FaultType(
+    type="clock_offset",
+    kind="continuous",
+    parameters=ClockOffsetParameters,
+    summary="an allowed command runs with its clock ahead or behind",
+    symptom="wrong",
+    needs=("faketime",),
+    revert_seconds=1.4,
+    activity_phrase="while its clock was wrong",
+    example={"command": ["checkout"], "offsetSeconds": 3600},
+)

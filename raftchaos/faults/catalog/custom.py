@@ -1,0 +1,48 @@
+"""The `custom` fault: one executable injects the fault, and another reverts it.
+
+Together, the two executables form a *plug-in*. It is provided by the operator of the peer on the target machine.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Meta
+
+from raftchaos.common import limits
+from raftchaos.common.schema.fault_type import FaultParameters, FaultType
+from raftchaos.common.schema.secrets import SECRET
+from raftchaos.common.schema.values import Name
+
+_MAX_ARGUMENTS: Final = 32
+_MAX_ARGUMENT_LENGTH: Final = 1024
+
+Argument = Annotated[str, Meta(max_length=_MAX_ARGUMENT_LENGTH)] | bool | int | float
+
+
+class CustomParameters(FaultParameters):
+    """Runs a plug-in's `inject` executable, and later its `revert`. The peer's operator must allow the plug-in.
+
+    No text from the experiment is ever executed. The experiment only names the plug-in and passes values to it.
+    """
+
+    plugin: Annotated[
+        Name, "Name of a subfolder of the peer's --plugins folder that contains the executables `inject` and `revert`."
+    ]
+    arguments: Annotated[
+        dict[Annotated[str, Meta(min_length=1, max_length=limits.MAX_NAME_LENGTH)], Annotated[Argument, SECRET]],
+        Meta(max_length=_MAX_ARGUMENTS),
+        "Named values (strings, numbers or booleans) that both executables receive as JSON in RAFTCHAOS_ARGUMENTS.",
+    ] = {}
+
+
+FAULT = FaultType(
+    type="custom",
+    kind="continuous",
+    parameters=CustomParameters,
+    summary="your own executables inject and revert the fault",
+    needs=("plugins",),
+    revert_seconds=1.5,
+    activity_phrase="while its plug-in was active",
+    example={"plugin": "maintenance-page"},
+)

@@ -1,0 +1,23 @@
+"""The `node_cordon` fault: no new pods are scheduled on a Kubernetes node."""
+
+from __future__ import annotations
+
+from raftchaos.common.schema.fault_type import FaultParameters, FaultType
+
+
+class NodeCordonParameters(FaultParameters):
+    """Marks the node as unschedulable. If the targets are pods, the nodes on which they run are marked."""
+
+    supports_pods = True
+
+
+FAULT = FaultType(
+    type="node_cordon",
+    kind="continuous",
+    parameters=NodeCordonParameters,
+    summary="a Kubernetes node gets no new pods",
+    symptom="down",
+    needs=("kubernetes",),
+    revert_seconds=1.5,
+    activity_phrase="while cordoning it",
+)

@@ -1,0 +1,26 @@
+"""The `node_drain` fault: the pods of a Kubernetes node are evicted."""
+
+from __future__ import annotations
+
+from raftchaos.common.schema.fault_type import FaultParameters, FaultType
+
+
+class NodeDrainParameters(FaultParameters):
+    """Cordons the node and evicts its pods, as far as their disruption budgets allow.
+
+    Pods of DaemonSets and pods in `kube-system` are not evicted.
+    """
+
+    supports_pods = True
+
+
+FAULT = FaultType(
+    type="node_drain",
+    kind="continuous",
+    parameters=NodeDrainParameters,
+    summary="a Kubernetes node gets no new pods, and its pods are evicted",
+    symptom="down",
+    needs=("kubernetes",),
+    revert_seconds=1.5,
+    activity_phrase="while draining it",
+)

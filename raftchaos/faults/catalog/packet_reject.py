@@ -1,0 +1,45 @@
+"""The `packet_reject` fault: packets between the node and other hosts are rejected with an error."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from raftchaos.common.schema.fault_type import FaultType
+from raftchaos.common.schema.violations import FieldConflict, Violation
+from raftchaos.faults.spec.network_parameters import Direction, NetworkParameters
+
+
+class PacketRejectParameters(NetworkParameters):
+    """Rejects packets. The sender gets an immediate error, as from a closed port or a firewall."""
+
+    # The fault also cuts pods off from the kubelet, which may then restart all of them.
+    allows_default_pods = False
+
+    reject_with: Annotated[
+        Literal["tcpReset", "portUnreachable", "hostUnreachable", "adminProhibited"],
+        "The error that the sender gets: tcpReset (the default; TCP only), or one of the ICMP messages "
+        "portUnreachable, hostUnreachable and adminProhibited. On this node, TCP senders notice an ICMP message only "
+        "at their next retransmission, after a second, and UDP senders get EPERM.",
+    ] = "tcpReset"
+    direction: Annotated[
+        Direction,
+        "Which packets are rejected: both (the default), incoming (to this node), or outgoing (to the hosts).",
+    ] = "both"
+
+    def validate(self) -> Violation | None:
+        if self.reject_with == "tcpReset" and self.protocol not in (None, "tcp"):
+            return FieldConflict("an ICMP message such as portUnreachable, since tcpReset applies only to TCP")
+        return super().validate()
+
+
+FAULT = FaultType(
+    type="packet_reject",
+    kind="continuous",
+    parameters=PacketRejectParameters,
+    summary="packets to and from hosts are refused with a TCP reset or an ICMP message",
+    symptom="down",
+    needs=("netAdmin", "nftables"),
+    revert_seconds=1.0,
+    activity_phrase="while it refused packets",
+    example={"ports": 5432},
+)

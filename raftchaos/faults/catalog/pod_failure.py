@@ -1,0 +1,24 @@
+"""The `pod_failure` fault: pods continue to exist, but none of their containers runs."""
+
+from __future__ import annotations
+
+from raftchaos.common.schema.fault_type import FaultParameters, FaultType
+
+
+class PodFailureParameters(FaultParameters):
+    """Replaces the containers' images with one that does not exist, so that they stop and the pod is not ready."""
+
+    supports_pods = True
+    requires_pods = True
+
+
+FAULT = FaultType(
+    type="pod_failure",
+    kind="continuous",
+    parameters=PodFailureParameters,
+    summary="pods stop running without being deleted",
+    symptom="down",
+    needs=("kubernetes",),
+    revert_seconds=1.5,
+    activity_phrase="while stopping its containers",
+)

@@ -1,0 +1,63 @@
+"""The `process_restart` fault: a service is restarted by systemd or by a command.
+
+The command must be allowed by the operator of the peer on the target machine.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated, Final
+
+from msgspec import Meta
+
+from raftchaos.common.schema.base import Constraint
+from raftchaos.common.schema.fault_type import EveryParameter, FaultType
+from raftchaos.common.schema.plugin_command import Command
+from raftchaos.common.schema.violations import FieldConflict, Violation
+from raftchaos.faults.spec.process_selector import SELECTION_RULE, ProcessSelection
+
+_UNIT_NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.\\@-]*\.(?:service|socket|target|scope)")
+
+
+class ProcessRestartParameters(ProcessSelection):
+    """Restarts a systemd unit, or runs a command that restarts the selected processes."""
+
+    supports_pods = False
+
+    unit: Annotated[
+        Annotated[
+            str,
+            Meta(max_length=255),
+            Constraint(_UNIT_NAME.fullmatch, "the full name of a systemd unit, such as nginx.service"),
+        ]
+        | None,
+        "Name of a systemd unit, including its suffix, such as nginx.service. Requires systemd.",
+    ] = None
+    command: Annotated[
+        Command | None,
+        "File name of an executable in the peer's --plugins folder, followed by its arguments. The command runs "
+        "without a shell. You must also select the processes that the command restarts, so that raftchaos can count "
+        "them.",
+    ] = None
+    every: EveryParameter = None
+
+    def validate(self) -> Violation | None:
+        if (self.unit is None) is (self.command is None):
+            return FieldConflict("either unit (a systemd unit) or command")
+        if self.unit is not None and self.has_selector:
+            return FieldConflict("unit without a process selector: the unit already determines the processes")
+        if self.command is not None and not self.has_selector:
+            return FieldConflict(f"the command together with {SELECTION_RULE}")
+        return super().validate()
+
+
+FAULT = FaultType(
+    type="process_restart",
+    kind="oneShot",
+    parameters=ProcessRestartParameters,
+    summary="a service is restarted, by systemd or by an allowed command",
+    symptom="down",
+    revert_seconds=1.5,
+    activity_phrase="when restarting it",
+    example={"unit": "checkout.service"},
+)

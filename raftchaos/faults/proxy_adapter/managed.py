@@ -1,0 +1,237 @@
+"""Adapts the proxy faults of experiments to the `Fault` interface.
+
+These faults are called *managed* because the cluster schedules them. They are implemented in the *data plane*, the
+process that runs all proxies of a node. This module resolves the target proxies and forwards requests to the data
+plane. For a fault on a pod, it also starts a proxy in the pod and redirects the pod's connections to that proxy.
+
+An *injection* is one fault on one proxy. It is identified by a *key*, which names the fault, and a *target*, which
+names the proxy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from raftchaos.common.errors import NotFound, RaftchaosError, Refused
+from raftchaos.common.hints import RunCommand
+from raftchaos.common.schema.fault_type import FaultType
+from raftchaos.common.system import portability
+from raftchaos.faults.base import CatalogFault, EndedInjections, Fault, Host, NodeContext
+from raftchaos.faults.journal.records import UndoStep
+from raftchaos.faults.kubernetes.inbound_redirect import PodRedirector
+from raftchaos.faults.proxy_adapter.bypass import BypassDetector
+from raftchaos.faults.spec.catalog_text import explain_protocol_mismatch
+from raftchaos.proxy.catalog import SCAN, proxy_fault_type
+from raftchaos.proxy.control.interface import ProxyControl
+from raftchaos.proxy.results.effects import PROXY_TARGET_PREFIX
+from raftchaos.proxy.spec.fault_parameters import ConnectionOrRequestParameters, ProxyParameters
+from raftchaos.proxy.spec.kubelet_probes import KUBELET_PROBES_SAFEGUARD
+from raftchaos.proxy.spec.proxy_spec import FaultSpec, encode_for_proxy
+
+
+class ProxyFault(CatalogFault[ProxyParameters]):
+    """A fault that a proxy injects. A target is `proxy:<name>`: a proxy of the node, or one inside a pod."""
+
+    # The data plane switches a periodic fault on and off by itself.
+    pulses_itself = True
+    # The data plane also ends the fault when the lease expires.
+    holds_deadline = True
+
+    def __init__(self, catalog: FaultType, host: Host) -> None:
+        assert issubclass(catalog.parameters, ProxyParameters)
+        super().__init__(catalog, catalog.parameters, host)
+        self._proxy = host.proxy
+        self._proxies_with_own_certificate = host.proxies_with_own_certificate
+        self._upstream_cluster_proxies = host.upstream_cluster_proxies
+        self._active: set[tuple[str, str]] = set()
+        self._pod_redirector = PodRedirector(host, catalog.type)
+        self._injections_with_pod_proxy: set[tuple[str, str]] = set()
+        self._bypass_detectors: dict[tuple[str, str], BypassDetector] = {}
+
+    def resolve(self, parameters: ProxyParameters, node: NodeContext) -> tuple[str, ...]:
+        """Return the targets: the proxies that the parameters name, or all proxies by default.
+
+        If a proxy's upstream is a cluster of servers, the proxies of the individual servers are included.
+
+        If the fault is aimed at pods, each target is instead a port of a pod. If `parameters.external_host` names a
+        remote host, each target stands for one pod's outgoing connections to that host.
+        """
+        if node.pods and parameters.external_host:
+            terminates_tls = parameters.needs_issued_certificate or self._requires_http(parameters)
+            return self._pod_redirector.resolve_calls(
+                node.pods, parameters.external_host.lower(), terminate_tls=terminates_tls
+            )
+        if node.pods:
+            return self._pod_redirector.resolve(
+                node.pods, exempt_kubelet=KUBELET_PROBES_SAFEGUARD not in node.disabled_safeguards
+            )
+        selected = parameters.target_proxies(list(node.proxies))
+        missing = [name for name in selected if name not in node.proxies]
+        if missing:
+            available = ", ".join(node.proxies) or "none"
+            raise NotFound(
+                f"found no proxy {', '.join(missing)} for the fault {self.type} (the node has {available})",
+                hint=RunCommand(
+                    "correct the name, let a service under `exec` connect once, or add the proxy",
+                    "raftchaos proxy add NAME LISTEN UPSTREAM",
+                ),
+            )
+        without_certificate = (
+            sorted(set(selected) - self._proxies_with_own_certificate()) if parameters.needs_issued_certificate else []
+        )
+        if without_certificate:
+            proxy = without_certificate[0]
+            raise Refused(
+                "the fault needs a certificate that clients trust, but the peer has not issued one for the "
+                f"proxy {proxy}",
+                hint="add the proxy with `--certificate auto`, and start its clients with `raftchaos exec`",
+            )
+        # An HTTP fault cannot work on a proxy that relays TLS without decrypting it. Refuse the fault if the user named
+        # such a proxy, or if there is no other kind.
+        passthrough_proxies = sorted(node.tls_passthrough_proxies.intersection(selected))
+        if (
+            passthrough_proxies
+            and (parameters.proxy or len(passthrough_proxies) == len(selected))
+            and self._requires_http(parameters)
+        ):
+            raise Refused(
+                explain_protocol_mismatch("TLS", self.type, f"proxy {passthrough_proxies[0]}"),
+                hint="make the proxy terminate TLS (`raftchaos proxy add --certificate`, or `https://…` as its "
+                "upstream), or use a TCP-level fault",
+            )
+        member_proxies = (member for name in selected for member in self._upstream_cluster_proxies().get(name, ()))
+        names = {*selected, *member_proxies, *parameters.target_groups()}
+        return tuple(PROXY_TARGET_PREFIX + name for name in sorted(names))
+
+    def _requires_http(self, parameters: ProxyParameters) -> bool:
+        return self._catalog.protocol == "http" or (
+            isinstance(parameters, ConnectionOrRequestParameters) and parameters.needs_http()
+        )
+
+    def dry_run(self, parameters: ProxyParameters, target: str) -> str | None:
+        """Describe the side effects on a pod, such as kubelet probes that cannot be exempted from the fault."""
+        return self._pod_redirector.dry_run(target)
+
+    def undo_steps(self, key: str, target: str) -> list[UndoStep]:
+        """Return the steps that revert the fault. They run in reverse order, so a pod's redirect is removed first."""
+        redirect_steps = (
+            self._pod_redirector.undo_steps(key, target) if self._pod_redirector.is_pod_target(target) else []
+        )
+        return [
+            {"do": "proxy.revert", "socket": self._proxy.socket_path, "key": data_plane_key(key, target)},
+            *redirect_steps,
+        ]
+
+    async def inject(self, key: str, target: str, parameters: ProxyParameters, seed: int, lease_end: float) -> None:
+        """Start the fault in the data plane, which enforces the end of the lease by itself."""
+        proxy_name = target.removeprefix(PROXY_TARGET_PREFIX)
+        is_in_pod = self._pod_redirector.is_pod_target(target)
+        if is_in_pod:
+            await self._pod_redirector.acquire_proxy(target)
+            self._injections_with_pod_proxy.add((key, target))
+        # A scan judges only the calls that it has seen, so it need not spend time on looking for other clients.
+        # Only Linux tells when a connection was last used.
+        elif self.type != SCAN and portability.IS_LINUX and (route := self._host.proxy_route(proxy_name)):
+            # Identify the clients first, because the fault may close their connections.
+            detector = BypassDetector(*route, self._host.own_pids)
+            await detector.start()
+            self._bypass_detectors[key, target] = detector
+        encoded_parameters = encode_for_proxy(parameters)
+        exempt_probes = self._pod_redirector.exempt_probes(target)
+        spec = FaultSpec(
+            data_plane_key(key, target),
+            self.type,
+            proxy_name,
+            encoded_parameters,
+            seed,
+            lease_end,
+            exempt_probes=exempt_probes,
+        )
+        await self._proxy.inject(spec)
+        if is_in_pod:  # Redirect last, so that no connection reaches a proxy that is not ready.
+            await self._pod_redirector.start_redirect(key, target, lease_end)
+        self._active.add((key, target))
+
+    async def revert(self, key: str, target: str) -> dict[str, int]:
+        """End the fault in the data plane, and return its counters."""
+        self._active.discard((key, target))
+        has_pod_proxy = (key, target) in self._injections_with_pod_proxy
+        if has_pod_proxy:
+            await self._pod_redirector.stop_redirect(key, target)
+        counters = await self._proxy.revert(data_plane_key(key, target))
+        if has_pod_proxy:
+            counters = {**counters, **await self._pod_redirector.finish_redirect(key, target)}
+            self._injections_with_pod_proxy.discard((key, target))
+            await self._pod_redirector.release_proxy(target)
+        if detector := self._bypass_detectors.get((key, target)):
+            counters = {**counters, **await detector.finish()}
+        return counters
+
+    def miss_sources(self, key: str, target: str) -> Sequence[str]:
+        """Return a phrase for each process that bypassed the proxy."""
+        detector = self._bypass_detectors.get((key, target))
+        return detector.sources if detector else ()
+
+    async def renew(self, lease_end: float) -> None:
+        """Extend the expiry time of the redirect rules in pods. The data plane receives the lease separately."""
+        await self._pod_redirector.renew(lease_end)
+
+    async def ended_early(self) -> EndedInjections:
+        """Return the injections that have ended without being reverted, each with the reason.
+
+        An injection ends this way if its redirect is gone, or if the data plane no longer lists the fault as active.
+        """
+        expected_injections = set(self._active)
+        if not expected_injections or not self._proxy.ready:
+            return self._pod_redirector.ended_early()
+        active_faults = await self._proxy.types_and_proxies()
+        ended = {
+            injection_id: "the proxy process has ended the fault"
+            for injection_id in expected_injections
+            if data_plane_key(*injection_id) not in active_faults
+        }
+        return {**self._pod_redirector.ended_early(), **ended}
+
+    async def effects(self, key: str, target: str) -> dict[str, int]:
+        """Return the data plane's counters for an injection."""
+        counters = (await self._proxy.effects()).get(data_plane_key(key, target), {})
+        return {**counters, **self._pod_redirector.effects(target)} if counters else {}
+
+    async def observe(self) -> list[tuple[str, str]] | None:
+        """Return the key and target of each injection of this fault type that the data plane reports as active."""
+        active_faults = await self._proxy.types_and_proxies()
+        return [
+            (combined_key.rpartition("@")[0] or combined_key, PROXY_TARGET_PREFIX + proxy_name)
+            for combined_key, (fault_type, proxy_name) in active_faults.items()
+            if fault_type == self.type
+        ]
+
+    async def forget(self, key: str, target: str) -> None:
+        """Make the data plane discard the counters of an injection."""
+        self._pod_redirector.forget(key, target)
+        self._bypass_detectors.pop((key, target), None)
+        await self._proxy.forget(data_plane_key(key, target))
+
+
+def build_proxy_fault(name: str, host: Host) -> ProxyFault:
+    """Create the fault of a type that the data plane implements."""
+    return ProxyFault(proxy_fault_type(name), host)
+
+
+async def find_tls_passthrough_proxies(proxy: ProxyControl, faults: Iterable[Fault]) -> frozenset[str]:
+    """Return the proxies that have relayed TLS connections without decrypting them, and have parsed no requests.
+
+    The result is empty if the data plane does not respond, or if none of `faults` is a proxy fault.
+    """
+    if not proxy.ready or not any(isinstance(fault, ProxyFault) for fault in faults):
+        return frozenset()
+    try:
+        stats_by_proxy = await proxy.stats()
+    except RaftchaosError:
+        return frozenset()
+    return frozenset(name for name, stats in stats_by_proxy.items() if stats.tls and not stats.requests)
+
+
+def data_plane_key(key: str, target: str) -> str:
+    """Return the key by which the data plane identifies one fault on one proxy."""
+    return f"{key}@{target.removeprefix(PROXY_TARGET_PREFIX)}"

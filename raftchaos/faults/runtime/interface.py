@@ -1,0 +1,126 @@
+"""The interface through which the agent of a peer injects and reverts the faults of its runs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+from raftchaos.faults.spec.resolved import ResolvedStep
+
+
+@dataclass(frozen=True, slots=True)
+class RevertResult:
+    """The result of reverting a run."""
+
+    ok: bool
+    """Whether all faults are reverted and are marked as reverted in the undo journal."""
+    effects: tuple[dict[str, int], ...]
+    """The effects of each fault, in the step's order.
+
+    The counter `affected` is the number of requests, processes or resources that the fault affected.
+    """
+    error: str = ""
+    """The reason why some faults are not reverted."""
+
+
+DryRunDetails = Sequence[Mapping[str, str]]
+"""For each step of an experiment, a description of what the step would do on each node, by node name."""
+
+
+class RunExecutor(Protocol):
+    """Injects and reverts runs on this machine and keeps the undo journal. See `raftchaos.faults.runtime.executor`."""
+
+    @property
+    def ready(self) -> bool:
+        """Whether faults may be injected now.
+
+        This requires that this process owns the undo journal, that a reaper is running and knows the lease, and that
+        the data plane responds.
+        """
+        ...
+
+    @property
+    def has_reverted_leftovers(self) -> bool:
+        """Whether the faults from before the peer's last restart are reverted.
+
+        Until then, the peer may neither register with the cluster nor inject faults.
+        """
+        ...
+
+    async def resolve(self, step: ResolvedStep) -> tuple[str, ...]:
+        """Return the sorted targets of a step on this node, such as `proxy:payments`.
+
+        Raises:
+            NotFound: If a target does not exist on this node.
+            Refused: If a fault is forbidden or impossible on a target.
+            UsageError: If this release does not accept the parameters.
+        """
+        ...
+
+    async def dry_run(self, step: ResolvedStep) -> tuple[str, ...]:
+        """Describe what each fault of a step would do to each target, beyond what the fault's parameters already say.
+
+        An example is how many bytes a fault would write, and to which file system. The call changes nothing, and raises
+        the same errors as `resolve`.
+        """
+        ...
+
+    async def start(
+        self, run: str, step: ResolvedStep, targets: tuple[str, ...], seed: int, permit: Callable[[], float]
+    ) -> None:
+        """Write the undo record, inject all faults of a step, and return once they are active.
+
+        Args:
+            permit: A callback that confirms that the faults may still be injected. It is called while the undo journal
+                is locked, and returns the lease's expiry time or raises `Refused`.
+
+        Raises:
+            Refused: If `permit` raised it, in which case nothing was injected.
+            RaftchaosError: On any other failure. A fault may then be active, so the caller must call `revert`.
+        """
+        ...
+
+    async def revert(self, run: str) -> RevertResult:
+        """Revert all faults of a run. The call is idempotent, and reports failures in its result."""
+        ...
+
+    def injections(self, run: str) -> tuple[tuple[str, str], ...]:
+        """Return a (fault type, target) pair for each fault that a started run has injected into a target."""
+        ...
+
+    def early_end_reasons(self) -> Mapping[str, str]:
+        """Return the active runs that have to end early, each with the reason.
+
+        Usually the run has failed, because a fault ended by itself or could not be switched on or off. Two reasons are
+        not failures. With `early_end_reasons.TARGET_REPLACED`, the run continues on a new target. With
+        `early_end_reasons.TARGET_RECOVERED`, the run is complete.
+        """
+        ...
+
+    def one_shot_outcomes(self) -> dict[str, bool]:
+        """For each one-shot run in the undo journal, return whether its action is known to have been performed.
+
+        A *one-shot* run performs an action that cannot be reverted, such as killing a process. False means that the
+        outcome is unknown: the peer may have exited between performing the action and recording it.
+        """
+        ...
+
+    def describe_ineffective_faults(self, run: str) -> str | None:
+        """Return a sentence that lists a reverted run's faults that had no effect, or None if there are none."""
+        ...
+
+    def reverted_runs(self) -> dict[str, tuple[dict[str, int], ...]]:
+        """Return the effects of each run that the undo journal marks as reverted.
+
+        This includes the runs that the reaper reverted.
+        """
+        ...
+
+    def unfinished_runs(self) -> frozenset[str]:
+        """Return the runs that have an undo record but are not yet marked as reverted."""
+        ...
+
+    async def forget(self, run: str) -> None:
+        """Drop a run's undo record and counters. Call this once the cluster has recorded the end of the run."""
+        ...

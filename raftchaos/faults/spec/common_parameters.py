@@ -1,0 +1,66 @@
+"""The fault parameters that can be read without knowing the type of the fault.
+
+The replicated state machine and the API clients must handle a fault even if its parameter class is unavailable. For
+example, the fault might belong to a plug-in that is installed only on another machine. Both therefore read
+`CommonParameters`, which does not depend on the fault catalog. This also ensures that every peer in the cluster derives
+the same values from the same log entry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Self, TypeVar
+
+from msgspec import Struct, ValidationError, convert
+
+from raftchaos.common.schema.fault_type import Every, Pulse
+
+T = TypeVar("T")
+
+
+class CommonParameters(Struct, frozen=True, kw_only=True):
+    """The parameters that determine where and when a fault is active."""
+
+    proxies: tuple[str, ...]
+    """The names of the proxies listed in the parameter `proxy`; empty if that parameter is absent."""
+    external_host: str | None
+    """The fault affects the calls that pods make to this host."""
+    match: dict[str, Any] | None
+    """The matcher for connections or requests.
+
+    Its fields depend on the fault type, so users of this class can compare two matchers but not interpret them.
+    """
+    call: dict[str, Any] | None
+    """The parameter `call`, which limits a proxy fault to single calls. An empty mapping selects every call."""
+    pulse: Pulse | None
+    every: Every | None
+
+    @classmethod
+    def decode(cls, parameters: Mapping[str, Any]) -> Self:
+        """Extract the common parameters from a fault's full parameters, which are keyed by their names in documents.
+
+        This never raises, because the state machine calls it while applying a log entry, which must not fail.
+        """
+        proxy = parameters.get("proxy")
+        proxy_names = [proxy] if isinstance(proxy, str) else proxy
+        return cls(
+            proxies=_decode_optional(proxy_names, tuple[str, ...]) or (),
+            external_host=_decode_optional(parameters.get("externalHost"), str),
+            match=_decode_optional(parameters.get("match"), dict[str, Any]),
+            call=_decode_optional(parameters.get("call"), dict[str, Any]),
+            pulse=_decode_optional(parameters.get("pulse"), Pulse),
+            every=_decode_optional(parameters.get("every"), Every),
+        )
+
+
+def _decode_optional(value: object, expected_type: type[T]) -> T | None:
+    """Convert a value to `expected_type`, or return None if it is absent or has another type.
+
+    A value of another type is not an error, because a plug-in might use the same parameter name for something else.
+    """
+    if value is None:
+        return None
+    try:
+        return convert(value, expected_type)
+    except ValidationError:
+        return None

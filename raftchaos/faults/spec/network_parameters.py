@@ -1,0 +1,188 @@
+"""The shared parameters of the kernel-level network faults.
+
+These parameters select a network namespace, an interface, and the packets to affect.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import re
+from typing import Annotated, Final, Literal, Self
+
+from msgspec import Meta
+from msgspec.structs import replace
+
+from raftchaos.common.schema.base import ONE_OR_MORE, Constraint, ErrorMessage, SpecModel, Validator
+from raftchaos.common.schema.fault_type import FaultParameters
+from raftchaos.common.schema.violations import FieldConflict, InvalidValue, Violation
+from raftchaos.faults.spec.process_selector import Word
+
+_MAX_HOSTS: Final = 64  # Addresses, networks and names in one fault.
+_MAX_PORTS: Final = 64  # Ports and port ranges in one fault.
+_MAX_PID: Final = 2**22  # Linux's PID_MAX_LIMIT.
+
+HOST_RULE: Final = "an IP address, a network such as 10.1.0.0/16, or a host name"
+PORT_RULE: Final = "a port from 1 to 65535, or a range such as 8000-8010"
+
+_INTERFACE: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@:-]{0,14}")
+_NAMESPACE: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}")
+_HOST_NAME: Final = re.compile(r"(?=.{1,253}\Z)(?:[A-Za-z0-9_](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9])?\.)*[A-Za-z][A-Za-z0-9_-]{0,62}\.?")  # fmt: skip # noqa: E501
+_PORT_RANGE: Final = re.compile(r"(\d{1,5})-(\d{1,5})")
+_MAX_PORT: Final = 65_535
+
+
+def parse_network(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | None:
+    """Parse an IP address or a CIDR network. Return None for a host name.
+
+    Raises:
+        ValueError: The text is not an address, a network or a host name. This is also raised for a network with host
+            bits set, and for an address with an IPv6 scope ID.
+    """
+    if "/" not in text and _HOST_NAME.fullmatch(text):
+        return None
+    # An IPv6 scope ID can contain arbitrary characters, which would end up in the firewall script that `nft` runs.
+    if "%" in text:
+        raise ValueError("IPv6 scope IDs are not supported")
+    return ipaddress.ip_network(text)
+
+
+def _validate_host(text: str) -> Violation | None:
+    """Check an address, network or host name. If a network has host bits set, suggest the two likely corrections."""
+    with contextlib.suppress(ValueError):
+        parse_network(text)
+        return None
+    if "%" in text:
+        return InvalidValue(HOST_RULE)
+    try:
+        network = ipaddress.ip_network(text, strict=False)
+    except ValueError:
+        return InvalidValue(HOST_RULE)
+    address = text.partition("/")[0]
+    return InvalidValue(
+        f"a network without host bits: {network} for the whole network, or {address} for the single address"
+    )
+
+
+def _is_port(value: int | str) -> bool:
+    first, last = port_range(value)
+    return 1 <= first <= last <= _MAX_PORT
+
+
+def port_range(value: int | str) -> tuple[int, int]:
+    """Return a port or a port range as the pair (first, last), or (0, 0) if the value is neither."""
+    if isinstance(value, int):
+        return value, value
+    match = _PORT_RANGE.fullmatch(value)
+    return (int(match[1]), int(match[2])) if match else (0, 0)
+
+
+Hosts = Annotated[
+    list[Annotated[str, Validator(_validate_host)]], Meta(min_length=1, max_length=_MAX_HOSTS), ONE_OR_MORE
+]
+"""One or more addresses, networks or host names. After validation, it is always a list."""
+
+Ports = Annotated[
+    list[Annotated[int | str, Constraint(_is_port, PORT_RULE), ErrorMessage(PORT_RULE)]],
+    Meta(min_length=1, max_length=_MAX_PORTS),
+    ONE_OR_MORE,
+]
+"""One or more ports or port ranges. After validation, it is always a list."""
+
+Interface = Annotated[
+    str, Constraint(_INTERFACE.fullmatch, "the name of a network interface, such as eth0 (at most 15 characters)")
+]
+"""The name of a network interface."""
+
+Direction = Literal["both", "incoming", "outgoing"]
+
+
+class Namespace(SpecModel):
+    """A network namespace on the node, identified by its name or by a process or container inside it."""
+
+    name: Annotated[
+        Annotated[str, Constraint(_NAMESPACE.fullmatch, "the name of a network namespace, as `ip netns list` shows it")]
+        | None,
+        "Name of the namespace, as `ip netns list` shows it.",
+    ] = None
+    pid: Annotated[
+        Annotated[int, Meta(ge=1, le=_MAX_PID)] | None,
+        "ID of a process in the namespace, such as the first process of a container.",
+    ] = None
+    container: Annotated[
+        Word | None, "Name of a container or Compose service on this host, or at least 12 characters of its ID."
+    ] = None
+
+    def validate(self) -> Violation | None:
+        if len(self.to_document()) != 1:
+            return FieldConflict("exactly one of name, pid and container")
+        return super().validate()
+
+    def label(self) -> str:
+        """Return a short label without spaces, such as `netns=blue` or `pid=42`."""
+        return f"netns={self.name}" if self.name is not None else f"pid={self.pid}"
+
+
+class NamespaceParameters(FaultParameters):
+    """The parameters of a fault in one network namespace, on one interface or on all except loopback."""
+
+    supports_pods = True
+    allows_default_pods = True
+
+    namespace: Annotated[
+        Namespace | None,
+        "The network namespace, as {name}, {pid} or {container}; if omitted, the peer's namespace, or the pod's when "
+        "targeting pods.",
+    ] = None
+    interface: Annotated[
+        Interface | None, "The network interface whose traffic is affected; if omitted, any interface."
+    ] = None
+
+    @property
+    def remote_hosts(self) -> list[str] | None:
+        """The addresses, networks and host names whose packets are affected; None for all."""
+        return None
+
+    def with_remote_hosts(self, addresses: list[str]) -> Self:
+        """Return a copy in which `remote_hosts` is replaced by `addresses`, the result of resolving the host names.
+
+        This base class has no remote hosts to replace, so it returns itself.
+        """
+        return self
+
+
+class NetworkParameters(NamespaceParameters):
+    """Selects the packets that match all given fields.
+
+    The remote end is called the *host*. `ports` are ports of that host, and `localPorts` are ports of the node.
+    """
+
+    hosts: Annotated[
+        Hosts | None,
+        "Remote hosts: an IP address, a network (10.1.0.0/16), a host name, or a list of these. Host names are "
+        "resolved repeatedly while the fault is active. If omitted, all hosts except loopback.",
+    ] = None
+    ports: Annotated[
+        Ports | None, "Remote ports, for services that this node calls: a number, a range (8000-8010), or a list."
+    ] = None
+    local_ports: Annotated[
+        Ports | None, "Local ports, for services that run on this node: a number, a range (8000-8010), or a list."
+    ] = None
+    protocol: Annotated[
+        Literal["tcp", "udp", "icmp"] | None,
+        "The protocol whose packets are affected (icmp includes ICMPv6); if omitted, any protocol.",
+    ] = None
+
+    @property
+    def remote_hosts(self) -> list[str] | None:
+        """The parameter `hosts`."""
+        return self.hosts
+
+    def with_remote_hosts(self, addresses: list[str]) -> Self:
+        """Return a copy with these addresses as its `hosts`."""
+        return replace(self, hosts=addresses)
+
+    def validate(self) -> Violation | None:
+        if self.protocol == "icmp" and (self.ports or self.local_ports):
+            return FieldConflict("no ports when protocol is icmp, because ICMP has no ports")
+        return super().validate()

@@ -1,0 +1,39 @@
+"""The catalog of all built-in fault types, `FAULTS`.
+
+Each fault type is declared in a module of the same name. The catalog lists those modules, and imports a module only
+when its entry is needed.
+
+The entries describe only how faults are written in experiment documents. The implementations are in `raftchaos.faults`
+and `raftchaos.proxy.faults`.
+"""
+
+from __future__ import annotations
+
+from collections import UserDict
+from importlib import import_module
+from typing import Final
+
+from raftchaos.common.schema.fault_type import FaultType
+from raftchaos.faults import catalog
+from raftchaos.proxy.catalog import PROXY_FAULTS, proxy_fault_type
+
+
+class _LazyCatalog(UserDict[str, FaultType]):
+    """A mapping that imports each fault's module on first access, because a document uses only a few faults.
+
+    Until then, the stored value is None.
+    """
+
+    def __getitem__(self, name: str) -> FaultType:
+        fault: FaultType | None = self.data[name]
+        if fault is None:
+            fault = (
+                proxy_fault_type(name) if name in PROXY_FAULTS else import_module(f"{catalog.__name__}.{name}").FAULT
+            )
+            self.data[name] = fault
+        return fault
+
+
+_FAULT_NAMES: Final = sorted([*PROXY_FAULTS, *catalog.HOST_FAULTS])
+FAULTS: Final = _LazyCatalog(dict.fromkeys(_FAULT_NAMES))  # type: ignore[arg-type]
+"""The catalog entry of every fault type, keyed by the type's name, in alphabetical order."""

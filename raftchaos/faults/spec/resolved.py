@@ -1,0 +1,198 @@
+"""The resolved form of a step and its faults, which is all that a node needs in order to inject them.
+
+A *one-shot* fault, such as killing a process, cannot be reverted. A *bisection* searches for the strength at which a
+fault breaks the service.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import cached_property
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, field
+
+from raftchaos.common import limits
+from raftchaos.common.identity.impersonation import Impersonation
+from raftchaos.common.records.record import Count, Finite, Record, is_plain
+from raftchaos.faults.spec.common_parameters import CommonParameters
+from raftchaos.proxy.spec.kubelet_probes import KubeletProbe
+
+MAX_SEED: Final = 2**53 - 1  # The largest integer that every JSON parser represents exactly.
+_Duration = Annotated[float, Meta(gt=0, le=limits.MAX_STEP_DURATION)]
+DelaySeconds = Annotated[float, Meta(ge=0, le=limits.MAX_DEADLINE)]
+_Retries = Annotated[int, Meta(ge=0, le=limits.MAX_STEP_RETRIES)]
+_UNEVEN_FAULTS: Final = ("connection_limit", "corrupt", "half_open", "rate_limit")
+"""The faults that by their nature spare some calls or connections."""
+_UNEVEN_PARAMETERS: Final = ("sample", "jitterMs", "quantiles", "corruptRate", "corruptPercent", "reorderPercent")
+"""The parameters that make the effect of a fault differ from call to call."""
+
+
+class PodRule(Record, frozen=True, omit_defaults=True):
+    """A selection of Kubernetes pods: those in `namespace` that match `selector` and belong to `service`, if given.
+
+    Either `count` or `percent` can limit the number of selected pods. Without such a limit, the rule selects all pods
+    in `names`, or one pod if `names` is empty.
+    """
+
+    namespace: str
+    selector: Mapping[str, str] = field(default_factory=dict)
+    service: str = ""
+    names: tuple[str, ...] = ()
+    node_selector: Mapping[str, str] = field(default_factory=dict)
+    """The labels that a pod's Kubernetes node must have."""
+    count: Annotated[int, Meta(ge=1, le=limits.MAX_STEP_PODS)] | None = None
+    percent: Annotated[int, Meta(ge=1, le=100)] | None = None
+    container: str = ""
+    """The container to target, or "" for the pod's first one."""
+    port: Annotated[int, Meta(ge=0, le=65_535)] = 0
+    """The port to target, or 0 for the ports that the service or the pod declares."""
+    is_default: bool = False
+    """Whether the rule stands in for the missing target of a step in a Kubernetes resource.
+
+    Such a rule has only a `namespace`, and selects as many of its eligible pods as the blast radius allows.
+    """
+
+
+class Pod(Record, frozen=True):
+    """A Kubernetes pod that a `PodRule` has selected."""
+
+    namespace: str
+    name: str
+    uid: str
+    """The identifier that distinguishes this pod from an earlier or later one with the same name."""
+    container: str
+    """The container in which processes are looked up."""
+    node: str
+    """The raftchaos node that can reach the pod."""
+    ports: tuple[int, ...] = ()
+    """The TCP ports that proxy faults affect."""
+    probes: tuple[KubeletProbe, ...] = ()
+    """The Kubernetes health checks that the kubelet performs on these ports. They are not raftchaos probes."""
+
+    def __str__(self) -> str:
+        return f"{self.namespace}/{self.name}"
+
+
+class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
+    """A fault type from the catalog with its complete parameters, under their camelCase document keys."""
+
+    type: str
+    parameters: Mapping[str, Any]
+    one_shot: bool = False
+    """Whether the fault cannot be reverted.
+
+    The flag is copied from the fault catalog, so that the replicated state machine does not depend on the catalog.
+    """
+
+    def __post_init__(self) -> None:
+        if not is_plain(self.parameters, limits.MAX_DOCUMENT_DEPTH):
+            raise ValueError("the parameters are not plain data, or are nested too deeply")
+
+    @cached_property
+    def common(self) -> CommonParameters:
+        """The parameters that are common to many fault types, and can be read without the fault catalog."""
+        return CommonParameters.decode(self.parameters)
+
+
+class StepStage(Record, frozen=True, omit_defaults=True):
+    """The position of a step in a bisection. It is unrelated to rollout stages."""
+
+    bisection_name: str
+    """The name of the bisection that this stage belongs to."""
+    parameter: str
+    """The name of the fault parameter that the bisection varies."""
+    value: Finite
+    """The parameter's value in this stage."""
+
+
+class Condition(Record, frozen=True, omit_defaults=True):
+    """The condition under which a step runs.
+
+    Several resolved steps can share a condition. The Raft leader evaluates the condition once, when it plans the step
+    with the index `step_index`. The runs of that step record the result, and the other steps reuse that result.
+    """
+
+    step_index: Count
+    """The index of the step at which the expression is evaluated."""
+    expression: str
+    expected_value: bool = True
+    """The value that the expression must have for the step to run. It is False for an `else` step."""
+    wait_seconds: DelaySeconds = 0.0
+    """The maximum time to wait for the expression to become true."""
+
+    def __str__(self) -> str:
+        return self.expression if self.expected_value else f"not ({self.expression})"
+
+
+class ResolvedStep(Record, frozen=True):
+    """A step, whose faults start together after `delay_before_seconds` and last for `duration_seconds`."""
+
+    name: str
+    scenario: str
+    faults: Annotated[tuple[ResolvedFault, ...], Meta(min_length=1)]
+    duration_seconds: _Duration
+    delay_before_seconds: DelaySeconds = 0.0
+    continue_on_failure: bool = False
+    retries: _Retries = 1
+    """The maximum number of retries. A step is retried after a failure, or if another node can replace a lost one."""
+    backoff_seconds: DelaySeconds | None = None
+    """The delay before a failed step is first retried, or None if failures are not retried.
+
+    The delay doubles with each further retry.
+    """
+    disabled_safeguards: tuple[str, ...] = ()
+    """The names of the safeguards that the experiment has switched off.
+
+    A node consults this list when it looks up the targets of the step's faults.
+    """
+    stage: StepStage | None = None
+    pod_rules: tuple[PodRule, ...] = ()
+    """The rules that select the step's pods. They are empty if the step targets nodes."""
+    pods: Annotated[tuple[Pod, ...], Meta(max_length=limits.MAX_STEP_PODS)] = ()
+    """The pods that the rules selected, as looked up when the experiment was submitted."""
+    when: Condition | None = None
+    """The step's condition, or None if it always runs."""
+    retarget: bool = False
+    """Whether a fault moves to the replacement process or pod if the original one exits."""
+    impersonation: Impersonation | None = None
+    """The Kubernetes user on whose behalf the step runs. Only `ResolvedOrchestration.steps_for_nodes` sets this."""
+
+    @property
+    def nodes(self) -> tuple[str, ...]:
+        """The sorted names of the raftchaos nodes that can reach the step's pods. Empty if the step targets nodes."""
+        return tuple(sorted({pod.node for pod in self.pods}))
+
+    @property
+    def affects_calls_at_random(self) -> bool:
+        """Whether any of the step's faults has a `probability` between 0 and 1."""
+        probabilities = (fault.parameters.get("probability", 1) for fault in self.faults)
+        return any(isinstance(probability, float) and 0 < probability < 1 for probability in probabilities)
+
+    @property
+    def affects_calls_unevenly(self) -> bool:
+        """Whether the step's faults can treat two equal calls differently, so that one says little about the next."""
+        return self.affects_calls_at_random or any(
+            fault.type in _UNEVEN_FAULTS
+            or any(fault.parameters.get(name) for name in _UNEVEN_PARAMETERS)
+            or fault.parameters.get("percent") not in (None, 100)
+            for fault in self.faults
+        )
+
+    def pods_on(self, node: str) -> tuple[Pod, ...]:
+        """Return the step's pods that a node can reach."""
+        return tuple(pod for pod in self.pods if pod.node == node)
+
+    @property
+    def one_shot(self) -> bool:
+        """Whether all of the faults are one-shot. Such a step is never retried once it may have taken effect."""
+        return all(fault.one_shot for fault in self.faults)
+
+    @property
+    def runs_full_duration(self) -> bool:
+        """Whether the step lasts for all of `duration_seconds`.
+
+        If all faults are one-shot and none is repeated (parameter `every`), the step ends as soon as its targets are
+        serving again.
+        """
+        return any(not fault.one_shot or fault.common.every is not None for fault in self.faults)

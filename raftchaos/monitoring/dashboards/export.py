@@ -1,0 +1,52 @@
+"""Export of the bundled Grafana dashboards, provisioning files and Prometheus rules to a folder."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from raftchaos.common.errors import UsageError
+from raftchaos.common.system import files
+
+BUNDLE_DIRECTORY: Final = Path(__file__).parent
+FOLDERS: Final = ("dashboards", "provisioning", "prometheus")
+FILE_SUFFIXES: Final = frozenset({".json", ".yaml", ".yml"})
+_SAFE_URL: Final = re.compile(r"https?://[A-Za-z0-9._~:/?#@!$&()*+,;=%\[\]-]+")
+"""A URL that needs no escaping in a JSON string or in an unquoted YAML scalar."""
+DEFAULT_RUNBOOKS_URL: Final = "https://raftchaos.example/docs/guides/runbooks"
+"""The base URL of the bundled runbook links: a placeholder in a reserved domain, for `export` to replace."""
+
+
+def export(folder: Path, runbooks: str = DEFAULT_RUNBOOKS_URL) -> list[Path]:
+    """Write all bundled files to `folder` and return their paths. Existing files are replaced atomically.
+
+    Args:
+        runbooks: The URL at which `docs/guides/runbooks/*.md` can be read. Alerts and dashboards link to it.
+
+    Raises:
+        UsageError: The URL is invalid, or the folder cannot be written.
+    """
+    if not _SAFE_URL.fullmatch(runbooks):
+        raise UsageError(f"invalid runbooks URL {runbooks[:100]!r}: expected one that begins with https:// or http://")
+    paths = []
+    try:
+        for file in bundled_files():
+            target = folder / file.relative_to(BUNDLE_DIRECTORY)
+            target.parent.mkdir(parents=True, exist_ok=True)
+            files.write_atomically(
+                target, file.read_text().replace(DEFAULT_RUNBOOKS_URL, runbooks.rstrip("/")).encode()
+            )
+            paths.append(target)
+    except OSError as error:
+        raise UsageError(
+            f"{folder} cannot be written: {error.strerror}", hint="choose a folder that you can write to"
+        ) from error
+    return paths
+
+
+def bundled_files() -> Iterator[Path]:
+    """Yield the files that ship with the package, sorted within each folder."""
+    for name in FOLDERS:
+        yield from sorted(file for file in (BUNDLE_DIRECTORY / name).rglob("*") if file.suffix in FILE_SUFFIXES)

@@ -1,0 +1,68 @@
+"""Metrics about the cluster's nodes and leader, and about this peer's readiness, certificate and lease.
+
+A *drained* node gets no new work.
+
+A peer's *lease* is the time until which the peer may keep faults active without hearing from the leader. The peer
+renews its lease by sending heartbeats, called *pings*, to the leader.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.common import limits
+from raftchaos.experiments.state.nodes import NodeStatus
+from raftchaos.monitoring.metrics.catalog.metric import DynamicLabel, Metric
+
+NODE_STATUSES: Final = tuple(str(status) for status in NodeStatus)
+
+METRICS: Final = (
+    Metric(
+        "raftchaos_node_status",
+        "gauge",
+        "0 or 1",
+        "Whether the node has this status",
+        {"node": DynamicLabel.NODES, "status": NODE_STATUSES},
+        cluster_wide=True,
+    ),
+    Metric(
+        "raftchaos_node_drained",
+        "gauge",
+        "0 or 1",
+        "Whether the node is drained",
+        {"node": DynamicLabel.NODES},
+        cluster_wide=True,
+    ),
+    Metric(
+        "raftchaos_node_heartbeat_total",
+        "counter",
+        "pings",
+        "Pings from the node that this peer answered as the leader",
+        {"node": DynamicLabel.NODES},
+    ),
+    Metric("raftchaos_leader_term", "gauge", "terms", "The current Raft term of this peer"),
+    Metric("raftchaos_is_leader", "gauge", "0 or 1", "Whether this peer is the leader"),
+    Metric(
+        "raftchaos_leader_changes_total",
+        "counter",
+        "changes",
+        "Changes of leader since this peer started",
+        cluster_wide=True,
+    ),
+    Metric("raftchaos_ready", "gauge", "0 or 1", "Whether this peer has caught up, knows a leader and is registered"),
+    Metric("raftchaos_halted", "gauge", "0 or 1", "Whether this peer knows of an active halt"),
+    Metric("raftchaos_insecure", "gauge", "0 or 1", "Whether this peer was started with --insecure"),
+    Metric(
+        "raftchaos_certificate_expiration_timestamp_seconds",
+        "gauge",
+        "seconds",
+        "Unix time at which this peer's certificate expires; 0 if it has no certificate",
+    ),
+    Metric(
+        "raftchaos_lease_age_seconds",
+        "gauge",
+        "seconds",
+        "Time since this peer sent the ping that last renewed its lease, which expires after "
+        f"{limits.LEASE_SECONDS:g} s; NaN before the first lease",
+    ),
+)

@@ -1,0 +1,85 @@
+"""Metrics about the faults that this peer injects and reverts, and about the results of its drift checks.
+
+A peer's *lease* is the time until which the peer may keep faults active without hearing from the cluster's leader.
+
+A periodic *drift check* compares the journal with the faults that are actually active on the machine.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.common import limits
+from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.monitoring.metrics.catalog.metric import OTHER, Metric
+
+FAULT_VALUES: Final = (*FAULTS, OTHER)
+"""The values of the `fault` label: the name of every fault type, and `OTHER` for unknown types."""
+MISMATCH_KINDS: Final = ("missing", "leftOver", "unreadable")
+"""The ways in which the undo journal and the machine can disagree. See `raftchaos_fault_mismatches` below."""
+REVERT_BUCKETS: Final = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 15.0, 60.0)
+
+_IN_TWO_CHECKS: Final = (
+    f"in two consecutive drift checks ({limits.DRIFT_CHECK_INTERVAL:g} s apart for active fault types)"
+)
+"""A phrase that two descriptions below share."""
+
+METRICS: Final = (
+    Metric(
+        "raftchaos_fault_injections_total",
+        "counter",
+        "injections",
+        "Faults that this peer has injected, counted once each time a run is allowed to start",
+        {"fault": FAULT_VALUES},
+    ),
+    Metric(
+        "raftchaos_fault_effect_total",
+        "counter",
+        "requests, connections, packets, processes or bytes",
+        "Requests, connections, packets, processes or bytes that this peer's finished faults have affected",
+        {"fault": FAULT_VALUES},
+    ),
+    Metric(
+        "raftchaos_revert_failures_total",
+        "counter",
+        "attempts",
+        "Failed attempts by this peer to revert a fault; the peer retries until the fault is reverted",
+        {"fault": FAULT_VALUES},
+    ),
+    Metric(
+        "raftchaos_revert_seconds",
+        "histogram",
+        "seconds",
+        "Time from the decision to end a run of this peer until all its faults were reverted and recorded",
+        buckets=REVERT_BUCKETS,
+    ),
+    Metric("raftchaos_active_faults", "gauge", "faults", "Active faults on this peer", {"fault": FAULT_VALUES}),
+    Metric(
+        "raftchaos_desired_faults",
+        "gauge",
+        "faults",
+        "Active faults in this peer's undo journal, at the last drift check",
+        {"fault": FAULT_VALUES},
+    ),
+    Metric(
+        "raftchaos_observed_faults",
+        "gauge",
+        "faults",
+        "Faults that this peer found to be active in its processes and kernel, at the last drift check",
+        {"fault": FAULT_VALUES},
+    ),
+    Metric(
+        "raftchaos_fault_mismatches",
+        "gauge",
+        "faults",
+        f"Faults for which the undo journal and the machine disagreed {_IN_TWO_CHECKS}: `missing` is not active, "
+        "`leftOver` is active without an undo record, `unreadable` could not be read",
+        {"kind": MISMATCH_KINDS},
+    ),
+    Metric(
+        "raftchaos_orphaned_faults",
+        "gauge",
+        "faults",
+        f"Faults of tasks that were found active without a lease or without an undo record {_IN_TWO_CHECKS}",
+    ),
+)

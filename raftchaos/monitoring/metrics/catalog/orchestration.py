@@ -1,0 +1,142 @@
+"""Metrics about tasks, their steps and their blast radius.
+
+Some metric names call a task an *orchestration*. An *iteration* is one pass through all steps of a task. The *blast
+radius* is the set of nodes that may have faults at the same time.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.cluster.planning.estimate import StepStatus
+from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus, Verdict
+from raftchaos.monitoring.metrics.catalog.metric import OTHER, DynamicLabel, Metric
+
+TASK_STATUSES: Final = tuple(str(status) for status in TaskStatus)
+MODES: Final = tuple(str(mode) for mode in CoordinationMode)
+RESULTS: Final = (
+    *(str(verdict) for verdict in Verdict),
+    str(TaskStatus.ABORTED),
+    str(TaskStatus.CANCELLED),
+    str(TaskStatus.HALTED),
+    str(TaskStatus.REVERT_FAILED),
+    OTHER,
+)
+"""The values of a finished task's `result` label: the task's verdict, or else the status with which it ended."""
+STEP_STATUSES: Final = tuple(str(status) for status in StepStatus)
+STEP_RESULTS: Final = tuple(str(status) for status in (StepStatus.SUCCEEDED, StepStatus.FAILED, StepStatus.SKIPPED))
+DURATION_BUCKETS: Final = (1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1800.0, 3600.0, 21600.0, 86400.0)
+
+METRICS: Final = (
+    Metric(
+        "raftchaos_tasks",
+        "gauge",
+        "tasks",
+        "Unfinished and finished tasks in the replicated state, by status",
+        {"status": TASK_STATUSES},
+        cluster_wide=True,
+    ),
+    Metric(
+        "raftchaos_task_status",
+        "gauge",
+        "0 or 1",
+        "Whether the task has this status",
+        {"task": DynamicLabel.TASKS, "status": TASK_STATUSES},
+        cluster_wide=True,
+    ),
+    Metric(
+        "raftchaos_running_tasks",
+        "gauge",
+        "tasks",
+        "Tasks that are running, paused, reverting or recovering",
+        {"mode": MODES},
+        cluster_wide=True,
+    ),
+    Metric(
+        "raftchaos_task_completed_total",
+        "counter",
+        "tasks",
+        "Finished tasks of the cluster, by verdict, as counted in the replicated state",
+        {"result": RESULTS, "mode": MODES},
+        cluster_wide=True,
+    ),
+    Metric(
+        "raftchaos_task_duration_seconds",
+        "histogram",
+        "seconds",
+        "Time from the submission of a task to its end",
+        {"mode": MODES},
+        cluster_wide=True,
+        buckets=DURATION_BUCKETS,
+    ),
+    Metric(
+        "raftchaos_orchestration_progress",
+        "gauge",
+        "ratio",
+        "Estimated progress of the task, 0 to 1",
+        {"task": DynamicLabel.RUNNING},
+        cluster_wide=True,
+    ),
+    Metric(
+        "raftchaos_orchestration_step",
+        "gauge",
+        "steps",
+        "The task's current step, counted from 1; 0 before the first step",
+        {"task": DynamicLabel.RUNNING},
+        cluster_wide=True,
+    ),
+    Metric(
+        "raftchaos_orchestration_iteration",
+        "gauge",
+        "iterations",
+        "The task's current iteration, counted from 1; 0 before the first iteration",
+        {"task": DynamicLabel.RUNNING},
+        cluster_wide=True,
+    ),
+    Metric(
+        "raftchaos_orchestration_duration_seconds",
+        "gauge",
+        "seconds",
+        "Running time of the task so far, or in total if it has ended; 0 before its first run was planned",
+        {"task": DynamicLabel.TASKS},
+        cluster_wide=True,
+    ),
+    Metric(
+        "raftchaos_step_status",
+        "gauge",
+        "steps",
+        "Number of the task's steps that have this status",
+        {"task": DynamicLabel.RUNNING, "status": STEP_STATUSES},
+        cluster_wide=True,
+    ),
+    Metric(
+        "raftchaos_step_duration_seconds",
+        "histogram",
+        "seconds",
+        "Time from when a step's first run was planned until its last run ended, by the step's result",
+        {"result": STEP_RESULTS},
+        cluster_wide=True,
+        buckets=DURATION_BUCKETS,
+    ),
+    Metric(
+        "raftchaos_failed_steps_total",
+        "counter",
+        "steps",
+        "Steps that have failed since this peer started",
+        cluster_wide=True,
+    ),
+    Metric(
+        "raftchaos_blast_radius_nodes",
+        "gauge",
+        "nodes",
+        "Nodes on which a task's fault is or may be active, including nodes where a fault could not be reverted",
+        cluster_wide=True,
+    ),
+    Metric(
+        "raftchaos_blast_radius_limit_nodes",
+        "gauge",
+        "nodes",
+        "Maximum number of nodes with faults: the strictest limit of any running task, capped at the number of nodes",
+        cluster_wide=True,
+    ),
+)

@@ -1,0 +1,70 @@
+"""Metrics about the resource usage of the processes of a peer."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.monitoring.metrics.catalog.metric import DynamicLabel, Metric
+from raftchaos.monitoring.metrics.catalog.raft import LATE_BUCKETS
+
+COMPONENTS: Final = ("main", "proxy", "reaper", "analyst", "probes", "load")
+"""The values of the `component` label, which name the peer's main process and its children.
+
+- `proxy` runs the proxies.
+- `reaper` reverts all faults if the main process dies.
+- `analyst` analyzes metrics.
+- `probes` checks the health of the services under test.
+- `load` sends generated requests to those services.
+"""
+
+METRICS: Final = (
+    Metric(
+        "raftchaos_process_cpu_seconds_total",
+        "counter",
+        "seconds",
+        "CPU time of a process of this peer since it started",
+        {"component": COMPONENTS},
+    ),
+    Metric(
+        "raftchaos_process_resident_memory_bytes",
+        "gauge",
+        "bytes",
+        "Resident memory of a process of this peer; 0 while the process is down",
+        {"component": COMPONENTS},
+    ),
+    Metric(
+        "raftchaos_process_open_fds",
+        "gauge",
+        "descriptors",
+        "Open file descriptors of a process of this peer; 0 while the process is down",
+        {"component": COMPONENTS},
+    ),
+    Metric(
+        "raftchaos_process_start_time_seconds",
+        "gauge",
+        "seconds",
+        "Unix time at which a process of this peer started; 0 while the process is down",
+        {"component": COMPONENTS},
+    ),
+    Metric(
+        "raftchaos_process_restarts_total",
+        "counter",
+        "restarts",
+        "Restarts of this peer's child processes by its main process",
+        {"component": COMPONENTS[1:]},
+    ),
+    Metric(
+        "raftchaos_event_loop_lag_seconds",
+        "histogram",
+        "seconds",
+        "How late the main process's event loop ran its timers",
+        buckets=LATE_BUCKETS,
+    ),
+    Metric(
+        "raftchaos_build_info",
+        "gauge",
+        "always 1",
+        "Name and release of this peer",
+        {"node": DynamicLabel.SELF, "version": DynamicLabel.RELEASE, "python": DynamicLabel.PYTHON},
+    ),
+)

@@ -1,0 +1,46 @@
+"""Metrics about the delivery of notifications, and about lines that could not be written to the audit trail.
+
+A *notification* reports an event, such as the end of an experiment. It is sent to *receivers*, which are
+webhooks or Slack channels.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.common import limits
+from raftchaos.monitoring.metrics.catalog.metric import Metric
+from raftchaos.monitoring.notifiers.config import NOTIFIER_TYPES
+
+SENT: Final = "sent"
+FAILED: Final = "failed"
+
+METRICS: Final = (
+    Metric(
+        "raftchaos_notification_attempts_total",
+        "counter",
+        "attempts",
+        "Attempts by this peer, as the leader, to deliver a notification to a receiver",
+        {"notifier": NOTIFIER_TYPES, "result": (SENT, FAILED)},
+    ),
+    Metric(
+        "raftchaos_notifications_pending",
+        "gauge",
+        "notifications",
+        f"Notifications not yet confirmed by every receiver; {limits.MAX_PENDING_NOTICES} at most",
+        cluster_wide=True,
+    ),
+    Metric(
+        "raftchaos_notifications_dropped_total",
+        "counter",
+        "notifications",
+        "Notifications that were dropped in favor of newer ones before reaching every receiver",
+        cluster_wide=True,
+    ),
+    Metric(
+        "raftchaos_audit_lines_lost_total",
+        "counter",
+        "lines",
+        "Lines of the audit trail that this peer lost because its disk failed or was too slow",
+    ),
+)

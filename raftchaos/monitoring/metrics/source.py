@@ -1,0 +1,106 @@
+"""The interface through which the metrics exporter reads a peer's current values when Prometheus scrapes them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.analytics.results.views import HealthScore
+from raftchaos.cluster.leases.interface import Lease
+from raftchaos.cluster.messages.faults import ActiveFault
+from raftchaos.cluster.replicated_log import ReplicaMetrics, ReplicaStatus
+from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
+from raftchaos.monitoring.peer_health import DriftReport, PeerHealth
+from raftchaos.probes.traffic.traffic_totals import TrafficTotals
+
+
+@dataclass(frozen=True, slots=True)
+class ProcessUsage:
+    """The current resource usage of a process."""
+
+    cpu_seconds: float
+    resident_bytes: int
+    open_fds: int
+    started_at: float
+    """The start time of the process, in seconds since the epoch."""
+
+
+class MetricsSource(Protocol):
+    """The exporter's view of a peer.
+
+    All properties and methods are cheap, do no I/O, and are called in the event loop's thread.
+    """
+
+    @property
+    def name(self) -> str: ...
+
+    @property
+    def insecure(self) -> bool:
+        """Whether the peer was started with `--insecure`."""
+        ...
+
+    @property
+    def certificate_expiry(self) -> float:
+        """The expiry of the peer's certificate in seconds since the epoch, or 0 if it has none."""
+        ...
+
+    @property
+    def state(self) -> ClusterState: ...
+
+    @property
+    def checkpoint(self) -> tuple[int, str]:
+        """The Raft index at which the replicated state was last hashed, and the resulting hash."""
+        ...
+
+    @property
+    def lease(self) -> Lease:
+        """This peer's lease, which says how long the peer may keep faults active without hearing from the leader."""
+        ...
+
+    @property
+    def analytics(self) -> AnalystReport:
+        """The latest report of the analyst, the child process that detects anomalies and makes forecasts."""
+        ...
+
+    @property
+    def traffic(self) -> TrafficTotals:
+        """The traffic that the peer's proxies have relayed."""
+        ...
+
+    @property
+    def drift_report(self) -> DriftReport:
+        """The result of the latest drift check, which compares the faults that should be active with those that are."""
+        ...
+
+    def health_score(self) -> HealthScore | None: ...
+
+    def status(self) -> ReplicaStatus: ...
+
+    def replica_metrics(self) -> ReplicaMetrics:
+        """Return the measurements of this peer's Raft replica."""
+        ...
+
+    def replication_lag(self) -> Mapping[str, int]:
+        """Return the number of committed entries that each Raft member has not yet acknowledged.
+
+        Only the leader has this information.
+        """
+        ...
+
+    def health(self) -> PeerHealth: ...
+
+    def active_faults(self) -> Sequence[ActiveFault]: ...
+
+    def local_halts(self) -> Sequence[HaltRecord]:
+        """Return the emergency stops that this peer obeys, but that are not in the replicated state yet."""
+        ...
+
+    def processes(self) -> Mapping[str, ProcessUsage | None]:
+        """Return the resource usage of each process by name, such as `main`. A process that is down maps to None."""
+        ...
+
+    def restarts(self) -> Mapping[str, int]:
+        """Return the number of restarts of each child process, by name."""
+        ...

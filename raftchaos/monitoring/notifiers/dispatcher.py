@@ -1,0 +1,142 @@
+"""Delivers the pending notices in the replicated state to one receiver, while this process is the Raft leader.
+
+A *notice* reports an event such as the end of an experiment. A *receiver* is a webhook or a Slack channel, and a
+*notifier* is the client that sends to one receiver.
+
+Delivery is at least once: a notice is sent first, and a command in the Raft log then records the delivery. If the
+leader dies in between, its successor sends the notice again with the same ID. A failing notice does not block later
+ones, and a failing receiver does not block other receivers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import Final
+
+from raftchaos.cluster.replicated_log import ReplicatedLog
+from raftchaos.cluster.state_machine.commands import NoticesDelivered, encode
+from raftchaos.cluster.state_machine.dedup import RequestIdGenerator
+from raftchaos.cluster.state_machine.notices import Notice
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.common import limits
+from raftchaos.common.counters.interface import Meter
+from raftchaos.common.system.clock import Backoff, Clock
+from raftchaos.monitoring.notifiers.notifier import DeliveryError, Notifier
+
+_MAX_RETRY_DELAY_SECONDS: Final = 60.0
+
+log = logging.getLogger(__name__)
+
+
+class NoticeDispatcher:
+    """Delivers the notices of one receiver. All methods run in the event loop's thread."""
+
+    def __init__(
+        self,
+        notifier: Notifier,
+        *,
+        replicated: ReplicatedLog,
+        is_active_leader: Callable[[], bool],
+        state: Callable[[], ClusterState],
+        request_ids: RequestIdGenerator,
+        clock: Clock,
+        meter: Meter,
+    ) -> None:
+        """Create a dispatcher.
+
+        `is_active_leader` returns whether this process is the leader and has applied all log entries of earlier terms.
+        """
+        self._notifier = notifier
+        self._log = replicated
+        self._is_active_leader = is_active_leader
+        self._state = state
+        self._request_ids = request_ids
+        self._clock = clock
+        self._meter = meter
+        self._wake = asyncio.Event()
+        self._unrecorded_ids: dict[str, None] = {}
+        """The IDs of the notices that were delivered, but that the replicated state still lists as pending."""
+        self._proposed_ids: list[str] = []
+        """The notice IDs in the `NoticesDelivered` command that was last proposed to the Raft log."""
+        self._proposed_at = float("-inf")
+        # The `position` of the notice that was tried last: its log index, and its number among the events at that
+        # index.
+        self._last_attempted_position = (0, 0)
+        self._backoff = Backoff(limits.NOTICE_RETRY_DELAY, _MAX_RETRY_DELAY_SECONDS)
+        replicated.on_applied(self._wake.set)
+        replicated.on_change(self._wake.set)
+
+    async def run(self) -> None:
+        """Deliver notices until this task is cancelled."""
+        while True:
+            self._wake.clear()
+            notice = self._next_notice() if self._is_active_leader() else None
+            self._record_deliveries(has_more=notice is not None)
+            if notice is not None:
+                await self._deliver(notice)
+            else:
+                await self._wait_for_work()
+
+    async def _wait_for_work(self) -> None:
+        """Wait for a change of state, or until it is time to propose the unrecorded deliveries again."""
+        try:
+            async with asyncio.timeout(limits.PROPOSAL_RETRY_DELAY if self._unrecorded_ids else None):
+                await self._wake.wait()
+        except TimeoutError:
+            return
+
+    def _pending_notices(self) -> list[Notice]:
+        """Return the notices that the state lists as pending for this receiver, oldest first."""
+        name = self._notifier.name
+        return [notice for notice in self._state().notices.values() if name in notice.pending_receivers]
+
+    def _next_notice(self) -> Notice | None:
+        """Return the next notice in round-robin order, so that a failing one does not block the others."""
+        undelivered = [notice for notice in self._pending_notices() if notice.id not in self._unrecorded_ids]
+        return next(
+            (notice for notice in undelivered if notice.position > self._last_attempted_position),
+            undelivered[0] if undelivered else None,
+        )
+
+    async def _deliver(self, notice: Notice) -> None:
+        self._last_attempted_position = notice.position
+        try:
+            await self._notifier.send(notice)
+        except DeliveryError as error:
+            self._meter.notified(self._notifier.type, "failed")
+            delay = self._backoff.next()
+            log.warning(
+                "the notifier %s could not deliver %s (%s): %s; trying again in %g s",
+                self._notifier.name,
+                notice.id,
+                notice.kind,
+                error,
+                delay,
+            )
+            await asyncio.sleep(delay)
+        else:
+            self._backoff.reset()
+            self._unrecorded_ids[notice.id] = None
+            self._meter.notified(self._notifier.type, "sent")
+
+    def _record_deliveries(self, *, has_more: bool) -> None:
+        """Propose a Raft command that records the delivered notices.
+
+        `has_more` says whether further notices are waiting to be sent. The proposal is rate-limited if `has_more` is
+        true, or if the same command was already proposed. Otherwise, it is made immediately.
+        """
+        if not self._unrecorded_ids:
+            return
+        pending_ids = {notice.id for notice in self._pending_notices()}
+        self._unrecorded_ids = {notice_id: None for notice_id in self._unrecorded_ids if notice_id in pending_ids}
+        now = self._clock.boot()
+        is_repeat = self._proposed_ids == list(self._unrecorded_ids)
+        min_interval = limits.PROPOSAL_RETRY_DELAY if has_more or is_repeat else 0.0
+        if not self._unrecorded_ids or now - self._proposed_at < min_interval or not self._is_active_leader():
+            return
+        command = encode(NoticesDelivered(self._notifier.name, list(self._unrecorded_ids)))
+        if self._log.propose_as_leader(self._request_ids.next(), command, self._log.status().term):
+            self._proposed_ids = list(self._unrecorded_ids)
+            self._proposed_at = now

@@ -1,0 +1,130 @@
+"""Makes a single attempt to deliver a notice to a receiver, which is a webhook or Slack.
+
+A *notice* reports an event such as the end of an experiment. The request is sent as a *probe* of the type `http`.
+Probes normally check services during experiments. They are reused here because they run in a sandboxed process, so the
+receiver's untrusted response is parsed in the sandbox.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Final
+from urllib.parse import urlsplit
+from urllib.request import getproxies, proxy_bypass
+
+from msgspec.structs import replace
+
+from raftchaos._version import VERSION
+from raftchaos.cluster.state_machine.notices import Notice
+from raftchaos.common import limits
+from raftchaos.common.errors import HostEnvironmentError
+from raftchaos.common.identity.private_files import check_private_file
+from raftchaos.common.system.clock import Clock
+from raftchaos.common.system.files import absolute_path, read_regular_file
+from raftchaos.experiments.state.statuses import Verdict
+from raftchaos.monitoring.notifiers.config import SLACK, URL_RULE, NotifierSettings, is_secure_url
+from raftchaos.monitoring.notifiers.payloads import (
+    ID_HEADER,
+    SIGNATURE_HEADER,
+    global_notice_id,
+    signature,
+    slack_body,
+    webhook_body,
+)
+from raftchaos.probes.results.probe_failure_text import describe_failure
+from raftchaos.probes.results.probe_failures import ProbeFailure, UnexpectedStatus
+from raftchaos.probes.spec.resolved import ResolvedProbe
+
+_MIN_SECRET_BYTES: Final = 16
+_MAX_SECRET_BYTES: Final = 4 * 1024
+
+RunProbe = Callable[[ResolvedProbe], Awaitable[ProbeFailure | None]]
+"""Runs a probe once in the sandbox and returns its failure, or None if it passed."""
+
+
+class DeliveryError(Exception):
+    """The receiver did not confirm a delivery, although it may have received the notice.
+
+    The exception's message never contains a secret.
+    """
+
+
+class Notifier:
+    """The client for one configured receiver."""
+
+    def __init__(self, settings: NotifierSettings, clock: Clock, cluster: str, run_probe: RunProbe) -> None:
+        """Create a notifier and read its secret.
+
+        Raises:
+            HostEnvironmentError: The secret file is unreadable or invalid, or other users can read it.
+        """
+        self.name = settings.name
+        self.type = settings.type
+        self._only_failures = settings.only_failures
+        secret = _read_secret(settings)
+        self._clock = clock
+        self._cluster_id = cluster
+        self._run_probe = run_probe
+        if settings.type == SLACK:  # Slack's secret is the URL itself, and its requests are not signed.
+            self._url = secret.decode()
+            self._signing_key = b""
+        else:
+            self._url = settings.url
+            self._signing_key = secret
+
+    async def send(self, notice: Notice) -> None:
+        """Send a notice once, unless the receiver's settings filter it out.
+
+        Raises:
+            DeliveryError: The receiver did not respond with a 2xx status in time.
+        """
+        if self._only_failures and notice.verdict in (Verdict.PASSED, Verdict.OBSERVED):
+            return
+        headers = {
+            "User-Agent": f"raftchaos/{VERSION}",
+            "Content-Type": "application/json",
+            ID_HEADER: global_notice_id(self._cluster_id, notice),
+        }
+        if self.type == SLACK:
+            body = slack_body(self._cluster_id, notice)
+        else:
+            body = webhook_body(self._cluster_id, notice)
+            headers[SIGNATURE_HEADER] = signature(self._signing_key, int(self._clock.wall()), body)
+        request = {"url": self._url, "method": "POST", "headers": headers, "body": body.decode()}
+        if proxy := _proxy_for(self._url):
+            request["proxyUrl"] = proxy
+        failure = await self._run_probe(
+            ResolvedProbe(self.name, "http", request, {"status": ["2xx"]}, timeout_seconds=limits.NOTICE_TIMEOUT)
+        )
+        if isinstance(failure, UnexpectedStatus) and failure.redirect is not None:
+            failure = replace(failure, redirect=None)  # The redirect may reveal the receiver's secret URL.
+        if failure is not None:
+            raise DeliveryError(describe_failure(failure))
+
+
+def _proxy_for(url: str) -> str | None:
+    """Return the proxy for a URL according to variables such as HTTPS_PROXY and NO_PROXY, or None."""
+    parts = urlsplit(url)
+    return None if proxy_bypass(parts.hostname or "") else getproxies().get(parts.scheme)
+
+
+def _read_secret(settings: NotifierSettings) -> bytes:
+    path = absolute_path(settings.file)
+    notifier_description = f"the notifier {settings.name}"
+    check_private_file(path)
+    try:
+        secret = read_regular_file(path, _MAX_SECRET_BYTES + 1).strip()
+    except OSError as error:
+        raise HostEnvironmentError(
+            f"cannot read the secret of {notifier_description} in {path}: {error.strerror}"
+        ) from None
+    if settings.type == SLACK:
+        if not secret.isascii() or not is_secure_url(secret.decode("ascii", "replace")):
+            raise HostEnvironmentError(f"found no valid URL for {notifier_description} in {path}, expected {URL_RULE}")
+    elif not _MIN_SECRET_BYTES <= len(secret) <= _MAX_SECRET_BYTES:
+        raise HostEnvironmentError(
+            f"the secret of {notifier_description} in {path} has {len(secret)} bytes, "
+            f"expected {_MIN_SECRET_BYTES} to {_MAX_SECRET_BYTES}",
+            hint="`openssl rand -hex 32` generates a suitable secret",
+        )
+    return secret

@@ -1,0 +1,75 @@
+"""The context that all components of a peer share: its identity and its access to the cluster.
+
+An *incarnation* is a number that identifies one start of the peer. The *registry* is the list of peers in the
+replicated state, and each of its entries is a `Node`.
+"""
+
+from __future__ import annotations
+
+from raftchaos.cluster.log_clock import LogClock
+from raftchaos.cluster.replicated_log import ProposalResult, ReplicatedLog
+from raftchaos.cluster.state_machine.commands import Command, encode
+from raftchaos.cluster.state_machine.dedup import RequestIdGenerator
+from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.common.counters.interface import Meter
+from raftchaos.common.identity.callers import CALLER
+from raftchaos.experiments.state.nodes import Node
+from raftchaos.peer.agent.message_bus import MessageBus
+from raftchaos.peer.api.interface import raise_for_result
+
+
+class PeerContext:
+    """The objects that a peer's components share during one incarnation.
+
+    These are the peer's identity, the replicated log, the state machine, the clock, the metrics and the message bus.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        incarnation: int,
+        directory: str,
+        *,
+        log: ReplicatedLog,
+        machine: ReplicatedState,
+        clock: LogClock,
+        meter: Meter | None = None,
+    ) -> None:
+        """Create the context. `incarnation` identifies this start, and `directory` is the data directory's ID."""
+        self.name = name
+        self.incarnation = incarnation
+        # This is the ID of the data directory, not its path.
+        self.directory = directory
+        self.log = log
+        self.machine = machine
+        self.clock = clock
+        self.meter = meter or Meter()
+        self.bus = MessageBus(log)
+        self.request_ids = RequestIdGenerator(directory, incarnation)
+
+    @property
+    def state(self) -> ClusterState:
+        """The latest applied cluster state."""
+        return self.machine.state
+
+    @property
+    def node(self) -> Node | None:
+        """This peer's registry entry, or None if the entry does not belong to this incarnation."""
+        node = self.state.nodes.get(self.name)
+        if node is None or node.incarnation != self.incarnation or node.data_directory_id != self.directory:
+            return None
+        return node
+
+    async def propose(self, command: Command, request_id: str = "") -> ProposalResult:
+        """Propose a command to the replicated log, on behalf of the user or program whose request is being handled.
+
+        Raises `NoQuorum`, `Busy` or `OutcomeUnknown`.
+        """
+        return await self.log.propose(request_id or self.request_ids.next(), encode(command, CALLER.get()))
+
+    async def write(self, command: Command, request_id: str = "") -> ProposalResult:
+        """Propose a command like `propose`. If the state machine rejects the command, raise the corresponding error."""
+        outcome = await self.propose(command, request_id)
+        raise_for_result(outcome.result)
+        return outcome

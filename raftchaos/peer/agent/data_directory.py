@@ -1,0 +1,190 @@
+"""The data directory of a peer: its exclusive lock, and the identity that is stored in it.
+
+An *incarnation* is a number that identifies one start of the peer. A member of the cluster is either a *voter*, which
+takes part in Raft elections, or an *observer*, which only receives the log.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import secrets
+import uuid
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos.common import limits
+from raftchaos.common.errors import Conflict, DataCorrupt, HostEnvironmentError
+from raftchaos.common.identity.private_files import check_directory_writers
+from raftchaos.common.records import formats
+from raftchaos.common.records.files import check_format_versions, read_record, write_record
+from raftchaos.common.records.record import Count, Record
+from raftchaos.common.system.clock import Clock
+from raftchaos.common.system.files import open_lock
+
+_MAX_INCARNATION_STEP: Final = 2**20
+"""The upper bound of a random increment to the incarnation.
+
+A new incarnation is normally the current time in milliseconds. If that time is not greater than the previous
+incarnation, the previous incarnation is increased by a random amount instead. The randomness gives different
+incarnations to two peers that start from copies of one directory.
+"""
+
+
+class StoredIdentity(Record, frozen=True):
+    """The identity of a peer, which lasts as long as its data directory."""
+
+    name: str
+    cluster: str
+    """The ID of the cluster that the peer is founding, is joining or belongs to. Initially empty."""
+    has_raft_files: bool
+    """Whether the peer's Raft files have been created. If so, missing files mean that data was lost."""
+    was_admitted: bool
+    """Whether the peer has ever been a voter or an observer.
+
+    If such a peer is no longer a member, it has been removed and does not rejoin by itself.
+    """
+    directory_id: str
+    """The random ID of this directory.
+
+    A peer that loses its data and restarts under the same name gets a new ID, so the cluster can detect the loss.
+    """
+    incarnation: Count
+    """The incarnation of the latest start, normally the start time in milliseconds.
+
+    It increases with each start, and differs even between copies of one directory.
+    """
+
+
+class DataDirectory:
+    """A locked data directory, with the peer's identity in `identity.msgpack`."""
+
+    def __init__(self, path: Path) -> None:
+        """Create the directory if needed and lock it.
+
+        Raises:
+            UnsupportedFormat: If another version of raftchaos wrote the directory in an incompatible format. The
+                directory is then left unchanged.
+            DataCorrupt: If the identity file is damaged, or is missing although Raft files exist.
+            HostEnvironmentError: If the directory cannot be used, or if other users have permission to write to it.
+        """
+        self.path = path
+        try:
+            if path.exists():
+                check_directory_writers(path)
+                check_format_versions(path)
+            # `open_lock` works even on a read-only disk, so the peer can still revert faults left by its previous
+            # start.
+            self._lock_fd = open_lock(path / "lock")
+        except OSError as error:
+            raise HostEnvironmentError(
+                f"cannot use the data directory {path}: {error.strerror}",
+                hint="choose a folder that this user may write to with --data-dir",
+            ) from error
+        try:
+            fcntl.flock(self._lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError:
+            os.close(self._lock_fd)
+            raise HostEnvironmentError(
+                f"the data directory {path} is in use by another peer",
+                hint="stop that peer, or give this one its own folder with --data-dir",
+            ) from None
+        self.identity = self._read()
+        self.previous_incarnation = 0
+        """The incarnation of the previous start, according to this directory."""
+
+    def _read(self) -> StoredIdentity | None:
+        file = self.path / "identity.msgpack"
+        identity = read_record(file, formats.DATA_DIRECTORY, StoredIdentity)
+        if identity is None and (self.path / "raft").exists():
+            raise DataCorrupt(f"{file} is missing, but {self.path / 'raft'} exists")
+        return identity
+
+    def begin_incarnation(self, name: str, clock: Clock) -> StoredIdentity:
+        """Create and store a new incarnation, and return the updated identity.
+
+        The incarnation is stored first, so that no other peer can learn of one that is not on disk.
+
+        Raises:
+            Conflict: If the directory belongs to a peer with another name.
+        """
+        previous = self.identity
+        self.previous_incarnation = previous.incarnation if previous is not None else 0
+        if previous is not None and previous.name != name:
+            raise Conflict(
+                f"the data directory {self.path} belongs to the peer {previous.name!r}, but --name is {name!r}",
+                hint=f"start the peer with --name {previous.name}, or use another --data-dir",
+            )
+        now_ms = int(clock.wall() * 1000)
+        if previous is None:
+            self._write(
+                StoredIdentity(
+                    name,
+                    cluster="",
+                    has_raft_files=False,
+                    was_admitted=False,
+                    directory_id=uuid.uuid4().hex,
+                    incarnation=now_ms,
+                )
+            )
+        else:
+            incremented_incarnation = previous.incarnation + 1 + secrets.randbelow(_MAX_INCARNATION_STEP)
+            self._write(
+                replace(previous, incarnation=now_ms if now_ms > previous.incarnation else incremented_incarnation)
+            )
+        assert self.identity is not None
+        return self.identity
+
+    def advance_incarnation(self, incarnation: int) -> None:
+        """Make the next start's incarnation larger than `incarnation`.
+
+        Call this on discovering that another peer has used `incarnation` with a copy of this directory. This peer must
+        then shut down, and must not use this object again.
+        """
+        assert self.identity is not None
+        self._write(replace(self.identity, incarnation=max(self.identity.incarnation, incarnation)))
+
+    def adopt_cluster(self, cluster: str, *, founds: bool = False) -> StoredIdentity:
+        """Store the ID of the cluster. Call this before the Raft files are created.
+
+        Args:
+            cluster: The ID of the cluster.
+            founds: Whether this peer founds the cluster, which makes it a voter at once.
+        """
+        assert self.identity is not None
+        self._write(replace(self.identity, cluster=cluster, was_admitted=founds))
+        return self.identity
+
+    def mark_raft_files_created(self) -> None:
+        """Record that the Raft files exist, so that a later start without them is not mistaken for a new peer."""
+        assert self.identity is not None
+        if not self.identity.has_raft_files:
+            self._write(replace(self.identity, has_raft_files=True))
+
+    def mark_admitted(self) -> None:
+        """Record that this peer has become a voter or an observer."""
+        assert self.identity is not None
+        if not self.identity.was_admitted:
+            self._write(replace(self.identity, was_admitted=True))
+
+    def _write(self, identity: StoredIdentity) -> None:
+        write_record(self.path / "identity.msgpack", formats.DATA_DIRECTORY, identity)
+        self.identity = identity
+
+    def close(self) -> None:
+        """Release the lock."""
+        os.close(self._lock_fd)
+
+
+def disk_space_problems(folder: Path) -> list[str]:
+    """Return the reasons why a folder's disk cannot accept more files, if any. Raises `OSError`."""
+    stats = os.statvfs(folder)
+    if stats.f_flag & os.ST_RDONLY:
+        return ["the data directory's disk is read-only"]
+    if stats.f_bavail * stats.f_frsize < limits.MIN_FREE_DISK_BYTES:
+        return [f"less than {limits.MIN_FREE_DISK_BYTES // 2**20} MiB are free on the disk of the data directory"]
+    if stats.f_files and stats.f_favail < limits.MIN_FREE_INODES:
+        return [f"fewer than {limits.MIN_FREE_INODES} inodes are free on the disk of the data directory"]
+    return []

@@ -1,0 +1,251 @@
+"""The duties of the Raft leader: renewing leases, marking silent nodes as failed, and running the planner.
+
+An *incarnation* is a number that changes whenever a peer restarts.
+
+The *planner* computes the commands that advance the tasks. It consults the *evaluator*, which assesses the *samples*:
+the results of the service checks that the nodes perform.
+
+Nodes send pings, and the leader renews their leases with pongs. Before it sends pongs, the leader confirms with a
+majority that it still leads. This confirmation is called a *round*, and one round serves all waiting pings.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from raftchaos.cluster.leases.leader_leases import LeaderLeases, Ping, PingVerdict, Pong, WaitingPing
+from raftchaos.cluster.planning.planner import plan
+from raftchaos.cluster.replicated_log import ReplicaStatus
+from raftchaos.cluster.state_machine.commands import Command, LeaderStarted, encode
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.common import limits
+from raftchaos.common.errors import NoQuorum
+from raftchaos.experiments.evaluation.evaluator import Evaluator, SteadyStateEvaluator
+from raftchaos.experiments.evaluation.samples import SampleAck, SampleBatch
+from raftchaos.experiments.state.nodes import NodeStatus
+from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.wakeups import wait_for_event
+
+_ROUND_TIMEOUT_SECONDS: Final = 1.0  # After this, the round is abandoned in favor of newer pings.
+# The pause between two rounds, which lets many pings share one round. It applies only to large clusters.
+_MIN_ROUND_INTERVAL_SECONDS: Final = 0.1
+_IDLE_TICK_SECONDS: Final = 1.0  # The tick interval while there are no tasks and all nodes are healthy.
+
+Planner = Callable[[ClusterState, int, Evaluator], list[Command]]
+"""A function that returns the commands that are due, given the state, the time in ms, and the evaluator."""
+
+
+class _LeaderTerm:
+    """The leader's volatile state for one term. It is discarded when the leadership ends."""
+
+    def __init__(self, term: int, now: float) -> None:
+        self.term = term
+        self.leases = LeaderLeases(term, now)
+        self.evaluator = SteadyStateEvaluator()
+        # For each node, its incarnation and the sequence number of the last sample received from it.
+        self.last_sample: dict[str, tuple[int, int]] = {}
+        self.is_announced = False  # Whether `LeaderStarted` has been proposed.
+        self.proposed_at: dict[bytes, float] = {}  # The times of recent proposals, by encoded command.
+        self.batch_index = 0  # The log index of the last command that the planner has proposed.
+        self.batch_proposed_at = float("-inf")
+
+    def is_batch_pending(self, now: float, applied_index: int) -> bool:
+        """Return whether the planner's latest commands were proposed recently and have not been applied yet.
+
+        Planning again during that time would repeat those commands.
+        """
+        return applied_index < self.batch_index and now - self.batch_proposed_at < limits.PROPOSAL_RETRY_DELAY
+
+    def expire_proposals(self, now: float) -> None:
+        """Forget old proposals, so that their commands may be proposed again."""
+        self.proposed_at = {
+            command: at for command, at in self.proposed_at.items() if now - at < limits.PROPOSAL_RETRY_DELAY
+        }
+
+
+class Leader:
+    """The leader's side of the lease protocol and of planning. Every peer has an instance, but only the leader's acts.
+
+    A new leader acts only once its own `LeaderStarted` command has been applied locally. By then all commands of
+    earlier leaders have been applied too, and the state machine rejects any further commands from those leaders. A
+    deposed leader discards the state of its term. It neither retries its commands nor forwards them to the new leader.
+    """
+
+    def __init__(self, peer: PeerContext, plan: Planner = plan) -> None:
+        self._peer = peer
+        self._plan = plan
+        self._leadership: _LeaderTerm | None = None
+        self._wake = asyncio.Event()
+        self._is_idle = False
+        self._round_wanted = asyncio.Event()
+        peer.bus.register(Ping, self._on_ping)
+        peer.bus.register(SampleBatch, self._on_samples)
+        peer.log.on_applied(self._wake.set)
+        peer.log.on_change(self._wake.set)
+
+    @property
+    def acting(self) -> bool:
+        """Whether this peer leads and has applied all entries of earlier terms."""
+        leadership = self._current_leadership(self._peer.log.status())
+        return leadership is not None and self._may_act(leadership)
+
+    def seconds_since_contact(self) -> dict[str, float]:
+        """Return the seconds since the last ping of each node, or an empty dict if this peer does not lead."""
+        leadership = self._current_leadership(self._peer.log.status())
+        return {} if leadership is None else leadership.leases.silence_seconds(self._peer.clock.boot())
+
+    async def run(self) -> None:
+        """Perform the leader's duties whenever this peer leads, until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._tick_forever())
+            group.create_task(self._answer_pings())
+
+    # ---- Leadership
+
+    def _current_leadership(self, status: ReplicaStatus) -> _LeaderTerm | None:
+        """Return the state of the current term, creating it if the term is new, or None if this peer does not lead."""
+        if status.role != "leader":
+            self._leadership = None
+        elif self._leadership is None or self._leadership.term != status.term:
+            self._leadership = _LeaderTerm(status.term, self._peer.clock.boot())
+        return self._leadership
+
+    def _may_act(self, leadership: _LeaderTerm) -> bool:
+        return leadership.is_announced and self._peer.state.term == leadership.term
+
+    def _propose(self, command: bytes, term: int) -> bool:
+        return self._peer.log.propose_as_leader(self._peer.request_ids.next(), command, term)
+
+    # ---- Pings and samples
+
+    def _on_ping(self, sender: str, ping: Ping) -> None:
+        leadership = self._current_leadership(self._peer.log.status())
+        if leadership is None or ping.name != sender:
+            return
+        now = self._peer.clock.boot()
+        node = self._peer.state.nodes.get(sender)
+        verdict = leadership.leases.on_ping(now, ping, node)
+        if self._is_idle and node is not None and (ping.health_problems or node.status is NodeStatus.FAILED):
+            self._wake.set()
+        if verdict is PingVerdict.WAITING:
+            self._round_wanted.set()
+
+    def _on_samples(self, sender: str, message: SampleBatch) -> None:
+        """Pass a node's samples to the evaluator, skipping duplicates, and acknowledge them.
+
+        Until this leader has applied the entries of earlier terms, it does not know the phase of each task. It ignores
+        samples during that time, and the node sends them again later.
+        """
+        leadership = self._current_leadership(self._peer.log.status())
+        state = self._peer.state
+        node = state.nodes.get(sender)
+        if (
+            leadership is None
+            or not self._may_act(leadership)
+            or node is None
+            or node.incarnation != message.incarnation
+        ):
+            return
+        incarnation, last_number = leadership.last_sample.get(sender, (0, 0))
+        if incarnation != node.incarnation:
+            last_number = 0
+        new_samples = message.samples[max(0, last_number + 1 - message.first_sequence_number) :]
+        leadership.evaluator.on_samples(int(self._peer.clock.wall() * 1000), state, sender, new_samples)
+        last_number = max(last_number, message.first_sequence_number + len(message.samples) - 1)
+        leadership.last_sample[sender] = node.incarnation, last_number
+        self._peer.bus.send(sender, SampleAck(leadership.term, node.incarnation, last_number))
+
+    async def _answer_pings(self) -> None:
+        """Run one confirmation round after another. Each answers all pings that arrived before it began."""
+        while True:
+            await self._round_wanted.wait()
+            self._round_wanted.clear()
+            leadership = self._current_leadership(self._peer.log.status())
+            if leadership is None or not self._may_act(leadership):
+                continue  # `_tick` requests the round again once this peer may act.
+            pings = leadership.leases.take_waiting()
+            if not pings:
+                continue
+            try:
+                commit_index = await self._peer.log.confirm_leadership(timeout=_ROUND_TIMEOUT_SECONDS)
+            except NoQuorum:
+                continue  # No lease may be renewed without a majority. The nodes keep pinging.
+            self._send_pongs(leadership, pings, commit_index)
+            if len(self._peer.state.nodes) > limits.MAX_VOTERS:
+                await asyncio.sleep(_MIN_ROUND_INTERVAL_SECONDS)
+
+    def _send_pongs(self, leadership: _LeaderTerm, pings: list[WaitingPing], commit_index: int) -> None:
+        if self._current_leadership(self._peer.log.status()) is not leadership:
+            return
+        wall_ms = int(self._peer.clock.wall() * 1000)
+        for ping in leadership.leases.filter_answerable(pings, self._peer.state):
+            self._peer.meter.heartbeat(ping.name)
+            pong = Pong(ping.seq, ping.incarnation, commit_index, wall_ms)
+            self._peer.bus.send(ping.name, pong)  # If a pong is lost, the next one replaces it.
+
+    # ---- Proposing commands
+
+    async def _tick_forever(self) -> None:
+        while True:
+            self._is_idle = False
+            self._tick()
+            timeout: float | None
+            if self._leadership is None:
+                timeout = None
+            elif self._is_idle:
+                timeout = _IDLE_TICK_SECONDS
+            else:
+                timeout = limits.LEADER_TICK_INTERVAL
+            await wait_for_event(self._wake, timeout)
+            self._wake.clear()
+
+    def _tick(self) -> None:
+        status = self._peer.log.status()
+        leadership = self._current_leadership(status)
+        if leadership is None:
+            return
+        now = self._peer.clock.boot()
+        leadership.leases.observe(now, self._peer.state)
+        if not leadership.is_announced:
+            announcement = encode(LeaderStarted(leadership.term, status.name))
+            leadership.is_announced = status.leader_ready and self._propose(announcement, leadership.term)
+        elif self._may_act(leadership):
+            leadership.expire_proposals(now)
+            due_commands = leadership.leases.due_commands(now, self._peer.state)
+            if int(self._peer.clock.wall() * 1000) < self._peer.state.leader_ms:
+                # The wall clock was set back. Timeouts count from `leader_ms`, the time of the last `LeaderStarted`.
+                # That time now lies in the future, so propose the command again to reset it.
+                due_commands.append(LeaderStarted(leadership.term, status.name))
+            self._propose_due(leadership, now, due_commands)
+            self._plan_next(leadership, now, status)
+            if leadership.leases.has_waiting:
+                self._round_wanted.set()
+            state = self._peer.state
+            has_work = bool(state.tasks or due_commands or leadership.proposed_at)
+            self._is_idle = not has_work and leadership.leases.is_quiet_until(now + _IDLE_TICK_SECONDS, state)
+
+    def _plan_next(self, leadership: _LeaderTerm, now: float, status: ReplicaStatus) -> None:
+        if leadership.is_batch_pending(now, status.applied_index):
+            return
+        state = self._peer.state
+        now_ms = int(self._peer.clock.wall() * 1000)
+        leadership.evaluator.update(now_ms, state)
+        if self._propose_due(leadership, now, self._plan(state, now_ms, leadership.evaluator)):
+            leadership.batch_index = self._peer.log.status().last_index
+            leadership.batch_proposed_at = now
+
+    def _propose_due(self, leadership: _LeaderTerm, now: float, commands: list[Command]) -> bool:
+        """Propose the commands that were not proposed recently, and return whether this call proposed any.
+
+        A recent proposal is either still pending or was rejected, so repeating it at once would only fill the log.
+        """
+        any_proposed = False
+        for encoded in map(encode, commands):
+            if encoded in leadership.proposed_at:
+                continue
+            if self._propose(encoded, leadership.term):  # On failure, the command is due again at the next tick.
+                leadership.proposed_at[encoded] = now
+                any_proposed = True
+        return any_proposed

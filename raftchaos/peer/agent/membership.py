@@ -1,0 +1,396 @@
+"""Changes to the cluster's membership. Any peer accepts requests for changes, and the leader applies them in turn.
+
+The *registry*, a part of the replicated state, has an entry for each peer; these entries are called nodes. The registry
+is separate from the list of Raft *members*. A member is either a *voter*, which takes part in elections, or an
+*observer*, which only receives the log.
+
+A join is answered as soon as the leader has entered the new peer's name and data directory ID in the registry. The
+leader then sends the log to the peer and makes the peer a voter. The peer becomes an observer instead if it asked to be
+one, or if there are enough voters. A peer that does not become a member in time asks again, so the join still completes
+if the leader fails halfway.
+
+Removals and promotions are answered once they are complete, and the peer that was asked has applied them. A removal
+interrupts a join in progress, because the join may be waiting for a peer that never connects.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections import OrderedDict
+from typing import Any, Final, Literal, NamedTuple
+
+from raftchaos.cluster.messages.cluster import JoinBody, Quorum
+from raftchaos.cluster.no_quorum import no_quorum_hint, no_quorum_message
+from raftchaos.cluster.replicated_log import ReplicaStatus
+from raftchaos.cluster.state_machine.commands import AdmitNode, RemoveNode
+from raftchaos.common import limits
+from raftchaos.common.errors import (
+    NoQuorum,
+    NotFound,
+    OutcomeUnknown,
+    RaftchaosError,
+    Refused,
+    UsageError,
+    error_from_code,
+)
+from raftchaos.common.identity.callers import CALLER, parse_forwarded_caller
+from raftchaos.common.identity.roles import Role
+from raftchaos.common.records.record import PeerMessage
+from raftchaos.peer.agent.context import PeerContext
+
+_PROMOTION_TIMEOUT_SECONDS: Final = 5.0
+"""The time limit for promoting an observer to a voter.
+
+It is short because an observer already has most of the log, and because a promotion blocks all other changes.
+"""
+_MAX_PENDING_REQUESTS: Final = 64
+_MAX_REMEMBERED_RESPONSES: Final = 4 * _MAX_PENDING_REQUESTS
+_RETRY_INTERVAL_SECONDS: Final = 1.0  # Requests are repeated because the leader may have changed.
+_ABANDONED_REMOVAL_SECONDS: Final = limits.MEMBERSHIP_TIMEOUT + 5.0
+"""The time after which the leader completes the removal of a Raft member that is missing from the registry."""
+
+LOGGER = logging.getLogger(__name__)
+
+
+class MembershipRequest(PeerMessage, frozen=True):
+    """A request to the leader to change the membership."""
+
+    request_id: str
+    action: Literal["join", "observe", "promote", "remove"]
+    name: str
+    directory: str = ""
+    """The data directory ID of the peer to add or remove. In a removal, an empty ID matches any directory."""
+    raft_address: str = ""
+    api_address: str = ""
+    key: str = ""
+    """The hash of the joining peer's public key, or empty if it requests no certificate."""
+    caller: Any = None
+    """The user, program or peer that requested the change."""
+
+
+class MembershipResponse(PeerMessage, frozen=True):
+    """The leader's response: success, or the error that prevented the change."""
+
+    request_id: str
+    code: str = ""
+    """The error code, or empty on success."""
+    error: str = ""
+    hint: str = ""
+
+
+class _JoiningPeer(NamedTuple):
+    address: str
+    """The peer's Raft address."""
+    wants_to_observe: bool
+    """Whether the peer asked to be an observer."""
+
+
+class MembershipManager:
+    """Requests membership changes from the leader, and applies them when this peer leads."""
+
+    def __init__(self, peer: PeerContext) -> None:
+        self._peer = peer
+        self._responses: dict[str, asyncio.Future[MembershipResponse]] = {}
+        self._incoming: asyncio.Queue[tuple[str, MembershipRequest]] = asyncio.Queue(_MAX_PENDING_REQUESTS)
+        self._joining_peers: OrderedDict[str, _JoiningPeer] = OrderedDict()  # By name.
+        # The responses by request ID. None marks a request that is still pending.
+        self._response_cache: OrderedDict[str, MembershipResponse | None] = OrderedDict()
+        self._wake = asyncio.Event()
+        self._change_lock = asyncio.Lock()
+        self._add_member_task: asyncio.Task[None] | None = None
+        peer.bus.register(MembershipRequest, self._on_request)
+        peer.bus.register(MembershipResponse, self._on_response)
+
+    # ---- The requesting peer
+
+    async def join(self, body: JoinBody, key: str | None) -> None:
+        """Ask the leader to add a peer. `key` is the hash of that peer's public key.
+
+        Raises:
+            Conflict: If the name belongs to another data directory.
+            NoQuorum: If the cluster has no quorum.
+        """
+        action: Literal["observe", "join"] = "observe" if body.observer else "join"
+        request = MembershipRequest(
+            self._peer.request_ids.next(),
+            action,
+            body.name,
+            body.directory_id,
+            body.raft_address,
+            body.api_address,
+            key or "",
+            CALLER.get(),
+        )
+        await self._send_request(request)
+        await self._catch_up()
+
+    async def promote(self, name: str) -> None:
+        """Ask the leader to make an observer a voter. Raises `NotFound`, `Refused` or `NoQuorum`."""
+        await self._send_request(MembershipRequest(self._peer.request_ids.next(), "promote", name, caller=CALLER.get()))
+        await self._catch_up()
+
+    async def remove(self, name: str) -> None:
+        """Ask the leader to remove the peer with this name. Raises `NotFound`, `Refused` or `NoQuorum`.
+
+        The request includes the peer's data directory ID, so it cannot remove a later peer of the same name.
+        """
+        node = self._peer.state.nodes.get(name)
+        directory_id = "" if node is None else node.data_directory_id
+        try:
+            await self._send_request(
+                MembershipRequest(self._peer.request_ids.next(), "remove", name, directory_id, caller=CALLER.get())
+            )
+        except NotFound:
+            if node is None:
+                raise
+            # The node existed when the request was made, so a leader removed it but failed before it could respond.
+        if name != self._peer.name:  # A removed peer no longer receives the log.
+            await self._catch_up()
+
+    async def _send_request(self, request: MembershipRequest) -> None:
+        """Send a request to the current leader repeatedly until it is answered, and raise any error in the response.
+
+        A leader that already has the request ignores the duplicate or repeats its response. A new leader resumes the
+        work.
+        """
+        if not request.name.isprintable():
+            raise UsageError("the name contains unprintable characters")
+        future: asyncio.Future[MembershipResponse] = asyncio.get_running_loop().create_future()
+        self._responses[request.request_id] = future
+        try:
+            async with asyncio.timeout(limits.MEMBERSHIP_TIMEOUT):
+                while not future.done():
+                    leader = self._peer.log.status().leader
+                    if leader is not None:
+                        self._peer.bus.send(leader, request)
+                    await asyncio.wait([future], timeout=_RETRY_INTERVAL_SECONDS)
+        except TimeoutError:
+            status = self._peer.log.status()
+            if not status.quorum.has_quorum:
+                raise NoQuorum(no_quorum_message(status), hint=no_quorum_hint(status)) from None
+            raise OutcomeUnknown(f"the leader did not respond within {limits.MEMBERSHIP_TIMEOUT:.0f} s") from None
+        finally:
+            del self._responses[request.request_id]
+        response = future.result()
+        if response.code:
+            raise error_from_code(response.code, response.error, hint=response.hint or None)
+
+    async def _catch_up(self) -> None:
+        """Wait until this peer has applied a change that the leader has committed, so that the caller can read it."""
+        if self._peer.log.status().leader_ready:
+            return
+        try:
+            await self._peer.log.read_barrier(timeout=limits.WRITE_TIMEOUT)
+        except NoQuorum as error:
+            # The change is committed, so it must not be reported as refused. Reads without a quorum are marked stale.
+            LOGGER.warning("the membership has changed, but this peer may not show that yet: %s", error)
+
+    def _on_response(self, sender: str, response: MembershipResponse) -> None:
+        future = self._responses.get(response.request_id)
+        if future is not None and not future.done():
+            future.set_result(response)
+
+    # ---- The leader
+
+    def _on_request(self, sender: str, request: MembershipRequest) -> None:
+        if request.request_id in self._response_cache:
+            response = self._response_cache[request.request_id]
+            if response is not None:
+                self._peer.bus.send(sender, response)
+            return
+        try:
+            self._incoming.put_nowait((sender, request))
+        except asyncio.QueueFull:
+            return  # The sender will repeat the request.
+        self._response_cache[request.request_id] = None
+        while len(self._response_cache) > _MAX_REMEMBERED_RESPONSES:
+            self._response_cache.popitem(last=False)
+
+    async def run(self) -> None:
+        """Apply the requested changes one at a time, until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._serve())
+            group.create_task(self._add_joining_peers())
+            group.create_task(self._finish_removals())
+
+    async def _serve(self) -> None:
+        while True:
+            sender, request = await self._incoming.get()
+            status_before = self._peer.log.status()
+            response = MembershipResponse(request.request_id)
+            CALLER.set(parse_forwarded_caller(request.caller))
+            try:
+                if not status_before.leader_ready:
+                    raise NoQuorum("this peer is not the leader")
+                await self._apply(request)
+            except RaftchaosError as error:
+                status_after = self._peer.log.status()
+                if not status_after.leader_ready or status_after.term != status_before.term:
+                    # This peer is not, or no longer, the leader, so the error is not final. The sender will ask the
+                    # next leader, which resumes the change.
+                    self._response_cache.pop(request.request_id, None)
+                    continue
+                response = MembershipResponse(request.request_id, error.spec.code, error.message, str(error.hint))
+            self._response_cache[request.request_id] = response
+            self._peer.bus.send(sender, response)
+
+    async def _apply(self, request: MembershipRequest) -> None:
+        if request.action == "promote":
+            await self._promote(request.name)
+        elif request.action == "remove":
+            await self._remove(request.name, request.directory)
+        else:
+            await self._admit(request)
+
+    async def _admit(self, request: MembershipRequest) -> None:
+        name = request.name
+        address = request.raft_address
+        members = _members(self._peer.log.status())
+        if name in members and name not in self._peer.state.nodes:
+            # The member that is being removed may have voted. A peer with another data directory has no record of those
+            # votes, so it must not take that member's place.
+            raise Refused(
+                f"{name} is being removed, but is still a member",
+                hint=f"run `raftchaos node remove {name}` again, then join",
+            )
+        await self._peer.write(AdmitNode(name, request.directory, address, request.api_address, request.key))
+        if name not in members:
+            self._joining_peers[name] = _JoiningPeer(address, request.action == "observe")
+            self._wake.set()
+        elif request.key or _is_admin():
+            # A join token alone does not permit changing the address of an existing member.
+            self._peer.log.set_address(name, address)
+
+    async def _promote(self, name: str) -> None:
+        node = self._peer.state.nodes.get(name)
+        status = self._peer.log.status()
+        if node is None:
+            raise self._unknown_node_error(name)
+        if name in status.quorum.voters:
+            return
+        if name not in _members(status):
+            raise Refused(
+                f"{name} is not a member yet", hint="wait until `raftchaos node list` shows it as an observer"
+            )
+        async with self._change_lock:
+            await self._peer.log.add_voter(name, node.raft_address, timeout=_PROMOTION_TIMEOUT_SECONDS)
+
+    def _unknown_node_error(self, name: str) -> NotFound:
+        names = ", ".join(sorted(self._peer.state.nodes))
+        return NotFound(f"there is no node {name!r}; the nodes are {names or 'none'}")
+
+    async def _remove(self, name: str, directory: str) -> None:
+        """Remove the peer with this name and data directory ID. An empty ID matches any directory.
+
+        Raises:
+            NotFound: If there is no such peer.
+            Refused: If the remaining voters would have no quorum. Nothing has been changed in that case.
+            OutcomeUnknown: If the peer has left the registry but is still a Raft member. `_finish_removals` will
+                complete the removal, so it must not be reported as refused.
+        """
+        node = self._peer.state.nodes.get(name)
+        status = self._peer.log.status()
+        is_other_peer = node is not None and directory not in ("", node.data_directory_id)
+        if is_other_peer or (node is None and name not in _members(status)):
+            raise self._unknown_node_error(name)
+        if node is not None and name in status.quorum.voters:
+            # Check before the registry changes, so that a removal rarely stops halfway.
+            _check_quorum_without(name, status.quorum)
+        if self._add_member_task is not None:
+            self._add_member_task.cancel()
+        async with self._change_lock:
+            if node is not None:
+                await self._peer.write(RemoveNode(name, node.data_directory_id))
+            self._joining_peers.pop(name, None)
+            if name not in _members(self._peer.log.status()):
+                return
+            try:
+                await self._peer.log.remove_member(name, timeout=limits.MEMBERSHIP_TIMEOUT)
+            except (Refused, NoQuorum) as error:
+                raise OutcomeUnknown(
+                    f"{name} has left the node registry, but is still a Raft member: {error.message}",
+                    hint="start the peers that are down; the leader then completes the removal",
+                ) from error
+
+    async def _finish_removals(self) -> None:
+        """Complete removals that were abandoned because both the leader and the requesting peer failed.
+
+        An abandoned removal leaves a Raft member that is missing from the registry but still counts toward majorities.
+        New peers are not mistaken for such members: a joining peer enters the registry before it becomes a member, and
+        the peer that founds a cluster registers as soon as it leads.
+        """
+        loop = asyncio.get_running_loop()
+        unregistered_since: dict[str, float] = {}
+        while True:
+            await asyncio.sleep(_RETRY_INTERVAL_SECONDS)
+            status = self._peer.log.status()
+            nodes = self._peer.state.nodes
+            unregistered = [name for name in _members(status) if name not in nodes] if status.leader_ready else []
+            unregistered_since = {name: unregistered_since.get(name, loop.time()) for name in unregistered}
+            for name in unregistered:
+                if loop.time() - unregistered_since[name] >= _ABANDONED_REMOVAL_SECONDS and len(_members(status)) > 1:
+                    LOGGER.warning(
+                        "%s has left the node registry, but is still a Raft member; finishing its removal", name
+                    )
+                    with contextlib.suppress(RaftchaosError):  # The next iteration retries.
+                        await self._remove(name, "")
+
+    async def _add_joining_peers(self) -> None:
+        while True:
+            if not self._joining_peers:
+                self._wake.clear()
+                await self._wake.wait()
+            name, joiner = self._joining_peers.popitem(last=False)
+            async with self._change_lock:
+                if name in self._peer.state.nodes and self._peer.log.status().leader_ready:
+                    await self._add_member(name, joiner)
+
+    async def _add_member(self, name: str, joiner: _JoiningPeer) -> None:
+        """Send the log to a joining peer, and add the peer as a voter or an observer.
+
+        The peer becomes an observer if it asked to be one, or if there are enough voters. If a removal interrupts this
+        method, the peer is queued again.
+        """
+        as_observer = joiner.wants_to_observe or len(self._peer.log.status().quorum.voters) >= limits.MAX_VOTERS
+        add_member = self._peer.log.add_observer if as_observer else self._peer.log.add_voter
+        task = asyncio.create_task(add_member(name, joiner.address, timeout=limits.MEMBERSHIP_TIMEOUT))
+        self._add_member_task = task
+        try:
+            await asyncio.wait([task])
+        finally:
+            task.cancel()
+            self._add_member_task = None
+        if task.cancelled():
+            self._joining_peers.setdefault(name, joiner)
+            return
+        try:
+            task.result()
+        except (RaftchaosError, TimeoutError) as error:
+            LOGGER.warning("%s at %s could not join: %s; it must try again", name, joiner.address, error)
+
+
+def _members(status: ReplicaStatus) -> tuple[str, ...]:
+    return (*status.quorum.voters, *status.observers)
+
+
+def _check_quorum_without(name: str, quorum: Quorum) -> None:
+    """Raise `Refused` if removing the voter `name` would leave the remaining voters without a quorum."""
+    remaining_voters = [voter for voter in quorum.voters if voter != name]
+    if not remaining_voters:
+        raise Refused(f"{name} is the last voter and cannot be removed", hint="stop the peer instead")
+    reachable_count = len([voter for voter in remaining_voters if voter in quorum.reachable])
+    majority = len(remaining_voters) // 2 + 1
+    if reachable_count < majority:
+        raise Refused(
+            f"without {name} only {reachable_count} of {len(remaining_voters)} voters would be reachable, "
+            f"but {majority} are needed",
+            hint="start the other peers first, or remove one that is down",
+        )
+
+
+def _is_admin() -> bool:
+    """Return whether the current request has admin rights. A request without a caller comes from a peer itself."""
+    caller = CALLER.get()
+    return caller is None or caller.allows(Role.ADMIN)

@@ -1,0 +1,258 @@
+"""The stored configuration of a proxy, its validation, and the creation of its listening socket.
+
+A *clustered* upstream, such as Kafka, has several servers and needs one extra proxy for each.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import os
+import socket
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Final, TypeVar
+
+from raftchaos.common import limits
+from raftchaos.common.errors import HostEnvironmentError, UsageError
+from raftchaos.common.network.address import (
+    HTTPS_PREFIX,
+    format_address,
+    is_ip_address,
+    is_loopback,
+    is_wildcard_domain,
+    parse_address,
+    parse_port_range,
+    parse_service,
+)
+from raftchaos.common.schema.names import PROXY_NAME_RULE, is_proxy_name
+from raftchaos.peer.api.interface import ProxyRecord
+from raftchaos.proxy.control.interface import HasFileno
+from raftchaos.proxy.spec.proxy_spec import AUTO_CERTIFICATE, INNER_TLS_MODES, TlsFiles
+from raftchaos.proxy.tls.termination import check_certificate
+from raftchaos.proxy.tls.upstream import check_upstream_tls_files
+
+T = TypeVar("T")
+
+SocketAddress = tuple[Any, ...]
+"""A numeric address in the form that `socket.bind` takes."""
+
+_LOOPBACK_ALIASES: Final = dict.fromkeys(("localhost", "0.0.0.0", "::"), "127.0.0.1")
+"""Host names and wildcard addresses that count as 127.0.0.1 when a proxy's address is compared with its upstream's."""
+
+
+@dataclass(frozen=True, slots=True)
+class ProxyConfig:
+    """The configuration of a proxy, as stored in the data directory."""
+
+    name: str
+    requested_listen: str
+    """The requested listen address, whose port may be 0."""
+    listen: str
+    """The actual listen address."""
+    upstream: str
+    certificate: str = ""
+    """The path of the certificate that the proxy presents to clients, or `AUTO_CERTIFICATE` to generate one."""
+    key: str = ""
+    """The path of that certificate's private key."""
+    ca: str = ""
+    """The path of the CA certificates with which the proxy verifies the upstream."""
+    client_certificate: str = ""
+    """The path of the client certificate that the proxy presents to the upstream."""
+    tls: str = ""
+    """How the proxy handles a PostgreSQL or MySQL client that asks to upgrade its connection to TLS.
+
+    The value is one of `INNER_TLS_MODES`, or empty. This TLS is called *inner* because it is negotiated within the
+    database protocol.
+    """
+    toxiproxy_name: str = ""
+    """The proxy's name in the toxiproxy-compatible API, or empty if that API has never created or changed the proxy."""
+    own_certificate: str = ""
+    """The certificates (PEM) that clients must trust, if this peer has generated the proxy's certificate."""
+    cluster: str = ""
+    """For a clustered upstream, the host and port range on which the extra proxies listen. Otherwise empty."""
+
+    @property
+    def server_proxies(self) -> dict[str, str]:
+        """The listen addresses, by proxy name, of the extra proxies for the servers of a clustered upstream."""
+        if not self.cluster:
+            return {}
+        host, ports = parse_port_range(self.cluster)
+        return {f"{self.name}-{number}": format_address(host, port) for number, port in enumerate(ports, 1)}
+
+    @property
+    def tls_files(self) -> TlsFiles:
+        """The proxy's TLS settings."""
+        return TlsFiles(self.certificate, self.key, self.ca, self.client_certificate, self.tls)
+
+    def to_record(self) -> ProxyRecord:
+        """Return the proxy as the API shows it, without statistics."""
+        certificates = self.certificate, self.own_certificate
+        return ProxyRecord(
+            self.name, self.listen, self.upstream, None, *certificates, self.toxiproxy_name, self.cluster
+        )
+
+
+def validate_proxy(config: ProxyConfig) -> None:
+    """Raise `UsageError` if a name, address or certificate is invalid. This reads the proxy's TLS files."""
+    listen = config.listen
+    upstream = config.upstream
+    tls_settings = config.tls_files
+    for name in (config.name, *config.server_proxies):
+        if not is_proxy_name(name):
+            raise UsageError(f"found the proxy name {name[:80]!r}, expected {PROXY_NAME_RULE}")
+    if config.cluster and tls_settings.certificate == AUTO_CERTIFICATE:
+        raise UsageError(
+            f"a cluster needs a certificate file instead of {AUTO_CERTIFICATE}, "
+            "because its servers have different names"
+        )
+    listen_host, listen_port = parse_address(listen, any_port=True)
+    upstream_host, upstream_port, uses_https = parse_service(upstream)
+    canonical_listen_host = _LOOPBACK_ALIASES.get(listen_host, listen_host)
+    canonical_upstream_host = _LOOPBACK_ALIASES.get(upstream_host, upstream_host)
+    if listen_port == upstream_port and canonical_listen_host == canonical_upstream_host:
+        raise UsageError(f"the proxy and its service must have different addresses, but both are {listen}")
+    if is_wildcard_domain(upstream_host) and (config.cluster or not tls_settings.certificate):
+        raise UsageError(
+            f"a proxy for {upstream} needs a certificate and cannot be a cluster, because it learns the host from each "
+            "client's TLS handshake",
+            hint=f"add --certificate {AUTO_CERTIFICATE} and use `raftchaos exec`, or name a single host",
+        )
+    if tls_settings.tls:
+        _validate_inner_tls(config)
+    if tls_settings.certificate != AUTO_CERTIFICATE:
+        check_certificate(tls_settings.certificate, tls_settings.key)
+    elif tls_settings.key or not uses_https or is_ip_address(upstream_host):
+        raise UsageError(
+            f"cannot use the certificate {AUTO_CERTIFICATE} for {upstream}: "
+            "it requires an https:// service address with a host name, and no key file"
+        )
+    elif not is_loopback(listen_host):
+        raise UsageError(
+            f"found {listen}, expected a loopback address, such as 127.0.0.1:0",
+            hint="only programs that `raftchaos exec` starts on this machine trust the certificate",
+        )
+    if uses_https:
+        check_upstream_tls_files(tls_settings.ca, tls_settings.client_certificate)
+    elif tls_settings.ca or tls_settings.client_certificate:
+        raise UsageError(f"TLS files were given for the plaintext service {upstream}; use https://{upstream}")
+
+
+def _validate_inner_tls(config: ProxyConfig) -> None:
+    tls = config.tls
+    if tls not in INNER_TLS_MODES:
+        raise UsageError(f"found {tls[:40]!r} for tls, expected {' or '.join(INNER_TLS_MODES)}")
+    if config.cluster or config.upstream.startswith(HTTPS_PREFIX):
+        upstream = "a cluster" if config.cluster else config.upstream
+        raise UsageError(
+            f"cannot use the TLS mode {tls!r} for {upstream}: "
+            "the service must be the HOST:PORT of one PostgreSQL or MySQL server"
+        )
+    if tls == "refuse" and config.certificate:
+        raise UsageError("the TLS mode 'refuse' takes no certificate; remove the certificate, or use 'starttls'")
+    if tls == "starttls" and config.certificate in ("", AUTO_CERTIFICATE):
+        raise UsageError(
+            "the TLS mode 'starttls' requires certificate and key files",
+            hint="if clients do not verify the certificate, a self-signed one is enough: on the peer's machine, run "
+            "`openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -out tls.crt -keyout tls.key`, "
+            'and give the absolute paths: `--certificate "$PWD/tls.crt" --key "$PWD/tls.key"`',
+        )
+
+
+async def call_resolving(address: str, function: Callable[..., T], *arguments: object) -> T:
+    """Return `function(*arguments)`, where `function` resolves `address`.
+
+    If the address has a host name, the call runs in a thread, because the lookup may take seconds.
+    """
+    if is_ip_address(parse_address(address, any_port=True)[0]):
+        return function(*arguments)
+    return await asyncio.to_thread(function, *arguments)
+
+
+def listen_on(address: str) -> socket.socket:
+    """Return a non-blocking listening socket. A socket that listens on `[::]` also accepts IPv4 connections.
+
+    Raises:
+        HostEnvironmentError: If the address cannot be resolved or bound. If it cannot be bound, the error's details
+            hold the numeric `address` and the system's `reason`.
+    """
+    family, sockaddr = resolve_listen_address(address)
+    sock = None
+    try:
+        sock = _bind(family, sockaddr)
+        if sockaddr[1] == 0:
+            # Bind again, explicitly, to the port that the kernel chose. The fault `connection_refused` makes the socket
+            # stop listening, and only an explicitly bound port stays reserved during that time.
+            with sock:
+                sock = _bind(family, sock.getsockname())
+        sock.listen(limits.PROXY_BACKLOG)
+        sock.setblocking(False)
+    except OSError as error:
+        if sock is not None:
+            sock.close()
+        reason = error.strerror or str(error)
+        hint = "choose one of this machine's addresses; to list them: `ip -brief address`"
+        if error.errno == errno.EADDRINUSE:
+            hint = (
+                "choose another port, or stop the process that uses this one; "
+                f"to find the process: `ss -ltnp sport = :{sockaddr[1]}`"
+            )
+        elif error.errno == errno.EACCES:
+            hint = (
+                f"allow all users to listen on this port: sudo sysctl net.ipv4.ip_unprivileged_port_start={sockaddr[1]}"
+            )
+        raise HostEnvironmentError(
+            f"cannot listen on {address}: {reason}",
+            hint=hint,
+            details={"address": format_socket_address(sockaddr), "reason": reason, "errno": error.errno},
+        ) from error
+    return sock
+
+
+def resolve_listen_address(address: str) -> tuple[int, SocketAddress]:
+    """Return the address family and socket address for `HOST:PORT`. Raises `HostEnvironmentError`."""
+    host, port = parse_address(address, any_port=True)
+    if host == "::" and not _has_ipv6():
+        host = "0.0.0.0"
+    try:
+        candidates = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+    except OSError as error:
+        raise HostEnvironmentError(f"cannot listen on {address}: {error.strerror or error}") from error
+    # Prefer IPv4. `localhost` resolves to both 127.0.0.1 and ::1, but users usually mean 127.0.0.1.
+    family, _, _, _, sockaddr = min(candidates, key=lambda candidate: candidate[0] != socket.AF_INET)
+    return family, sockaddr
+
+
+def _has_ipv6() -> bool:
+    with contextlib.suppress(OSError), socket.socket(socket.AF_INET6):
+        return True
+    return False
+
+
+def _bind(family: int, sockaddr: SocketAddress) -> socket.socket:
+    """Return a socket that is bound to the address. Raises `OSError`."""
+    sock = socket.socket(family, socket.SOCK_STREAM)
+    try:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if family == socket.AF_INET6:
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        sock.bind(sockaddr)
+    except OSError:
+        sock.close()
+        raise
+    return sock
+
+
+def format_socket_address(sockaddr: SocketAddress) -> str:
+    """Format a socket address as `HOST:PORT`."""
+    return format_address(*sockaddr[:2])
+
+
+def bound_address(sock: HasFileno) -> str:
+    """Return the `HOST:PORT` to which a socket is bound."""
+    duplicate = socket.socket(fileno=os.dup(sock.fileno()))
+    try:
+        return format_socket_address(duplicate.getsockname())
+    finally:
+        duplicate.close()

@@ -1,0 +1,110 @@
+"""Registers this peer in the cluster's registry of nodes, and keeps the registry's list of its proxies up to date.
+
+A peer's entry in the registry is called a node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from raftchaos.cluster.state_machine.commands import Command, RegisterNode, UpdateProxies, encode
+from raftchaos.common import limits
+from raftchaos.common.errors import Busy, NoQuorum, OutcomeUnknown
+from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.proxy_manager import ProxyUsageTracker
+from raftchaos.peer.api.interface import raise_for_result
+
+_RETRY_INTERVAL_SECONDS: Final = 0.3  # About the duration of an election.
+
+LOGGER = logging.getLogger(__name__)
+
+
+class Registration:
+    """Registers the peer. The peer registers anew each time it starts; each start is called an *incarnation*."""
+
+    def __init__(self, peer: PeerContext, *, describe: Callable[[], RegisterNode], clean: Callable[[], bool]) -> None:
+        """Prepare the registration.
+
+        Args:
+            peer: The context of this peer.
+            describe: Returns a `RegisterNode` command with the node's current properties.
+            clean: Returns whether the previous incarnation has been cleaned up. This means that its reaper (the
+                watchdog process that reverts faults) has exited, all its faults are reverted, and the cluster knows how
+                those faults ended. Registering waits for the cleanup, because the cluster takes a registration as proof
+                that the node's earlier faults are reverted.
+        """
+        self._peer = peer
+        self._describe = describe
+        self._is_clean = clean
+        self._registered = asyncio.Event()
+        self._status_changed = asyncio.Event()
+        self._proxies_dirty = asyncio.Event()
+        self.proxy_usage = ProxyUsageTracker(self._proxies_dirty.set)
+        peer.log.on_change(self._status_changed.set)
+
+    @property
+    def registered(self) -> bool:
+        """Whether the cluster has accepted the registration."""
+        return self._registered.is_set()
+
+    async def wait(self) -> None:
+        """Wait until the cluster has accepted the registration."""
+        await self._registered.wait()
+
+    def proxies_changed(self) -> None:
+        """Schedule an update of the registry, in case the node's proxies have changed."""
+        self._proxies_dirty.set()
+
+    async def run(self) -> None:
+        """Register the node, then publish every change to its proxies, until cancelled.
+
+        Raises:
+            Conflict: If the node's name belongs to another data directory.
+            Refused: If the registry is full.
+        """
+        while not self._is_clean():  # noqa: ASYNC110 - no event signals the exit of the previous reaper
+            await asyncio.sleep(limits.OLD_REAPER_POLL_INTERVAL)
+        register_command = self._describe()
+        raise_for_result(await self._propose(register_command))
+        self._registered.set()
+        last_update = UpdateProxies(register_command.name, register_command.incarnation, register_command.proxies)
+        while True:
+            update = replace(
+                last_update, proxies=self._describe().proxies, recently_used_proxies=self.proxy_usage.names
+            )
+            if update != last_update:
+                result = await self._propose(update)
+                if not result.get("ok"):  # The node has been removed, so its proxies no longer matter.
+                    LOGGER.warning(
+                        "cannot update the proxies of %s in the registry: %s", update.name, result.get("error")
+                    )
+                last_update = update
+                continue
+            await self._proxies_dirty.wait()
+            self._proxies_dirty.clear()
+
+    async def _propose(self, command: Command) -> Mapping[str, Any]:
+        """Propose a command until it is answered, and return the result.
+
+        Retries keep the request ID, so the command is applied only once. The next command is proposed only after this
+        one has been answered, so a delayed duplicate never overwrites a newer command.
+        """
+        request_id = self._peer.request_ids.next()
+        encoded = encode(command)
+        while True:
+            await self._wait_for_leader()
+            try:
+                return (await self._peer.log.propose(request_id, encoded)).result
+            except (NoQuorum, Busy, OutcomeUnknown) as error:
+                LOGGER.debug("the command %s has no response yet: %s", command.kind, error)
+                await asyncio.sleep(_RETRY_INTERVAL_SECONDS)
+
+    async def _wait_for_leader(self) -> None:
+        while self._peer.log.status().leader is None:
+            self._status_changed.clear()
+            await self._status_changed.wait()

@@ -1,0 +1,140 @@
+"""The check, after a halt or the end of a task, that each node has reverted its faults.
+
+The requests travel over the Raft connections, as a halt does, so they reach every node that a halt reaches and need no
+quorum. They change nothing. `raftchaos.cluster.reverts.confirmation` draws the conclusion.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Final
+
+from raftchaos.cluster.messages.reverts import RevertConfirmation, UnrevertedFault
+from raftchaos.cluster.reverts.confirmation import NodeReport, decide
+from raftchaos.cluster.state_machine.open_reverts import is_stopped, nodes_to_confirm
+from raftchaos.common.records.record import PeerMessage
+from raftchaos.common.system.clock import Backoff
+from raftchaos.experiments.state.nodes import NodeStatus
+from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.wakeups import wait_for_event
+
+_FIRST_POLL_SECONDS: Final = 0.02
+"""Most reverts take milliseconds, so the first repetition of a request follows soon."""
+_MAX_POLL_SECONDS: Final = 0.25
+
+
+class RevertRequest(PeerMessage, frozen=True):
+    """A request for a node's report on the faults of a task, or on all its faults if `task` is None."""
+
+    id: str
+    requester: str
+    to: str
+    task: str | None
+
+
+class RevertResponse(PeerMessage, frozen=True):
+    """The response of `node` to a `RevertRequest`."""
+
+    id: str
+    node: str
+    to: str
+    report: NodeReport
+
+
+@dataclass(slots=True)
+class _Check:
+    """A check in progress."""
+
+    reports: dict[str, NodeReport] = field(default_factory=dict)
+    """The latest report of each node."""
+    awaited: set[str] = field(default_factory=set)
+    """The nodes that have not confirmed, but still may."""
+    complete: asyncio.Event = field(default_factory=asyncio.Event)
+
+
+class RevertChecker:
+    """Sends and answers requests for reports on unreverted faults."""
+
+    def __init__(
+        self,
+        peer: PeerContext,
+        *,
+        unreverted_faults: Callable[[], Iterable[UnrevertedFault]],
+        is_halted: Callable[[], bool],
+    ) -> None:
+        """Create the checker. `is_halted` says whether this peer obeys a halt, which may not be in the log yet."""
+        self._peer = peer
+        self._unreverted_faults = unreverted_faults
+        self._is_halted = is_halted
+        self._checks: dict[str, _Check] = {}
+        peer.bus.register(RevertRequest, self._on_request)
+        peer.bus.register(RevertResponse, self._on_response)
+
+    async def confirm(self, task: str | None, timeout: float) -> RevertConfirmation:
+        """Ask the nodes until all have confirmed that the faults of a task, or all faults, are reverted.
+
+        The wait ends after `timeout` seconds, or as soon as the only nodes left are those that cannot be reached.
+        """
+        peer = self._peer
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + timeout
+        backoff = Backoff(_FIRST_POLL_SECONDS, _MAX_POLL_SECONDS)
+        known_faults: dict[str, list[UnrevertedFault]] = {peer.name: []}
+        check_id = peer.request_ids.next()
+        check = _Check()
+        self._checks[check_id] = check
+        try:
+            while True:
+                status = peer.log.status()
+                # Earlier entries stay, because the state forgets the faults of a task that ends meanwhile.
+                for name, faults in nodes_to_confirm(peer.state, task).items():
+                    known_faults[name] = faults or known_faults.get(name, [])
+                check.reports[peer.name] = self._report(task)
+                is_current = status.ready and status.quorum.has_quorum
+                result = decide(known_faults, check.reports, knows_all_nodes=is_current)
+                check.awaited = {
+                    node.name for node in result.unconfirmed_nodes if self._request_report(check_id, node.name, task)
+                }
+                expects_leader = status.quorum.has_quorum and not status.ready
+                if loop.time() >= deadline or not (check.awaited or expects_leader):
+                    return result
+                check.complete.clear()
+                await wait_for_event(check.complete, min(backoff.next(), deadline - loop.time()))
+        finally:
+            del self._checks[check_id]
+
+    def _request_report(self, check_id: str, name: str, task: str | None) -> bool:
+        """Request a node's report, and return whether one can be expected."""
+        if name == self._peer.name:
+            return True
+        request = RevertRequest(check_id, self._peer.name, name, task)
+        node = self._peer.state.nodes.get(name)
+        if node is None or node.status is NodeStatus.FAILED:
+            return self._peer.bus.send(name, request)  # The leader would have no one to relay it to.
+        # With a quorum, a node that is not connected either reconnects or is declared failed.
+        return self._peer.bus.send_or_relay(name, request) or self._peer.log.status().quorum.has_quorum
+
+    def _report(self, task: str | None) -> NodeReport:
+        state = self._peer.state
+        faults = [fault for fault in self._unreverted_faults() if task is None or fault.run.startswith(f"{task}/")]
+        is_halted = self._is_halted() or state.halted
+        return NodeReport.of(faults, is_stopped=is_halted or (task is not None and is_stopped(state, task)))
+
+    def _on_request(self, sender: str, request: RevertRequest) -> None:
+        if request.to != self._peer.name:
+            self._peer.bus.relay(request.to, request)
+            return
+        response = RevertResponse(request.id, self._peer.name, request.requester, self._report(request.task))
+        self._peer.bus.send(sender, response)  # It returns the way the request came.
+
+    def _on_response(self, sender: str, response: RevertResponse) -> None:
+        if response.to != self._peer.name:
+            self._peer.bus.relay(response.to, response)
+        elif check := self._checks.get(response.id):
+            check.reports[response.node] = response.report
+            if response.report.obstacle is None:
+                check.awaited.discard(response.node)
+            if not check.awaited:
+                check.complete.set()

@@ -1,0 +1,47 @@
+"""Helpers with which background loops sleep until something changes or a timeout expires."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.peer.agent.context import PeerContext
+
+
+def watch_state(peer: PeerContext, select: Callable[[ClusterState], object]) -> asyncio.Event:
+    """Return an event that is set when the Raft status, the Raft term, or a part of the replicated state changes.
+
+    `select` returns the part to watch, which is compared by identity. The term is also read from the replicated state.
+    It is watched because a new leader may act only once that state shows the leader's own term.
+    """
+    wake = asyncio.Event()
+    last_term = 0
+    last_selection: object = None
+
+    def on_applied() -> None:
+        nonlocal last_term, last_selection
+        term = peer.state.term
+        selection = select(peer.state)
+        if term != last_term or selection is not last_selection:
+            last_term = term
+            last_selection = selection
+            wake.set()
+
+    peer.log.on_applied(on_applied)
+    peer.log.on_change(wake.set)
+    return wake
+
+
+async def wait_for_event(event: asyncio.Event, seconds: float | None) -> None:
+    """Wait until the event is set. If `seconds` pass first, set the event.
+
+    This function is called many times per second, so it uses a plain timer. `asyncio.timeout` costs much more, because
+    it cancels the waiting task.
+    """
+    timer = None if seconds is None else asyncio.get_running_loop().call_later(seconds, event.set)
+    try:
+        await event.wait()
+    finally:
+        if timer is not None:
+            timer.cancel()

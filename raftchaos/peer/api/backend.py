@@ -1,0 +1,280 @@
+"""The backend of the HTTP API: a facade that delegates each operation to a component of the peer.
+
+The cluster state records each peer as a node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos._version import VERSION
+from raftchaos.analytics.analyst.supervisor import AnalystProcess
+from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.cluster.consensus.replica import Replica
+from raftchaos.cluster.leases.interface import Lease
+from raftchaos.cluster.messages.cluster import JoinBody, JoinResponse
+from raftchaos.cluster.planning.admission import admit
+from raftchaos.cluster.replicated_log import ProposalResult
+from raftchaos.cluster.state_machine.apply.tasks import existing_task_result
+from raftchaos.cluster.state_machine.backup import Backup
+from raftchaos.cluster.state_machine.backup import encode as encode_backup
+from raftchaos.cluster.state_machine.commands import Resume, SubmitTask
+from raftchaos.cluster.state_machine.dedup import submission_request_id
+from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
+from raftchaos.common import limits
+from raftchaos.common.errors import NotFound, Refused
+from raftchaos.common.http_server.fair_queue import SingleFlight
+from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.faults.runtime.executor import FaultExecutor
+from raftchaos.faults.runtime.interface import DryRunDetails
+from raftchaos.monitoring.audit_file import AuditFile
+from raftchaos.monitoring.peer_health import DriftReport
+from raftchaos.peer.agent.agent import Agent
+from raftchaos.peer.agent.capability_check import CapabilityChecker
+from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.halts import LocalHalts
+from raftchaos.peer.agent.membership import MembershipManager
+from raftchaos.peer.agent.proxy_manager import ProxyManager
+from raftchaos.peer.agent.revert_check import RevertChecker
+from raftchaos.peer.agent.scans import ScanRelay
+from raftchaos.peer.api.events import EventFeed
+from raftchaos.peer.api.fanout import PeerFanout
+from raftchaos.peer.api.interface import ProxyRecord, raise_for_result
+from raftchaos.peer.health.drift_check import DriftChecker
+from raftchaos.peer.health.processes import PeerProcesses
+from raftchaos.peer.health.readiness import ReadinessMonitor
+from raftchaos.peer.health.score import NodeHealth
+from raftchaos.peer.kubernetes.pod_lookup import resolve_pods
+from raftchaos.peer.observation.analytics_feed import AnalyticsFeed
+from raftchaos.peer.observation.report_store import ReportStore
+from raftchaos.peer.security.access import AccessManager
+from raftchaos.peer.security.identity import PeerIdentity
+from raftchaos.peer.security.join import check_reachable
+from raftchaos.probes.traffic.traffic_totals import TrafficTotals
+
+_REGISTRATION_TIMEOUT_SECONDS: Final = 2.0
+"""Registering a proxy takes one write. If that takes longer, the submission fails with its own, clearer error."""
+_REGISTRATION_POLL_SECONDS: Final = 0.005
+
+
+@dataclass
+class PeerBackend:
+    """The implementation of the `PeerServices` protocol. See that protocol for the details of each operation."""
+
+    peer: PeerContext
+    replica: Replica
+    agent: Agent
+    halts: LocalHalts
+    revert_checker: RevertChecker
+    proxy_manager: ProxyManager
+    membership: MembershipManager
+    capability_checker: CapabilityChecker
+    executor: FaultExecutor
+    feed: EventFeed
+    readiness: ReadinessMonitor
+    children: PeerProcesses
+    render_metrics: Callable[[], str]
+    """Returns the metrics as text."""
+    analyst: AnalystProcess
+    analytics_feed: AnalyticsFeed
+    node_health: NodeHealth
+    audit_file: AuditFile
+    identity: PeerIdentity | None
+    """The peer's TLS credentials, or None with `--insecure`."""
+    lease: Lease
+    """This peer's time-limited permission to keep faults active. It is renewed when the leader answers a ping."""
+    drift_checker: DriftChecker
+    records: ReportStore
+    """The stored data from which reports are built."""
+    scans: ScanRelay
+
+    def __post_init__(self) -> None:
+        # The following members of `PeerServices` need no wrapper method. `SingleFlight` lets concurrent callers share
+        # one call.
+        self.name = self.peer.name
+        self.cluster = self.replica.config.cluster_id
+        self.insecure = self.identity is None
+        self.access = AccessManager(self.peer, self.identity)
+        self.peers = PeerFanout(self.peer, self.identity)
+        self.status = self.replica.status
+        self.replication_lag = self.replica.replication_lag
+        self.replica_metrics = self.replica.replica_metrics
+        self.processes = self.children.resource_usage
+        self.restarts = self.children.restarts
+        self.health = self.readiness.health
+        self.health_score = self.node_health.score
+        self.active_faults = self.agent.active_faults
+        self.observed_faults = SingleFlight(self.executor.inventory)
+        self.read_audit_trail = self.audit_file.read
+        self.events = self.feed.stream
+        self.metrics_text = self.render_metrics
+        self.execute = self.peer.write
+        self.halt = self.halts.halt
+        self.confirm_reverts = self.revert_checker.confirm
+        self.remove_node = self.membership.remove
+        self.promote_node = self.membership.promote
+        self.proxies = SingleFlight(self.proxy_manager.records)
+        self.remove_proxy = self.proxy_manager.remove
+        self.temporary_proxies = self.proxy_manager.temporary
+
+    # ---- Reads
+
+    @property
+    def analytics(self) -> AnalystReport:
+        """The analyst's latest report for the metrics, with the number of messages dropped from its queue added."""
+        report = self.analyst.report
+        return replace(report, dropped_events={**report.dropped_events, "queue": self.analytics_feed.dropped})
+
+    @property
+    def checkpoint(self) -> tuple[int, str]:
+        """The log index and state hash of the state machine's latest checkpoint."""
+        return self.peer.machine.checkpoint
+
+    @property
+    def traffic(self) -> TrafficTotals:
+        """The traffic that the proxy process has relayed."""
+        return self.children.traffic
+
+    @property
+    def drift_report(self) -> DriftReport:
+        """The result of the latest scan of the machine for faults."""
+        return self.drift_checker.latest
+
+    @property
+    def certificate_expiry(self) -> float:
+        """The Unix time at which this peer's certificate expires, or 0 without TLS."""
+        return self.identity.validity.not_after if self.identity is not None else 0.0
+
+    @property
+    def last_confirmed_at(self) -> float:
+        """The Unix time at which this peer sent the latest ping that a leader answered, or 0 if there is none."""
+        clock = self.peer.clock
+        # The lease ends `LEASE_SECONDS` after that ping was sent. `lease.end` is in seconds since boot.
+        ping_sent_at = self.lease.end - limits.LEASE_SECONDS
+        return clock.wall() - clock.boot() + ping_sent_at if self.lease.end else 0.0
+
+    @property
+    def state(self) -> ClusterState:
+        """The latest applied cluster state."""
+        return self.peer.state
+
+    @property
+    def applied_index(self) -> int:
+        """The index of the latest applied log entry."""
+        return self.peer.machine.applied_index
+
+    def state_hash(self) -> str:
+        """Return a hash of the applied state."""
+        return self.peer.machine.state_hash()
+
+    @property
+    def unsupported_faults(self) -> Mapping[str, str]:
+        """The fault types that this node cannot inject, each with the reason."""
+        return self.executor.unsupported
+
+    def local_halts(self) -> Sequence[HaltRecord]:
+        """Return the halts that are in effect on this peer but are not yet committed to the Raft log."""
+        return self.halts.uncommitted
+
+    async def read_barrier(self) -> int:
+        """Wait until the local state includes every write that was committed before this call."""
+        return await self.replica.read_barrier(timeout=limits.WRITE_TIMEOUT)
+
+    def backup(self) -> bytes:
+        """Return an encoded backup of the applied state."""
+        machine = self.peer.machine
+        wall_ms = int(self.peer.clock.wall() * 1000)
+        backup = Backup(self.cluster, self.name, VERSION, machine.applied_index, wall_ms, machine.snapshot())
+        return encode_backup(backup)
+
+    # ---- Writes
+
+    async def resolve_pods(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
+        """Return the experiment with the Kubernetes pods that its selectors match now."""
+        return await resolve_pods(orchestration, self.state.nodes)
+
+    async def check_targets(self, task: str, orchestration: ResolvedOrchestration) -> DryRunDetails:
+        """Dry-run a task on its target nodes, and return the actions that each step would take.
+
+        The result is empty if the task is already accepted, or if its submission will be refused anyway.
+
+        Raises:
+            Refused: If the nodes cannot run the task.
+        """
+        if self._is_accepted(task):
+            return ()  # The dry run would conflict with the task's own running steps.
+        await self._wait_until_proxies_are_registered()
+        pod_nodes = [node for step in orchestration.steps for node in step.nodes]
+        await self.capability_checker.wait_until_healthy(pod_nodes or orchestration.targets.names)
+        admission = admit(self.state, task, orchestration, int(self.peer.clock.wall() * 1000))
+        # If the only problem is that nodes lack capabilities, do the dry run anyway, because it gives a detailed
+        # reason.
+        if admission.task is None or (admission.refusals and not admission.only_lacks_capabilities):
+            return ()  # The submission itself will be refused.
+        try:
+            return await self.capability_checker.check(orchestration, admission.task.targets)
+        # This request may be a retry of a submission that the cluster has already accepted. Catch up with the log, and
+        # ignore the refusal if that is the case.
+        except Refused:
+            await self.read_barrier()
+            if not self._is_accepted(task):
+                raise
+            return ()
+
+    async def _wait_until_proxies_are_registered(self) -> None:
+        """Wait briefly until the node registry lists this node's proxies, so that a task can name a new one at once."""
+        deadline = self.peer.clock.boot() + _REGISTRATION_TIMEOUT_SECONDS
+        while (node := self.state.nodes.get(self.name)) and self.peer.clock.boot() < deadline:
+            if set(node.proxies).issuperset(self.proxy_manager.names()):
+                return
+            await asyncio.sleep(_REGISTRATION_POLL_SECONDS)
+
+    def _is_accepted(self, task: str) -> bool:
+        return task in self.state.tasks or task in self.state.finished_tasks
+
+    async def submit(self, task: str, orchestration: ResolvedOrchestration) -> ProposalResult:
+        """Submit a task. Repeating the same submission has no further effect."""
+        outcome = await self.peer.write(SubmitTask(task, orchestration), submission_request_id(task))
+        # A concurrent submission with the same task ID shares this request ID, so `outcome` may belong to that other
+        # submission. Check that the stored task matches this experiment.
+        existing_result = existing_task_result(self.state, task, orchestration)
+        raise_for_result(existing_result or outcome.result)
+        return outcome
+
+    async def join(self, body: JoinBody) -> JoinResponse:
+        """Admit a new peer, and return the cluster's members and the new peer's certificate."""
+        public_key_hash = self.access.validate_join(body)
+        if body.name not in self.replica.members:
+            check_reachable(body.raft_address, self.replica.members.values())
+        if body.token:
+            await self.access.spend_join_token(body)
+        await self.membership.join(body, public_key_hash)
+        certificate, authorities = self.access.sign_join(body) or ("", "")
+        members = {**self.replica.members, body.name: body.raft_address}
+        return JoinResponse(self.cluster, members, certificate, authorities)
+
+    async def resume(self, halts: Sequence[str] | None) -> Sequence[str]:
+        """Lift the given halts, or all halts if `halts` is None, and return the IDs of the lifted ones.
+
+        Raises:
+            NotFound: If a halt is unknown.
+        """
+        active_ids = {*self.state.halts, *(halt.id for halt in self.halts.uncommitted)}
+        ids_to_lift = sorted(active_ids) if halts is None else sorted(set(halts))
+        unknown_ids = [halt for halt in ids_to_lift if halt not in active_ids]
+        if unknown_ids:
+            raise NotFound(f"there is no halt {unknown_ids[0]!r}; in force: {', '.join(sorted(active_ids)) or 'none'}")
+        outcome = await self.peer.write(Resume(ids_to_lift))
+        lifted_ids: Sequence[str] = outcome.result["lifted"]
+        return lifted_ids
+
+    # ---- Proxies
+
+    async def add_proxy(self, name: str, listen: str, upstream: str, *files: str, cluster: str = "") -> ProxyRecord:
+        """Add a proxy to this node and return its record. `files` holds the proxy's TLS settings."""
+        return (await self.proxy_manager.add(name, listen, upstream, *files, cluster=cluster)).to_record()

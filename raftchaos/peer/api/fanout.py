@@ -1,0 +1,124 @@
+"""Scatter-gather queries to other peers, sent through their HTTP API with this peer's certificate.
+
+The cluster state records each peer as a node, with its name and address.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Mapping
+
+from raftchaos.cluster.client import Client, Credentials
+from raftchaos.common import limits
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.http_server.fair_queue import SlotPool
+from raftchaos.common.identity.callers import caller_queue_class
+from raftchaos.experiments.state.nodes import NodeStatus
+from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.api.interface import FanoutResult
+from raftchaos.peer.security.identity import PeerIdentity
+
+# A failure reason is truncated to this length, because its text may come from another peer.
+MAX_REASON_LENGTH = 200
+
+
+class PeerFanout:
+    """Sends API requests to the other peers of the cluster."""
+
+    def __init__(self, peer: PeerContext, identity: PeerIdentity | None) -> None:
+        """Create the client. `identity` is None if the peer runs with `--insecure`."""
+        self._peer = peer
+        self._identity = identity
+        self._query_slots = SlotPool()
+        self._polls: dict[tuple[str, frozenset[str]], asyncio.Task[FanoutResult]] = {}
+
+    async def query_all(
+        self, path: str, query: Mapping[str, str], nodes: Collection[str] | None = None
+    ) -> FanoutResult:
+        """Send an analytics query to the named nodes, or to all other nodes if `nodes` is None.
+
+        Returns:
+            The body of each response and, for each node without a response, the reason.
+        """
+        query_nodes = self._query(path, query, nodes, limits.FANOUT_TIMEOUT)
+        return await self._query_slots.run(limits.MAX_FANOUT_QUERIES, caller_queue_class(), query_nodes)
+
+    async def poll(self, path: str, nodes: Collection[str]) -> FanoutResult:
+        """Send a cheap analytics query to the named nodes, with a short timeout. Concurrent callers share one round."""
+        key = (path, frozenset(nodes))
+        if key not in self._polls:
+            self._polls[key] = asyncio.create_task(self._query(path, {}, nodes, limits.POLL_TIMEOUT))
+            self._polls[key].add_done_callback(lambda _: self._polls.pop(key))
+        return await asyncio.shield(self._polls[key])
+
+    async def forward(self, node: str, method: str, target: str, body: bytes) -> bytes:
+        """Forward a request to one node and return the body of its response. `target` is the path and query string."""
+        address = self._peer.state.nodes[node].api_address
+        async with Client([address], credentials=self._credentials(), timeout=limits.FANOUT_TIMEOUT) as client:
+            return (await client.relay(method, target, body or None)).body
+
+    def _credentials(self) -> Credentials:
+        if self._identity is None:
+            return Credentials(insecure=True)
+        return Credentials(context=self._identity.contexts.api_client_context())
+
+    async def _query(
+        self, path: str, query: Mapping[str, str], nodes: Collection[str] | None, timeout: float
+    ) -> FanoutResult:
+        nodes_with_failed_last = sorted(
+            self._peer.state.nodes.values(), key=lambda node: node.status is NodeStatus.FAILED
+        )
+        addresses = {node.name: node.api_address for node in nodes_with_failed_last if node.name != self._peer.name}
+        unknown_nodes = [name for name in nodes or () if name not in addresses and name != self._peer.name]
+        recipients = {name: address for name, address in addresses.items() if nodes is None or name in nodes}
+        result = await self._gather(path, query, recipients, timeout)
+        return FanoutResult(
+            result.answers,
+            {**result.unanswered, **dict.fromkeys(unknown_nodes, "the node is no longer in the cluster")},
+        )
+
+    async def _gather(
+        self, path: str, query: Mapping[str, str], recipients: Mapping[str, str], timeout: float
+    ) -> FanoutResult:
+        if not recipients:
+            return FanoutResult({}, {})
+        answers: dict[str, bytes] = {}
+        failure_reasons = dict.fromkeys(recipients, f"the node was not contacted within {timeout:g} s")
+        concurrency_limit = asyncio.Semaphore(limits.FANOUT_CONCURRENCY)
+
+        async def query_node(client: Client, name: str, address: str) -> None:
+            async with concurrency_limit:
+                failure_reasons[name] = f"the node did not respond within {timeout:g} s"
+                try:
+                    body = await client.raw_analytics(
+                        path,
+                        query,
+                        peer=address,
+                        max_bytes=limits.MAX_PEER_RESPONSE_BYTES,
+                        timeout=timeout,
+                    )
+                except RaftchaosError as error:
+                    failure_reasons[name] = _printable_reason(error)
+                    return
+            if sum(map(len, answers.values())) + len(body) > limits.MAX_FANOUT_BYTES:
+                failure_reasons[name] = (
+                    f"the peers returned more than {limits.MAX_FANOUT_BYTES} bytes: request a shorter time range"
+                )
+                return
+            answers[name] = body
+            del failure_reasons[name]
+
+        async with Client(list(recipients.values()), credentials=self._credentials()) as client:
+            try:
+                async with asyncio.timeout(timeout), asyncio.TaskGroup() as group:
+                    for name, address in recipients.items():
+                        group.create_task(query_node(client, name, address))
+            except TimeoutError:
+                pass  # `failure_reasons` already has a reason for each missing response.
+        return FanoutResult(answers, failure_reasons)
+
+
+def _printable_reason(error: RaftchaosError) -> str:
+    """Return an error's message as one bounded line of printable text."""
+    line = " ".join(error.message.split())
+    return "".join(character for character in line if character.isprintable())[:MAX_REASON_LENGTH] or error.spec.code

@@ -1,0 +1,124 @@
+"""Collects the warnings and health scores of all nodes, each of which computes its own analytics.
+
+The nodes are asked when somebody wants to know, so nothing is replicated, and the answers also show which nodes
+respond right now.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from raftchaos.analytics.results.views import (
+    Insight,
+    InsightStatus,
+    InsightWarning,
+    NodeWarnings,
+    UncheckedCause,
+    UncheckedNode,
+)
+from raftchaos.experiments.state.nodes import NodeStatus
+from raftchaos.peer.api.interface import FanoutResult, PeerServices
+
+_MAX_WARNINGS_PER_NODE: Final = 40
+"""More than a node can have with all its objectives and endpoints. It bounds what a broken peer adds to a response."""
+
+
+@dataclass
+class Survey:
+    """The answers of the nodes, and the nodes whose warnings are unknown."""
+
+    answers: list[NodeWarnings] = field(default_factory=list)
+    unanswered: list[UncheckedNode] = field(default_factory=list)
+
+    @property
+    def warnings(self) -> tuple[InsightWarning, ...]:
+        """The warnings of all nodes, most urgent first."""
+        warnings = (
+            replace(warning, node=answer.node)  # A peer speaks only for its own node.
+            for answer in self.answers
+            for warning in answer.warnings[:_MAX_WARNINGS_PER_NODE]
+        )
+        return tuple(sorted(warnings, key=lambda warning: (list(InsightStatus).index(warning.status), warning.node)))
+
+    @property
+    def unchecked_nodes(self) -> tuple[UncheckedNode, ...]:
+        """The nodes whose warnings are unknown, sorted by name."""
+        without_analyst = [
+            UncheckedNode(answer.node, UncheckedCause.ANALYST_DOWN) for answer in self.answers if answer.is_analyst_down
+        ]
+        return tuple(sorted([*self.unanswered, *without_analyst], key=lambda unchecked: unchecked.node))
+
+
+def own_warnings(services: PeerServices, now_ms: int, insights: Iterable[Insight] | None = None) -> NodeWarnings:
+    """Return this node's warnings and health, without starting its analyst or waiting for it.
+
+    Args:
+        insights: Those that the analyst has just returned. The default is those of its last periodic report.
+    """
+    health = services.health_score()
+    fault_free_health = services.health_score(exclude_faults=True)
+    return NodeWarnings(
+        node=services.name,
+        now_ms=now_ms,
+        warnings=tuple(
+            InsightWarning.of(insight, services.name, now_ms / 1000)
+            for insight in (services.analyst.report.insights if insights is None else insights)
+            if insight.status.is_warning
+        ),
+        is_analyst_down=insights is None and services.analyst.is_down,
+        health_score=None if health is None else health.score,
+        fault_free_health_score=None if fault_free_health is None else fault_free_health.score,
+    )
+
+
+async def survey_nodes(services: PeerServices, own: NodeWarnings, *, ask_others: bool = True) -> Survey:
+    """Return the warnings and health of the nodes, within `limits.POLL_TIMEOUT` seconds.
+
+    Nodes that are known to be down are not asked, so that only a node that has just frozen causes a delay.
+
+    Args:
+        own: The answer of this node.
+        ask_others: Whether to ask other nodes. Otherwise, those that are not known to be down are left out.
+    """
+    survey = Survey([own])
+    quorum = services.status().quorum
+    names_to_ask = []
+    for name, node in services.state.nodes.items():
+        if name == services.name:
+            continue
+        if node.status is NodeStatus.FAILED:
+            survey.unanswered.append(UncheckedNode(name, UncheckedCause.FAILED))
+        elif name in quorum.voters and name not in quorum.reachable:
+            survey.unanswered.append(UncheckedNode(name, UncheckedCause.UNREACHABLE))
+        else:
+            names_to_ask.append(name)
+    if ask_others and names_to_ask:
+        _add_responses(survey, names_to_ask, await services.peers.poll("warnings", names_to_ask))
+    return survey
+
+
+def _add_responses(survey: Survey, names: Iterable[str], responses: FanoutResult) -> None:
+    for name in names:
+        if name in responses.answers:
+            answer = _decode(name, responses.answers[name])
+        else:
+            answer = UncheckedNode(name, UncheckedCause.UNREACHABLE, responses.unanswered.get(name))
+        if isinstance(answer, NodeWarnings):
+            survey.answers.append(answer)
+        else:
+            survey.unanswered.append(answer)
+
+
+def _decode(name: str, body: bytes) -> NodeWarnings | UncheckedNode:
+    try:
+        answer = msgspec.json.decode(body, type=NodeWarnings)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return UncheckedNode(name, UncheckedCause.UNREACHABLE, "its response is invalid")
+    if answer.node != name:
+        return UncheckedNode(name, UncheckedCause.UNREACHABLE, "its address leads to another peer")
+    return answer

@@ -1,0 +1,275 @@
+"""Conversion of the peer's state into the response types of `raftchaos.experiments.results`, without side effects.
+
+A run is *live* while its faults may be active. An *observer* is a node that receives the Raft log but does not vote.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Iterator, Mapping
+from typing import TypedDict
+
+from raftchaos._version import VERSION
+from raftchaos.analytics.health import MIN_HEALTHY_SCORE
+from raftchaos.analytics.results.views import UncheckedCause
+from raftchaos.cluster.messages.cluster import ClusterStatus, HaltView, NodeCounts, NodeView, NotificationCounts
+from raftchaos.cluster.messages.faults import FaultTypeView, ProxyView
+from raftchaos.cluster.no_quorum import no_quorum_hint, no_quorum_message
+from raftchaos.cluster.planning.blast_radius import nodes_of, runs_in_blast_radius
+from raftchaos.cluster.replicated_log import ReplicaStatus
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.common.schema.json_schema import schema_of
+from raftchaos.experiments.results.explanations import format_names
+from raftchaos.experiments.state.nodes import Node, NodeStatus
+from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.peer.api.interface import PeerServices, ProxyRecord
+from raftchaos.peer.api.survey import Survey
+
+
+def staleness_reason(status: ReplicaStatus) -> str | None:
+    """Return the reason why this peer's state may be out of date, or None if there is no sign of that."""
+    if not status.quorum.has_quorum or status.leader is None:
+        message = no_quorum_message(status)
+        return f"{message}; {no_quorum_hint(status)}" if status.quorum.recovering else message
+    if not status.ready:
+        return "this peer has not caught up with the cluster yet"
+    return None
+
+
+class EnvelopeFields(TypedDict, total=False):
+    """The metadata of a response: the Raft index of its data, and whether that data may be stale."""
+
+    index: int
+    stale: bool
+    stale_reason: str
+
+
+def envelope(index: int, stale_reason: str | None) -> EnvelopeFields:
+    """Return the metadata of a response to a read: its Raft index and whether it may be stale."""
+    return {"index": index, "stale": stale_reason is not None, "stale_reason": stale_reason or ""}
+
+
+def status_view(services: PeerServices, survey: Survey, envelope_fields: EnvelopeFields) -> ClusterStatus:
+    """Return the status of this peer and its cluster, with the warnings and health scores of the survey."""
+    replica = services.status()
+    state = services.state
+    health = services.health()
+    local_halts = [halt for halt in services.local_halts() if halt.id not in state.halts]
+    halts = sorted([*state.halts.values(), *local_halts], key=lambda halt: (halt.wall_ms, halt.id))
+    node = state.nodes.get(services.name)
+    nodes_with_faults = sorted(nodes_of(runs_in_blast_radius(state)))
+    unsafe_reasons = list(_unsafe_reasons(state, replica, nodes_with_faults, survey, halted=bool(halts)))
+    if health.is_expected_by_other_cluster:
+        unsafe_reasons.append("another cluster takes this peer for one of its members")
+    return ClusterStatus(
+        name=services.name,
+        version=VERSION,
+        cluster=services.cluster,
+        insecure=services.insecure,
+        api_address=node.api_address if node is not None else "",
+        role=replica.role,
+        leader=replica.leader or "",
+        term=replica.term,
+        quorum=replica.quorum,
+        observers=replica.observers,
+        ready=health.ready,
+        reasons=health.reasons,
+        last_quorum_contact_ms=int(services.last_confirmed_at * 1000),
+        halted=bool(halts),
+        halts=tuple(HaltView(halt.id, halt.reason, halt.origin, halt.wall_ms) for halt in halts),
+        unsafe_reasons=tuple(unsafe_reasons),
+        nodes_with_faults=tuple(nodes_with_faults),
+        nodes=node_counts(state),
+        tasks_unfinished=len(state.tasks),
+        tasks_finished=len(state.finished_tasks),
+        notifications=NotificationCounts(len(state.notices), state.notices_dropped),
+        active_faults=tuple(services.active_faults()),
+        commit_index=replica.commit_index,
+        last_term=replica.last_term,
+        last_index=replica.last_index,
+        state_hash=services.state_hash(),
+        warnings=survey.warnings,
+        unchecked_nodes=survey.unchecked_nodes,
+        health_scores={
+            answer.node: answer.health_score for answer in survey.answers if answer.health_score is not None
+        },
+        **envelope_fields,
+    )
+
+
+def _unsafe_reasons(
+    state: ClusterState,
+    replica: ReplicaStatus,
+    nodes_with_faults: list[str],
+    survey: Survey,
+    *,
+    halted: bool,
+) -> Iterator[str]:
+    """Yield the reasons not to start an experiment now."""
+    has_quorum = replica.leader is not None and replica.quorum.has_quorum
+    if not has_quorum:
+        yield "there is no quorum"
+    elif not replica.ready:
+        yield "this peer has not caught up with the cluster yet"
+    if halted:
+        yield "a halt is in force"
+    # Without a quorum, nodes revert their faults but cannot record this in the replicated state. The state would then
+    # list disruptions that have already ended.
+    if has_quorum:
+        yield from _ongoing_disruptions(state, nodes_with_faults)
+    yield from _service_problems(survey)
+    if has_quorum:  # Otherwise, the first reason already says that nodes are missing.
+        yield from _unknown_conditions(survey)
+
+
+def _service_problems(survey: Survey) -> Iterator[str]:
+    """Yield descriptions of the nodes that have warnings or a low health score."""
+    warnings = survey.warnings
+    if warnings:
+        nodes = format_names(sorted({warning.node for warning in warnings}))
+        yield f"there is a warning at {nodes}" if len(warnings) == 1 else f"there are warnings at {nodes}"
+    # The effects of one experiment must not count against the next.
+    low_scores = {
+        answer.node: score
+        for answer in survey.answers
+        if (score := answer.fault_free_health_score) is not None and score < MIN_HEALTHY_SCORE
+    }
+    if len(low_scores) == 1:
+        yield from (f"the health of {name} is {score:.0f} of 100" for name, score in low_scores.items())
+    elif low_scores:
+        yield f"the health of {format_names(sorted(low_scores))} is below {MIN_HEALTHY_SCORE:g} of 100"
+
+
+def _unknown_conditions(survey: Survey) -> Iterator[str]:
+    """Yield descriptions of the nodes that could have warnings, apart from those that have been declared failed."""
+    for cause, prefix in ((UncheckedCause.UNREACHABLE, "unreachable"), (UncheckedCause.ANALYST_DOWN, "no analytics")):
+        if names := [unchecked.node for unchecked in survey.unchecked_nodes if unchecked.cause is cause]:
+            yield f"{prefix}: {format_names(names)}"
+
+
+def _ongoing_disruptions(state: ClusterState, nodes_with_faults: list[str]) -> Iterator[str]:
+    """Yield descriptions of the failed nodes, unfinished experiments and active faults in the cluster."""
+    failed_nodes = sorted(name for name, node in state.nodes.items() if node.status is NodeStatus.FAILED)
+    if failed_nodes:
+        yield f"failed: {format_names(failed_nodes)}"
+    if state.tasks:
+        subject = "1 experiment is" if len(state.tasks) == 1 else f"{len(state.tasks)} experiments are"
+        yield f"{subject} under way"
+    if nodes_with_faults:
+        yield f"faults are active at {format_names(nodes_with_faults)}"
+
+
+def node_counts(state: ClusterState) -> NodeCounts:
+    """Return the number of nodes with each status."""
+    statuses = [node.status for node in state.nodes.values()]
+    return NodeCounts(
+        total=len(statuses),
+        drained=sum(node.drained for node in state.nodes.values()),
+        active=statuses.count(NodeStatus.ACTIVE),
+        degraded=statuses.count(NodeStatus.DEGRADED),
+        failed=statuses.count(NodeStatus.FAILED),
+    )
+
+
+def nodes_view(services: PeerServices, state: ClusterState) -> tuple[NodeView, ...]:
+    """Return the views of all nodes, sorted by name."""
+    replica = services.status()
+    replication_lag = services.replication_lag()
+    live_runs: dict[str, list[str]] = {}
+    for run_id in sorted(state.runs):
+        if state.runs[run_id].live:
+            live_runs.setdefault(state.runs[run_id].node, []).append(str(run_id))
+    return tuple(
+        _node_view(node, live_runs.get(name, []), replica, replication_lag, {})
+        for name, node in sorted(state.nodes.items())
+    )
+
+
+def node_view(services: PeerServices, state: ClusterState, node: Node, envelope_fields: EnvelopeFields) -> NodeView:
+    """Return the view of a node, with its Raft role and its live runs."""
+    live_runs = [
+        str(run_id)
+        for run_id in sorted(run_id for run_id, run in state.runs.items() if run.node == node.name and run.live)
+    ]
+    return _node_view(node, live_runs, services.status(), services.replication_lag(), envelope_fields)
+
+
+def _node_view(
+    node: Node,
+    live_runs: list[str],
+    replica: ReplicaStatus,
+    replication_lag: Mapping[str, int],
+    envelope_fields: EnvelopeFields,
+) -> NodeView:
+    """Build the view of a node."""
+    name = node.name
+    quorum = replica.quorum
+    is_observer = node.name in replica.observers
+    if name in quorum.voters:
+        role = "voter"
+    elif is_observer:
+        role = "observer"
+    else:
+        role = ""
+    # The view omits `node.incidents`, because the verdicts of tasks already report those incidents.
+    return NodeView(
+        name=name,
+        incarnation=node.incarnation,
+        directory_id=node.data_directory_id,
+        raft_address=node.raft_address,
+        api_address=node.api_address,
+        status=node.status,
+        drained=node.drained,
+        labels=node.labels,
+        capabilities=node.capabilities,
+        proxies=node.proxies,
+        recently_used_proxies=node.recently_used_proxies,
+        version=node.version,
+        failed_index=node.failed_index,
+        reasons=node.reasons,
+        notifiers=node.notifiers,
+        environment=node.environment,
+        role=role,
+        leader=name == replica.leader,
+        voter=name in quorum.voters,
+        # Only the leader has connections to observers, so other peers cannot tell whether one is reachable. Use the
+        # node's status instead: the leader marks an unresponsive observer as failed.
+        reachable=node.status is not NodeStatus.FAILED if is_observer else name in quorum.reachable,
+        lag_entries=0 if name == replica.leader else replication_lag.get(name),
+        live_runs=tuple(live_runs),
+        **envelope_fields,
+    )
+
+
+def proxy_view(node: str, proxy: ProxyRecord, envelope_fields: EnvelopeFields) -> ProxyView:
+    """Return the view of one of the node's proxies, with its counters."""
+    details = proxy.certificate, proxy.generated_certificate, proxy.cluster_ports, proxy.bootstrap_proxy, proxy.problems
+    return ProxyView(
+        node,
+        proxy.name,
+        proxy.listen,
+        proxy.upstream,
+        proxy.stats,
+        *details,
+        bool(proxy.toxiproxy_name),
+        proxy.is_temporary,
+        proxy.listen_ipv6,
+        **envelope_fields,
+    )
+
+
+@functools.cache
+def fault_types() -> tuple[FaultTypeView, ...]:
+    """Return all fault types, with the JSON schemas of their parameters."""
+    return tuple(
+        FaultTypeView(
+            type=fault.type,
+            kind=fault.kind,
+            summary=fault.summary,
+            needs=fault.needs,
+            protocol=fault.protocol,
+            revert_seconds=fault.revert_seconds,
+            parameters=schema_of(fault.parameters),
+        )
+        for fault in FAULTS.values()
+    )

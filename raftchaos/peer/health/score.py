@@ -1,0 +1,148 @@
+"""Computes this node's health score, which is reported to the cluster's leader, in the API and in the metrics.
+
+This code runs in the node's main process. A *traffic bucket* holds one second of the proxies' statistics.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections import deque
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from raftchaos.analytics.analyst.supervisor import AnalystProcess
+from raftchaos.analytics.health import HealthReading, HealthTracker
+from raftchaos.analytics.recording.host_metrics import HostSampler
+from raftchaos.analytics.results.views import HealthScore
+from raftchaos.common import limits
+from raftchaos.common.events import Event, EventType
+from raftchaos.common.runs import RunStatus
+from raftchaos.common.system.clock import Clock
+from raftchaos.experiments.state.runs import ENDED_RUN_STATUSES
+from raftchaos.probes.traffic.traffic_bucket import decode_totals
+
+_REVERT_HISTORY_SECONDS: Final = 3600.0  # Older reverts do not affect the score.
+
+LOGGER = logging.getLogger(__name__)
+_ENDED_STATUSES = frozenset(map(str, ENDED_RUN_STATUSES))
+
+
+class _Revert(NamedTuple):
+    """A recent revert of a run's faults."""
+
+    ended_at: float
+    """The time at which the revert ended, in seconds since boot."""
+    has_failed: bool
+    """Whether at least one attempt failed."""
+
+
+class NodeHealth:
+    """A health score that combines proxy traffic, machine load, and the success of recent reverts.
+
+    The inputs are aggregated in *spans* of `limits.HEALTH_SAMPLE_SECONDS` seconds. The *analyst*, the child process
+    that detects anomalies, supplies three more inputs in its latest report: the baseline latency, the factor of a
+    lasting slowdown, and the severity of the worst anomaly that no fault explains. While the analyst is not running,
+    the last baseline remains in use and the other two are unknown.
+    """
+
+    def __init__(
+        self, node: str, folder: Path, *, clock: Clock, analyst: AnalystProcess, reverting: Callable[[], Sequence[str]]
+    ) -> None:
+        """Start tracking the health of a node.
+
+        Args:
+            folder: A directory on the disk whose utilization is measured.
+            reverting: Returns the IDs of the runs whose revert has failed and is being retried.
+        """
+        self._node = node
+        self._clock = clock
+        self._analyst = analyst
+        self._reverting = reverting
+        self._host_sampler = HostSampler(folder)
+        self._saturation = math.nan
+        self._baseline_latency = math.nan
+        self._spans = HealthTracker(node)
+        self._span_ends_at = clock.boot() + limits.HEALTH_SAMPLE_SECONDS
+        self._active_runs: set[str] = set()
+        self._fault_in_span = False  # Whether any run was active during the current span.
+        self._retried_reverts: set[str] = set()  # The active runs whose revert has failed at least once.
+        self._reverts: deque[_Revert] = deque()
+
+    @property
+    def sample(self) -> HealthReading:
+        """The latest health sample, which this node reports to the leader."""
+        return self._spans.reading
+
+    def score(self, *, exclude_faults: bool = False) -> HealthScore | None:
+        """Return the score of the last minute, or None without data.
+
+        Args:
+            exclude_faults: Whether to count only spans without active faults, so that the score shows only problems
+            that
+                no fault explains.
+        """
+        spans = self._spans.without_faults() if exclude_faults else self._spans
+        return spans.score(self._baseline_latency, self._non_traffic_inputs())
+
+    def forget(self, run: str) -> None:
+        """Forget a run that has ended with an unknown outcome."""
+        self._active_runs.discard(run)
+        self._retried_reverts.discard(run)
+
+    def on_bucket(self, bucket: bytes) -> None:
+        """Record one second of proxy traffic. Raises `UsageError` if the bucket is invalid."""
+        self._spans.add(decode_totals(bucket))
+
+    def tick(self) -> None:
+        """Close the current span if it is over. Call this about once per second."""
+        now = self._clock.boot()
+        self._retried_reverts |= set(self._reverting()) & self._active_runs
+        if now < self._span_ends_at:
+            return
+        self._span_ends_at = now + limits.HEALTH_SAMPLE_SECONDS
+        self._saturation = self._read_saturation()
+        baseline_latency = self._analyst.report.usual_latency_ms
+        if not math.isnan(baseline_latency):
+            self._baseline_latency = baseline_latency
+        while self._reverts and now - self._reverts[0].ended_at > _REVERT_HISTORY_SECONDS:
+            self._reverts.popleft()
+        self._spans.close_span(self._baseline_latency, self._non_traffic_inputs(), fault_active=self._fault_in_span)
+        self._fault_in_span = bool(self._active_runs)
+
+    def on_event(self, event: Event) -> None:
+        """Track the runs of this node, and ignore all other events."""
+        if event.type is not EventType.RUN_STATUS or event.node != self._node:
+            return
+        status = str(event.data["to"])
+        if status == RunStatus.ACTIVE:
+            self._active_runs.add(event.run)
+            self._fault_in_span = True
+        elif status in _ENDED_STATUSES and event.run in self._active_runs:
+            self._active_runs.discard(event.run)
+            has_failed = status == RunStatus.REVERT_FAILED or event.run in self._retried_reverts
+            self._retried_reverts.discard(event.run)
+            self._reverts.append(_Revert(self._clock.boot(), has_failed))
+
+    def _read_saturation(self) -> float:
+        """Return the highest of CPU, memory and disk utilization, from 0 to 1, or NaN if it cannot be read."""
+        try:
+            utilization = self._host_sampler.read()
+        except OSError as error:
+            LOGGER.warning("cannot read the machine's load: %s", error)
+            return math.nan
+        return max(utilization[name] for name in ("cpu_percent", "memory_percent", "disk_percent")) / 100
+
+    def _non_traffic_inputs(self) -> dict[str, float]:
+        """Return the inputs that do not come from proxy traffic. `revert` is the fraction of recent reverts that
+        failed.
+        """
+        failed_count = sum(1 for _, has_failed in self._reverts if has_failed) + len(self._retried_reverts)
+        revert_count = len(self._reverts) + len(self._retried_reverts)
+        return {
+            "saturation": self._saturation,
+            "anomalies": self._analyst.report.max_unexpected_severity,
+            "slowdown": self._analyst.report.slowdown,
+            "revert": failed_count / revert_count if revert_count else math.nan,
+        }

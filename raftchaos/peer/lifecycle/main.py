@@ -1,0 +1,207 @@
+"""Runs the main process of a peer: its event loop, its signal handling, and its graceful shutdown.
+
+`raftchaos.peer.lifecycle.start` has already locked the data directory and started the *reaper*, the watchdog process that reverts
+all faults if the main process dies.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gc
+import logging
+import resource
+import signal
+from collections.abc import Coroutine
+from typing import Any, Final, TypeVar
+
+from raftchaos.cluster.log_clock import LogClock
+from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.common import limits
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.identity.usage_lock import TaskOwners, UsageLock
+from raftchaos.common.subprocesses.spawn import new_event_loop
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.experiments import validator_pool
+from raftchaos.faults.plugins import packages
+from raftchaos.peer.agent.data_directory import DataDirectory
+from raftchaos.peer.config import PeerSettings
+from raftchaos.peer.lifecycle.membership import open_replica
+from raftchaos.peer.lifecycle.shutdown import await_unwrapped
+from raftchaos.peer.security.identity import PeerIdentity
+from raftchaos.peer.wiring import Peer
+
+# Enough for the maximum number of connections on all three HTTP ports, plus the connections to all other peers.
+_MIN_FILE_DESCRIPTORS: Final = 4_096
+
+# Collect garbage less often than by default. A burst of requests creates thousands of objects, but reference counting
+# frees most of them.
+_GC_THRESHOLD: Final = 10_000
+
+_USAGE_POLL_SECONDS: Final = 0.1  # The command that started a temporary peer waits for it to stop.
+
+LOGGER = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+
+def run(
+    settings: PeerSettings,
+    directory: DataDirectory,
+    token_text: str,
+    *,
+    eager: bool = False,
+    usage_lock: UsageLock | None = None,
+) -> None:
+    """Run a peer until SIGTERM or SIGINT.
+
+    Args:
+        token_text: The token for joining a cluster, taken from the environment. It is empty if there is none.
+        eager: Whether to start the child processes for document validation and for probes immediately. By default, they
+            start on demand.
+        usage_lock: The lock of a temporary peer, which also stops when it has no user and no task.
+
+    Raises:
+        RaftchaosError: If an error stops the peer.
+    """
+    # Register the fault types of installed plugins.
+    packages.load()
+    _raise_descriptor_limit()
+    if settings.insecure:
+        LOGGER.warning(
+            "--insecure: anyone who can connect to %s or %s controls this peer", settings.listen, settings.raft_listen
+        )
+    with asyncio.Runner(loop_factory=new_event_loop) as runner:
+        runner.run(_run(settings, directory, token_text, usage_lock, eager=eager))
+
+
+def _raise_descriptor_limit() -> None:
+    """Raise the open-file limit, often 1024, so that HTTP clients cannot use up the descriptors that Raft and files
+    need.
+    """
+    soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft_limit < _MIN_FILE_DESCRIPTORS:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard_limit, _MIN_FILE_DESCRIPTORS), hard_limit))
+
+
+class _StopRequestedError(Exception):
+    """A shutdown was requested before the peer had finished starting."""
+
+
+async def _run(
+    settings: PeerSettings, directory: DataDirectory, token_text: str, usage_lock: UsageLock | None, *, eager: bool
+) -> None:
+    if eager:
+        validator_pool.prepare()
+    stop_requested = asyncio.Event()
+    _install_signal_handlers(stop_requested)
+    clock = SystemClock()
+    try:
+        # Record this start of the peer in the data directory.
+        stored_identity = directory.begin_incarnation(settings.name, clock)
+        tls_identity = None
+        if not settings.insecure:
+            tls_identity = PeerIdentity(settings, directory.path, stored_identity.directory_id, clock, token_text)
+        state_machine = ReplicatedState()
+        if usage_lock is not None:
+            _stop_when_unused(usage_lock, TaskOwners(directory.path), state_machine, stop_requested)
+        log_clock = LogClock(clock, state_machine)
+        replica = await _run_unless_stopped(
+            stop_requested, open_replica(settings, directory, state_machine, tls_identity, log_clock)
+        )
+        peer = Peer(settings, directory, replica, state_machine, clock, log_clock, tls_identity)
+        if eager:
+            peer.monitoring.probes.prestart()
+        await _serve(settings, peer, stop_requested)
+    except _StopRequestedError:
+        LOGGER.info("%s was stopped during startup", settings.name)
+
+
+def _stop_when_unused(
+    lock: UsageLock, owners: TaskOwners, machine: ReplicatedState, stop_requested: asyncio.Event
+) -> None:
+    """Request a shutdown as soon as a temporary peer has no user and no task to wait for."""
+    is_unused = (owners.is_enabled or not machine.state.tasks) and lock.try_exclude()
+    if lock.is_permanent:  # This is checked second, because the last user may have set it just before leaving.
+        lock.try_share()
+    elif is_unused:
+        LOGGER.info("no command uses this temporary peer any more: shutting down")
+        stop_requested.set()
+    else:
+        asyncio.get_running_loop().call_later(
+            _USAGE_POLL_SECONDS, _stop_when_unused, lock, owners, machine, stop_requested
+        )
+
+
+def _install_signal_handlers(stop_requested: asyncio.Event) -> None:
+    def on_signal(number: signal.Signals) -> None:
+        LOGGER.info("%s: shutting down", number.name)
+        if not stop_requested.is_set():
+            _set_shutdown_deadline()
+        stop_requested.set()
+
+    for number in (signal.SIGTERM, signal.SIGINT):
+        asyncio.get_running_loop().add_signal_handler(number, on_signal, number)
+
+
+def _set_shutdown_deadline() -> None:
+    """Have the kernel kill this process if the shutdown hangs. The reaper then reverts the remaining faults."""
+    signal.alarm(limits.SHUTDOWN_TIMEOUT)
+
+
+async def _run_unless_stopped(stop_requested: asyncio.Event, coroutine: Coroutine[Any, Any, T]) -> T:
+    """Return the result of a coroutine, or cancel it and raise `_StopRequestedError` on a shutdown request."""
+    task = asyncio.create_task(coroutine)
+    stop_waiter = asyncio.create_task(stop_requested.wait())
+    try:
+        await asyncio.wait((task, stop_waiter), return_when=asyncio.FIRST_COMPLETED)
+        if not task.done():
+            raise _StopRequestedError
+        return task.result()
+    finally:
+        task.cancel()
+        stop_waiter.cancel()
+        await asyncio.wait((task, stop_waiter))
+
+
+async def _serve(settings: PeerSettings, peer: Peer, stop_requested: asyncio.Event) -> None:
+    try:
+        await _run_unless_stopped(stop_requested, peer.start())
+    except BaseException:
+        # Stop the proxy process only if this process started it. One that was already running keeps relaying.
+        await peer.close(with_proxies=peer.started_proxy_process)
+        raise
+    gc.collect()
+    gc.freeze()  # The objects that exist now are long-lived, so the collector can skip them.
+    gc.set_threshold(_GC_THRESHOLD)
+    LOGGER.info("%s serves its API at %s and Raft at %s", settings.name, settings.listen, settings.raft_listen)
+    peer_task = asyncio.create_task(peer.run())
+    has_crashed = False
+    try:
+        await peer.shutdown_monitor.wait(peer_task, stop_requested)
+    except RaftchaosError:
+        # An anticipated error is not a crash, so the proxies are stopped as in a normal shutdown.
+        raise
+    except BaseException:
+        # Treat this like SIGKILL: the reaper reverts the faults, and the proxies keep relaying.
+        has_crashed = True
+        raise
+    finally:
+        try:
+            await _shut_down(peer, peer_task)
+        finally:
+            await peer.close(with_proxies=not has_crashed)
+    LOGGER.info("%s has ended", settings.name)
+
+
+async def _shut_down(peer: Peer, peer_task: asyncio.Task[None]) -> None:
+    _set_shutdown_deadline()
+    if not peer_task.done():
+        with contextlib.suppress(TimeoutError, RaftchaosError):
+            await peer.stop()
+            for warning in await peer.proxies.shutdown_warnings(peer.registration.proxy_usage.names):
+                LOGGER.warning("%s", warning)
+        peer_task.cancel()
+        # Ignore errors here, so that the original reason for the shutdown is reported.
+        with contextlib.suppress(asyncio.CancelledError, RaftchaosError):
+            await await_unwrapped(peer_task)

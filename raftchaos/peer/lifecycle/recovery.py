@@ -1,0 +1,151 @@
+"""Disaster recovery for a lost cluster: backups, and offline operations on a stopped peer's data directory."""
+
+from __future__ import annotations
+
+import contextlib
+import uuid
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from raftchaos.cluster.consensus.storage import bootstrap
+from raftchaos.cluster.consensus.storage import force_new_cluster as raft_files
+from raftchaos.cluster.consensus.storage.force_new_cluster import LogSummary
+from raftchaos.cluster.state_machine import backup
+from raftchaos.cluster.state_machine.apply.restore import RestoredState, prepare_restored_state
+from raftchaos.common.errors import Conflict, DataCorrupt, HostEnvironmentError, NotFound, UsageError
+from raftchaos.common.identity.certificates import CertificateAuthority
+from raftchaos.common.identity.keystore import Keystore
+from raftchaos.common.system.clock import Clock
+from raftchaos.common.system.files import write_atomically
+from raftchaos.peer.agent.data_directory import DataDirectory, StoredIdentity
+
+
+@contextlib.contextmanager
+def _open_directory(data_dir: Path) -> Iterator[tuple[DataDirectory, StoredIdentity]]:
+    if not data_dir.is_dir():
+        raise NotFound(f"there is no folder {data_dir}", hint="give a peer's data directory with --data-dir")
+    directory = DataDirectory(data_dir)
+    try:
+        identity = directory.identity
+        if identity is None or not identity.has_raft_files:
+            raise NotFound(f"{data_dir} is not the data directory of a peer", hint="check --data-dir")
+        yield directory, identity
+    finally:
+        directory.close()
+
+
+@dataclass(frozen=True, slots=True)
+class RecoveryCandidate:
+    """A surviving peer from which a new cluster could be formed."""
+
+    name: str
+    log_summary: LogSummary
+
+
+def inspect_directory(data_dir: Path) -> RecoveryCandidate:
+    """Summarize the log in a data directory.
+
+    Raises:
+        HostEnvironmentError: If the peer is running.
+        DataCorrupt: If its files are damaged.
+        NotFound: If the path is not the data directory of a peer.
+    """
+    with _open_directory(data_dir) as (_, identity):
+        return RecoveryCandidate(identity.name, raft_files.summarize_log(data_dir, name=identity.name))
+
+
+def force_new_cluster(data_dir: Path) -> str:
+    """Make the peer the founder and only voter of a new cluster, and return the cluster's ID.
+
+    Raises the same errors as `inspect_directory`.
+    """
+    with _open_directory(data_dir) as (directory, identity):
+        cluster_id = uuid.uuid4().hex
+        raft_files.force_new_cluster(data_dir, name=identity.name, cluster_id=cluster_id)
+        directory.adopt_cluster(cluster_id, founds=True)
+        return cluster_id
+
+
+def read_backup(path: Path) -> backup.Backup:
+    """Read a backup file. Raises `UsageError` if it is unreadable, and `DataCorrupt` if it is damaged."""
+    try:
+        if path.stat().st_size > backup.MAX_BACKUP_BYTES:
+            raise DataCorrupt(
+                f"{path} has {path.stat().st_size} bytes, but a backup has at most {backup.MAX_BACKUP_BYTES}"
+            )
+        return backup.decode(path.read_bytes(), str(path))
+    except OSError as error:
+        raise UsageError(f"{path} cannot be read: {error.strerror}", hint="check the path") from None
+    except ValueError as error:
+        raise DataCorrupt(f"{path} cannot be restored: {error}", hint="take another backup") from None
+
+
+def restore(
+    saved: backup.Backup, data_dir: Path, *, name: str, address: str, clock: Clock
+) -> tuple[str, RestoredState]:
+    """Create a single-peer cluster from a backup, in an empty data directory.
+
+    Args:
+        address: The Raft address at which other peers will reach this one.
+
+    Returns:
+        The ID of the new cluster, and the restored state.
+
+    Raises:
+        Conflict: If the directory already belongs to a peer.
+        DataCorrupt: If the saved state is invalid.
+    """
+    try:
+        restored_state = prepare_restored_state(saved.state, int(clock.wall() * 1000))
+    except ValueError as error:
+        raise DataCorrupt(
+            f"the saved state of release {saved.release} cannot be restored: {error}",
+            hint="use the release of raftchaos that made the backup",
+        ) from None
+    directory = DataDirectory(data_dir)
+    try:
+        if directory.identity is not None and directory.identity.has_raft_files:
+            raise Conflict(
+                f"{data_dir} already belongs to the peer {directory.identity.name}",
+                hint="give an empty folder with --data-dir",
+            )
+        # An incarnation is one start of a peer.
+        directory.begin_incarnation(name, clock)
+        cluster_id = directory.adopt_cluster(uuid.uuid4().hex, founds=True).cluster
+        bootstrap.create_from_state(
+            data_dir,
+            cluster_id=cluster_id,
+            name=name,
+            address=address,
+            state=restored_state.state,
+            index=restored_state.index,
+        )
+        authority = CertificateAuthority.create(cluster_id)
+        keystore = Keystore(data_dir)
+        keystore.write_authority(authority)
+        keystore.write_authorities([authority.certificate])
+        directory.mark_raft_files_created()
+    finally:
+        directory.close()
+    return cluster_id, restored_state
+
+
+def write_backup(path: Path, data: bytes) -> backup.Backup:
+    """Validate a backup, write it to a new file, and return it decoded.
+
+    Raises:
+        DataCorrupt: If the backup is invalid.
+        Conflict: If the file exists.
+        HostEnvironmentError: If the file cannot be written.
+    """
+    try:
+        decoded_backup = backup.decode(data, "the backup that the peer sent")
+    except ValueError as error:
+        raise DataCorrupt(f"the peer sent an invalid backup: {error}", hint="try again") from None
+    if path.exists():
+        raise Conflict(f"{path} already exists", hint="choose another file")
+    if not path.parent.is_dir():
+        raise HostEnvironmentError(f"there is no folder {path.parent}")
+    write_atomically(path, data)
+    return decoded_backup

@@ -1,0 +1,103 @@
+"""Detects when a peer must shut down: on request, or because it can no longer take part in the cluster."""
+
+from __future__ import annotations
+
+import asyncio
+
+from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.common.errors import Conflict, HostEnvironmentError, RaftchaosError
+from raftchaos.peer.agent.data_directory import DataDirectory
+from raftchaos.peer.lifecycle.membership import PeerReplica, removed_error
+
+
+class ShutdownMonitor:
+    """Watches a running peer for reasons to shut down."""
+
+    def __init__(self, directory: DataDirectory, replica: PeerReplica, machine: ReplicatedState) -> None:
+        self._directory = directory
+        self._replica = replica
+        self._machine = machine
+
+    async def wait(self, running: asyncio.Task[None], stop_requested: asyncio.Event) -> None:
+        """Return when a shutdown is requested, or raise the error that forces one.
+
+        Args:
+            running: The asyncio task that runs the peer's components. If it fails, its error is raised.
+            stop_requested: The event that requests a shutdown.
+        """
+        wake = asyncio.Event()
+        self._replica.on_change(wake.set)
+        self._replica.on_applied(wake.set)
+        running.add_done_callback(lambda _: wake.set())
+        stop_waiter = asyncio.create_task(stop_requested.wait())
+        stop_waiter.add_done_callback(lambda _: wake.set())
+        wake.set()  # The replica may have stopped during startup, before these callbacks were registered.
+        try:
+            while not stop_requested.is_set():
+                await wake.wait()
+                wake.clear()
+                # Call `check` first, because a problem that it finds is the root cause of any error in `running`.
+                self.check()
+                if running.done():
+                    await await_unwrapped(running)
+        finally:
+            stop_waiter.cancel()
+
+    def check(self) -> None:
+        """Raise an error if this peer cannot continue.
+
+        A peer cannot continue if its raftchaos release is incompatible with the cluster, it has been removed from the
+        cluster, a copy of it has taken its place, or its Raft replica has stopped.
+        """
+        replica = self._replica
+        if self._machine.incompatibility_reason:
+            hint = "upgrade this peer to the release that the others run"
+            raise HostEnvironmentError(self._machine.incompatibility_reason, hint=hint)
+        if self.removed:
+            raise removed_error(replica.name)
+        self._check_superseded()
+        if replica.stopped.is_set():
+            if isinstance(replica.failure, RaftchaosError):
+                raise replica.failure
+            raise HostEnvironmentError(
+                f"the replica of {replica.name} has stopped: {replica.failure}"
+            ) from replica.failure
+
+    @property
+    def removed(self) -> bool:
+        """Whether this peer was a member of the cluster and no longer is."""
+        identity = self._directory.identity
+        return identity is not None and identity.was_admitted and self._replica.removed
+
+    def _check_superseded(self) -> None:
+        """Raise `Conflict` if a later incarnation of this peer has registered with the cluster.
+
+        An *incarnation* is one start of a peer, and has a number that increases with every start. This process is still
+        running, so a later incarnation must have been started from a copy of this data directory.
+
+        Before raising, this method advances the stored incarnation number, so that the peer can register again when it
+        next starts from this directory. The peer then does not vote until it has caught up with the Raft log.
+        """
+        identity = self._directory.identity
+        registry_entry = self._machine.state.nodes.get(self._replica.name)
+        if identity is None or registry_entry is None or registry_entry.data_directory_id != identity.directory_id:
+            return
+        if registry_entry.incarnation > identity.incarnation:
+            self._replica.report_data_loss("a copy of its data directory has been running in its place")
+            self._directory.advance_incarnation(registry_entry.incarnation)
+            raise Conflict(
+                f"a later incarnation of {registry_entry.name} is registered, from a copy of this data directory",
+                hint="if the other peer is no longer running (you restored an older copy), start this peer again; "
+                "otherwise stop one of the two and disable its service, or they will keep replacing each other",
+            )
+
+
+async def await_unwrapped(task: asyncio.Task[None]) -> None:
+    """Await a task. If it raises an exception group, raise the group's first exception instead."""
+    try:
+        await task
+    except BaseExceptionGroup as group:
+        error: BaseException = group
+        while isinstance(error, BaseExceptionGroup):
+            error = error.exceptions[0]
+        raise error from group

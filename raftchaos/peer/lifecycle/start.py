@@ -1,0 +1,86 @@
+"""The entry point of a peer, which locks the data directory and starts the reaper before anything else.
+
+The *reaper* is the watchdog process that reverts the faults left behind by a dead peer. It starts before the rest of
+the peer's modules are imported, because importing them takes seconds on a slow machine, and leftover faults should not
+stay active that long.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import logging
+import os
+from typing import Final
+
+from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, UnsupportedFormat
+from raftchaos.common.hints import RunCommand
+from raftchaos.common.identity.unix_socket import find_peer_pid
+from raftchaos.common.identity.usage_lock import UsageLock
+from raftchaos.common.subprocesses import spawn
+from raftchaos.common.system import logs
+from raftchaos.common.system.files import is_locked
+from raftchaos.faults.journal.mirror import JournalMirror
+from raftchaos.faults.reaper.supervisor import restore_journal, start_reaper, start_reaper_for_dead_main
+from raftchaos.peer.agent.data_directory import DataDirectory
+from raftchaos.peer.config import TOXIPROXY_TOKEN_VARIABLE, PeerSettings
+
+JOIN_TOKEN_VARIABLE: Final = "RAFTCHAOS_JOIN_TOKEN"
+LOGGER = logging.getLogger(__name__)
+
+
+def run_peer(settings: PeerSettings, *, eager: bool = False, usage_lock: UsageLock | None = None) -> int:
+    """Run a peer until SIGTERM or SIGINT, and return the exit code 0.
+
+    Args:
+        eager: Whether an experiment is about to be submitted. If so, the child processes that validate documents and
+            run probes start in parallel with the peer instead of on demand.
+        usage_lock: The lock of a temporary peer, which also stops when it has no user and no task.
+
+    Raises:
+        RaftchaosError: If an error stops the peer.
+    """
+    # Remove the tokens first, so that no child process inherits them.
+    token_text = os.environ.pop(JOIN_TOKEN_VARIABLE, "")
+    os.environ.pop(TOXIPROXY_TOKEN_VARIABLE, None)
+    spawn.reset_inherited_state()
+    logs.set_up(settings.log_level, settings.log_format, settings.name)
+    try:
+        try:
+            directory = DataDirectory(settings.data_dir)
+        except UnsupportedFormat:
+            raise  # Do not start a reaper, which would write to the directory.
+        except HostEnvironmentError as error:
+            with contextlib.suppress(OSError):
+                if is_locked(settings.data_dir / "lock") and (pid := find_peer_pid(settings.listen)):
+                    error.hint = RunCommand(
+                        f"that peer is listening at {settings.listen}; to replace it, stop it first", f"kill {pid}"
+                    )
+            # A killed peer that is blocked on disk I/O still holds the lock. Its faults must be reverted anyway.
+            with contextlib.suppress(OSError):
+                start_reaper_for_dead_main(settings.data_dir)
+            raise
+        try:
+            # The undo journal records how to revert each fault. Restore it in case the data directory was emptied.
+            try:
+                restore_journal(directory.path)
+            except (OSError, RaftchaosError) as error:
+                LOGGER.warning("could not check the undo journal against its copy: %s", error)
+            with contextlib.suppress(OSError):  # If this fails, the peer retries later and reports any error.
+                # The reaper immediately reverts the faults that a killed peer left behind.
+                start_reaper(directory.path)
+            JournalMirror(directory.path).check_readable()
+            # Imports create only long-lived objects, so garbage collection would gain little. Pausing it saves a
+            # seventh of the import time.
+            gc.disable()
+            from raftchaos.peer.lifecycle.main import run
+
+            gc.enable()
+            run(settings, directory, token_text, eager=eager, usage_lock=usage_lock)
+        finally:
+            directory.close()
+    except RaftchaosError as error:
+        if settings.log_format == logs.JSON_FORMAT:  # With other formats, the caller prints the error.
+            LOGGER.critical("%s is exiting: %s", settings.name, error)
+        raise
+    return 0

@@ -1,0 +1,33 @@
+"""The `tcp` probe, which checks that a service accepts connections."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from raftchaos.common.schema.base import SpecModel
+from raftchaos.probes.catalog.base import Address, Latency, PolledExpected, ProbeType
+
+
+class TcpParameters(SpecModel):
+    """The address to connect to. No data is sent.
+
+    A connection that is closed immediately counts as a failure, because a proxy does that when its service is down. To
+    detect a frozen process, use a probe that waits for a response, such as `http`.
+    """
+
+    address: Annotated[Address, "HOST:PORT of the service."]
+
+
+class TcpExpected(PolledExpected):
+    """The time limit for connecting. The connection is always expected to succeed."""
+
+    max_latency_ms: Annotated[Latency | None, "Time limit for establishing the connection, in milliseconds."] = None
+
+
+PROBE = ProbeType(
+    type="tcp",
+    parameters=TcpParameters,
+    expect=TcpExpected,
+    summary="a TCP connection is accepted",
+    example={"parameters": {"address": "127.0.0.1:6379"}},
+)

@@ -1,0 +1,79 @@
+"""Reads an HTTP response into text of limited size."""
+
+from __future__ import annotations
+
+import codecs
+import contextlib
+import zlib
+from typing import Final, NamedTuple
+
+import aiohttp
+from multidict import CIMultiDict
+
+from raftchaos.common import limits
+
+_WBITS_GZIP_OR_ZLIB: Final = 32 + zlib.MAX_WBITS
+"""The `wbits` value with which zlib accepts both the gzip and the zlib format."""
+_COMPRESSED_ENCODINGS: Final = ("gzip", "x-gzip", "deflate")
+_CHARSETS: Final = {
+    name: codecs.lookup(name) for name in ("utf-8", "us-ascii", "iso-8859-1", "iso-8859-15", "windows-1252", "utf-16")
+}
+"""The supported codecs. They are looked up at import time because the sandboxed process cannot load codecs later.
+
+Other codecs are excluded on purpose: some, such as punycode, take minutes to decode a mebibyte.
+"""
+
+
+class HttpResponse(NamedTuple):
+    """An HTTP response with a decoded and possibly truncated body."""
+
+    status: int
+    headers: CIMultiDict[str]
+    """The headers. A name can occur several times, as Set-Cookie does."""
+    text: str
+    """The beginning of the body, decoded. It has at most `limits.MAX_PROBE_BODY_BYTES` bytes."""
+    is_complete: bool
+    """Whether `text` is the entire body."""
+    is_compression_unfinished: bool = False
+    """Whether the entire body is a compressed stream that lacks its end."""
+
+
+async def read_response(response: aiohttp.ClientResponse, max_bytes: int = limits.MAX_PROBE_BODY_BYTES) -> HttpResponse:
+    """Read the beginning of a response. Any aiohttp error propagates to the caller."""
+    body = bytearray()
+    while len(body) < max_bytes and (chunk := await response.content.read(max_bytes - len(body))):
+        body += chunk
+    return _decode(response, bytes(body), response.content.at_eof())
+
+
+async def drain_response(response: aiohttp.ClientResponse) -> HttpResponse:
+    """Receive a whole response, but keep nothing of its body."""
+    async for _ in response.content.iter_any():
+        pass
+    return HttpResponse(response.status, CIMultiDict(response.headers), "", is_complete=False)
+
+
+async def read_and_drain_response(response: aiohttp.ClientResponse, max_bytes: int) -> HttpResponse:
+    """Receive a whole response, and keep the beginning of its body."""
+    beginning = await read_response(response, max_bytes)
+    await drain_response(response)
+    return beginning
+
+
+def _decode(response: aiohttp.ClientResponse, body: bytes, is_complete: bool) -> HttpResponse:
+    """Return a response with its body as text. `is_complete` says whether `body` is all that the service sent.
+
+    Some servers compress a body even if the request asks for no compression. Such a body can expand to a thousand times
+    its size, so only its beginning is decompressed.
+    """
+    is_unfinished = False
+    if body and response.headers.get("Content-Encoding", "").lower() in _COMPRESSED_ENCODINGS:
+        decompressor = zlib.decompressobj(_WBITS_GZIP_OR_ZLIB)
+        with contextlib.suppress(zlib.error):  # If decompression fails, the body is used as it arrived.
+            body = decompressor.decompress(body, limits.MAX_PROBE_BODY_BYTES)
+            # A stream that the service itself cut short is the entire body, and must be checked as such.
+            is_complete = decompressor.eof or (is_complete and len(body) < limits.MAX_PROBE_BODY_BYTES)
+            is_unfinished = is_complete and not decompressor.eof
+    text, _ = _CHARSETS.get((response.charset or "").lower(), _CHARSETS["utf-8"]).decode(body, "replace")
+    headers = CIMultiDict(response.headers)
+    return HttpResponse(response.status, headers, text.removeprefix("\ufeff"), is_complete, is_unfinished)

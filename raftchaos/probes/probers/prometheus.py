@@ -1,0 +1,294 @@
+"""The `prometheus` and `alert` probes, which query a Prometheus server or an Alertmanager.
+
+A *probe* is a repeated check of a service, and a *prober* is the object that performs the checks of one probe.
+
+If the monitoring server fails or has no data, nothing is known about the service. The prober then raises
+`ProbeUnavailableError`, which means that the probe has neither passed nor failed.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import time
+from collections.abc import Iterable, Mapping
+from datetime import datetime
+from typing import Any, Final, Literal
+from urllib.parse import quote, urlencode
+
+from raftchaos.common import limits
+from raftchaos.probes.catalog.alert import AlertExpected, AlertParameters
+from raftchaos.probes.catalog.base import WebParameters
+from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusParameters
+from raftchaos.probes.http.response import HttpResponse
+from raftchaos.probes.http.service_client import ServiceClient, ServiceUnreachableError
+from raftchaos.probes.probers.base import ProbeAccess, Prober, ProbeUnavailableError, call_with_cpu_limit
+from raftchaos.probes.results.probe_failures import (
+    AlertExpired,
+    AlertFiring,
+    AlertFlapping,
+    AlertRuleBroken,
+    AlertRuleMissing,
+    EmptyQueryResult,
+    InvalidMonitoringResponse,
+    MetricOutOfRange,
+    MonitoringResponseTooLarge,
+    MonitoringUnreachable,
+    NonNumericSample,
+    PendingOperation,
+    ProbeFailure,
+    QueryRejected,
+    UnsupportedResultType,
+    excerpt,
+)
+
+Labels = Mapping[str, str]
+
+_FLAPPING_THRESHOLD: Final = 3  # An alert that becomes pending this many times is reported as flapping.
+_MAX_TRACKED_ALERTS: Final = 1000  # This bounds the memory that the detection of flapping uses.
+
+
+class _MonitoringProber(Prober):
+    """The base class of the probers that query a monitoring server."""
+
+    def __init__(self, parameters: WebParameters, access: ProbeAccess) -> None:
+        self._parameters = parameters
+        self._client = ServiceClient(access)
+
+    def pending_operation(self) -> PendingOperation:
+        """Return the operation to which a timeout is attributed.
+
+        This is never None, because a slow monitoring server is not a failure of the monitored service.
+        """
+        return self._client.pending_operation or "monitoring"
+
+    async def _fetch(self, path: str, query: Iterable[tuple[str, str]]) -> HttpResponse:
+        url = f"{self._parameters.url.rstrip('/')}/{path}?{urlencode(list(query), quote_via=quote)}"
+        try:
+            response = await self._client.fetch(self._parameters, url, key=self.key)
+        except ServiceUnreachableError as error:
+            raise ProbeUnavailableError(MonitoringUnreachable(error.failure)) from None
+        if not response.is_complete:
+            raise ProbeUnavailableError(MonitoringResponseTooLarge(limits.MAX_PROBE_BODY_BYTES))
+        return response
+
+
+class PrometheusProber(_MonitoringProber):
+    """The prober for `prometheus` probes, which run an instant query."""
+
+    def __init__(self, parameters: PrometheusParameters, expect: PrometheusExpected, access: ProbeAccess) -> None:
+        super().__init__(parameters, access)
+        self._query = parameters.query
+        self._expect = expect
+
+    async def check(self) -> ProbeFailure | None:
+        """Run the query and check its values."""
+        values = call_with_cpu_limit(parse_query_values, await self._fetch("api/v1/query", [("query", self._query)]))
+        _labels, self.measured_value = values[0]
+        return check_values(self._expect, values)
+
+
+class AlertProber(_MonitoringProber):
+    """The prober for `alert` probes, which check that none of the alerts selected by name and labels is firing.
+
+    The prober reads a Prometheus server's alerting rules rather than only its alerts. It can thus detect a misspelled
+    alert name, which matches no rule. If the server has no rules endpoint, the prober assumes that it is an
+    Alertmanager and reads its alerts instead.
+    """
+
+    def __init__(self, parameters: AlertParameters, _expect: AlertExpected, access: ProbeAccess) -> None:
+        super().__init__(parameters, access)
+        self._names = parameters.names or []
+        self._labels = parameters.labels or {}
+        self._alert_expires_at = 0.0
+        """The time at which the Alertmanager expires the firing alert, unless Prometheus sends the alert again."""
+        self._pending_start_times: dict[tuple[str, str], set[str]] = {}
+        """The distinct times at which each alert became pending, by the alert's name and labels."""
+
+    async def check(self) -> ProbeFailure | None:
+        """Check that none of the alerts is firing."""
+        rules_response = await self._fetch(
+            "api/v1/rules", [("type", "alert"), *(("rule_name[]", name) for name in self._names)]
+        )
+        if rules_response.status != 404:
+            failure = call_with_cpu_limit(find_firing_alert, rules_response, self._names, self._labels)
+            if failure is None:
+                self._detect_flapping(rules_response)
+            return failure
+        alerts_response = await self._fetch("api/v2/alerts", [("silenced", "false"), ("inhibited", "false")])
+        failure, expires_at, updated_at = call_with_cpu_limit(
+            evaluate_alertmanager_alerts, alerts_response, self._names, self._labels
+        )
+        # If Prometheus has updated no alert since this one expired, Prometheus may be down. The absence of the alert
+        # then does not prove that it was resolved.
+        if failure is None and updated_at < self._alert_expires_at <= time.time():
+            raise ProbeUnavailableError(AlertExpired())
+        self._alert_expires_at = expires_at
+        return failure
+
+    def _detect_flapping(self, rules: HttpResponse) -> None:
+        """Raise ProbeUnavailableError if an alert keeps becoming pending.
+
+        An alert whose condition is only intermittently true may never fire, even though the service is unhealthy. The
+        probe therefore must not pass. It must not fail either, because a failure means that an alert has fired. The
+        result is thus unknown.
+        """
+        for alert, pending_since in call_with_cpu_limit(list_pending_alerts, rules, self._names, self._labels):
+            if alert in self._pending_start_times or len(self._pending_start_times) < _MAX_TRACKED_ALERTS:
+                start_times = self._pending_start_times.setdefault(alert, set())
+                if len(start_times) < _FLAPPING_THRESHOLD:
+                    start_times.add(pending_since)
+        for (name, labels), start_times in self._pending_start_times.items():
+            if len(start_times) >= _FLAPPING_THRESHOLD:
+                raise ProbeUnavailableError(AlertFlapping(name, labels, _FLAPPING_THRESHOLD))
+
+
+def parse_query_values(response: HttpResponse) -> list[tuple[str, float]]:
+    """Return the labels and the value of each series in a query result.
+
+    Raises:
+        ProbeUnavailableError: The query failed, or its result is empty or not numeric.
+    """
+    data = parse_prometheus_data(response)
+    result_type = data.get("resultType")
+    result = data.get("result")
+    if result_type == "scalar":
+        samples = [("", result)]
+    elif result_type == "vector":
+        samples = [(_format_labels(series.get("metric", {})), series.get("value")) for series in result]
+    else:
+        raise ProbeUnavailableError(UnsupportedResultType(str(result_type)))
+    if not samples:
+        raise ProbeUnavailableError(EmptyQueryResult())
+    for labels, sample in samples:
+        if sample is None:
+            raise ProbeUnavailableError(NonNumericSample("histogram", labels))
+    return [(labels, float(sample[1])) for labels, sample in samples]
+
+
+def check_values(expected: PrometheusExpected, values: Iterable[tuple[str, float]]) -> MetricOutOfRange | None:
+    """Return a failure for the first value that is out of range.
+
+    Raises:
+        ProbeUnavailableError: No value is out of range, but one is NaN.
+    """
+    nan_sample = None
+    for labels, value in values:
+        if math.isnan(value):
+            nan_sample = NonNumericSample("nan", labels)
+        elif failure := _check_value(expected, labels, value):
+            return failure
+    if nan_sample is not None:
+        raise ProbeUnavailableError(nan_sample)
+    return None
+
+
+def find_firing_alert(response: HttpResponse, names: list[str], labels: Labels) -> AlertFiring | None:
+    """Return the first selected alert that is firing according to the rules of a Prometheus server.
+
+    Raises:
+        ProbeUnavailableError: An alert in `names` has no rule, or Prometheus cannot evaluate its rule.
+    """
+    rules = [
+        rule
+        for group in parse_prometheus_data(response)["groups"]
+        for rule in group["rules"]
+        if rule["type"] == "alerting"
+    ]
+    rule_names = {rule["name"] for rule in rules}
+    if missing_names := [name for name in names if name not in rule_names]:
+        raise ProbeUnavailableError(AlertRuleMissing(tuple(missing_names)))
+    selected_rules = [rule for rule in rules if not names or rule["name"] in names]
+    for rule in selected_rules:
+        for alert in rule["alerts"]:
+            if alert["state"] == "firing" and _is_selected(alert["labels"], names, labels):
+                return AlertFiring(*_alert_identity(alert["labels"]))
+    for rule in selected_rules:
+        if names and rule.get("health") == "err":
+            raise ProbeUnavailableError(AlertRuleBroken(rule["name"], str(rule.get("lastError"))))
+    return None
+
+
+def list_pending_alerts(response: HttpResponse, names: list[str], labels: Labels) -> list[tuple[tuple[str, str], str]]:
+    """Return the name and labels of each selected pending alert, and the time at which it became pending."""
+    rules = [
+        rule
+        for group in parse_prometheus_data(response)["groups"]
+        for rule in group["rules"]
+        if rule["type"] == "alerting"
+    ]
+    alerts = [alert for rule in rules for alert in rule["alerts"] if alert["state"] == "pending"]
+    return [
+        (_alert_identity(alert["labels"]), alert["activeAt"])
+        for alert in alerts
+        if _is_selected(alert["labels"], names, labels)
+    ]
+
+
+def evaluate_alertmanager_alerts(
+    response: HttpResponse, names: list[str], labels: Labels
+) -> tuple[AlertFiring | None, float, float]:
+    """Find a selected alert in an Alertmanager's response. Raises ProbeUnavailableError if it is not JSON.
+
+    Returns:
+        A tuple of the first selected alert (or None), that alert's expiry time, and the time of the latest update of
+        any alert. An alert expires unless Prometheus sends it again. Times are seconds since the epoch, or 0 if there
+        is no such alert.
+    """
+    alerts = _parse_json(response)
+    updated_at = max((_parse_timestamp(alert["updatedAt"]) for alert in alerts), default=0.0)
+    for alert in alerts:
+        if _is_selected(alert["labels"], names, labels):
+            return AlertFiring(*_alert_identity(alert["labels"])), _parse_timestamp(alert["endsAt"]), updated_at
+    return None, 0.0, updated_at
+
+
+def _parse_timestamp(text: str) -> float:
+    return datetime.fromisoformat(text).timestamp()
+
+
+def parse_prometheus_data(response: HttpResponse) -> Any:
+    """Return the `data` field of a Prometheus API response.
+
+    Raises:
+        ProbeUnavailableError: The response reports an error, or does not come from Prometheus.
+    """
+    body = _parse_json(response)
+    if not isinstance(body, dict) or body.get("status") != "success":
+        error_message = body.get("error") if isinstance(body, dict) else None
+        raise ProbeUnavailableError(QueryRejected(str(error_message or excerpt(response.text))))
+    return body["data"]
+
+
+def _parse_json(response: HttpResponse) -> Any:
+    try:
+        return json.loads(response.text)
+    except (ValueError, RecursionError):
+        raise ProbeUnavailableError(InvalidMonitoringResponse(response.status, excerpt(response.text))) from None
+
+
+def _is_selected(alert_labels: Labels, names: list[str], labels: Labels) -> bool:
+    return (not names or alert_labels.get("alertname") in names) and labels.items() <= alert_labels.items()
+
+
+def _alert_identity(alert_labels: Labels) -> tuple[str, str]:
+    """Return the name of an alert and its other labels."""
+    return str(alert_labels.get("alertname")), _format_labels(alert_labels)
+
+
+def _format_labels(labels: Labels) -> str:
+    pairs = ", ".join(f'{name}="{value}"' for name, value in labels.items() if name not in ("__name__", "alertname"))
+    return f"{{{pairs}}}" if pairs else ""
+
+
+def _check_value(expected: PrometheusExpected, labels: str, value: float) -> MetricOutOfRange | None:
+    actual: float | Literal["inf", "-inf"] = value
+    if math.isinf(value):
+        actual = "inf" if value > 0 else "-inf"
+    if expected.above is not None and value <= expected.above:
+        return MetricOutOfRange(actual, "above", expected.above, labels)
+    if expected.below is not None and value >= expected.below:
+        return MetricOutOfRange(actual, "below", expected.below, labels)
+    if expected.equals is not None and value != expected.equals:
+        return MetricOutOfRange(actual, "equals", expected.equals, labels)
+    return None

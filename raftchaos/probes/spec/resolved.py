@@ -1,0 +1,111 @@
+"""The resolved form of probes and loads, in which every name is looked up and every default is filled in."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import Annotated, Any, Final
+
+from msgspec import Meta
+
+from raftchaos.common import limits
+from raftchaos.common.node_selection import TargetRule
+from raftchaos.common.records.record import Record, is_plain
+from raftchaos.probes.spec.load_parameters import LoadParameters
+
+DEFAULT_MAX_OUTAGE_SECONDS: Final = 5
+"""The default length of the longest burst of failures that a probe tolerates."""
+BoundedName = Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
+
+
+class ProbePhase(StrEnum):
+    """A phase in which a probe must pass: before the first fault, while the steps run, or after the faults."""
+
+    BEFORE = "before"
+    CHAOS = "chaos"
+    AFTER = "after"
+
+
+class SourcePolicy(StrEnum):
+    """Which nodes run a probe or load: a single active node (replaced if it is lost), or all target nodes."""
+
+    ONE = "one"
+    TARGETS = "targets"
+
+
+class ResolvedProbe(Record, frozen=True, omit_defaults=True):
+    """A repeated check of the service.
+
+    `parameters` and `expect` include all defaults, and use the camelCase keys of documents. `raftchaos.probes.catalog`
+    defines these keys for each probe type, and `raftchaos.experiments.evaluation` decides when the steady state is breached.
+    """
+
+    name: BoundedName
+    type: str
+    parameters: Mapping[str, Any]
+    expect: Mapping[str, Any]
+    during: tuple[ProbePhase, ...] = (ProbePhase.BEFORE, ProbePhase.CHAOS, ProbePhase.AFTER)
+    source_nodes: SourcePolicy | TargetRule = SourcePolicy.ONE
+    """The nodes that run the probe."""
+    interval_seconds: Annotated[float, Meta(gt=0, le=3600)] = 1.0
+    timeout_seconds: Annotated[float, Meta(gt=0, le=60.0)] = 1.0
+    derives_timeout: bool = False
+    """Whether `timeout_seconds` applies only before the first fault, and is then derived from the response times."""
+    max_outage_seconds: Annotated[int, Meta(ge=0, le=600)] = DEFAULT_MAX_OUTAGE_SECONDS
+    """The length of the longest burst of failures that is tolerated."""
+    failure_threshold: Annotated[int, Meta(ge=1, le=100)] = 3
+    """The number of consecutive failures after which a step can be ended early."""
+    success_threshold: Annotated[int, Meta(ge=1, le=100)] = 1
+    """The number of consecutive successes required for the service to count as healthy.
+
+    The evaluation requires at least 5, even if this value is lower.
+    """
+    allows_extra_checks: bool = False
+    """Whether the probe may run more often than `interval_seconds` after it has seen a failure."""
+    expects_scattered_errors: bool = False
+    """Whether the probe makes those extra checks from the first fault on, without waiting for a failure."""
+    is_recovery_check: bool = False
+    """Whether raftchaos added this probe to check that a load works again after the faults.
+
+    Such a probe can fail a task. It cannot make a task pass, because the document states no objective for it.
+    """
+
+    def __post_init__(self) -> None:
+        if not (
+            is_plain(self.parameters, limits.MAX_DOCUMENT_DEPTH) and is_plain(self.expect, limits.MAX_DOCUMENT_DEPTH)
+        ):
+            raise ValueError("the parameters are not plain data, or are nested too deeply")
+
+    @property
+    def http_request_count(self) -> int:
+        """The number of requests in one check of an `http` probe, not counting the login. It is 0 for other types."""
+        if self.type != "http":
+            return 0
+        sequence = self.parameters.get("sequence")
+        return len(sequence) if isinstance(sequence, list) else 1
+
+
+class ResolvedLoad(Record, frozen=True, omit_defaults=True):
+    """Requests that are sent to a service from the time the task is accepted until it ends."""
+
+    name: str
+    parameters: LoadParameters
+    """The requests and their rate, which is the total over all sending nodes."""
+    source_nodes: SourcePolicy | TargetRule = SourcePolicy.ONE
+    """The nodes that send the requests."""
+
+    @property
+    def is_removed(self) -> bool:
+        """Whether an earlier build stored this load, and its kind no longer exists.
+
+        `raftchaos.common.records.migrations` leaves such a load without a target. No node sends it, and its audit has no
+        result.
+        """
+        return self.parameters.url is None and self.parameters.address is None
+
+    @property
+    def http_request_count(self) -> int:
+        """The number of HTTP requests in one iteration, not counting the login. It is 0 without a URL."""
+        if self.parameters.url is None:
+            return 0
+        return 1 if self.parameters.sequence is None else len(self.parameters.sequence)

@@ -1,0 +1,139 @@
+"""The calls that a service makes to its dependencies, as the proxies record them during a scan.
+
+A *call* is one request to a dependency together with its reply: an HTTP request, a Redis command, an SQL statement. Its
+*name* contains no values, and selects the call in the parameter `call` of any proxy fault. The *trace* is the sequence
+of all calls. It contains no payloads and no secrets.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Final
+
+from raftchaos.common.records.record import Count, Finite, Record, Text
+
+CONNECT_CALL: Final = "connect"
+"""The name of the call that stands for a new connection. A fault selects it only by this name, never by a pattern."""
+LOGIN_CALL: Final = "login"
+"""The name of the call that opens a PostgreSQL, MySQL or AMQP session."""
+TLS_HANDSHAKE_CALL: Final = "handshake"
+"""The name of the call that sets up TLS which the proxy does not terminate."""
+OPAQUE_CALL: Final = "exchange"
+"""The name of every call in a protocol that the proxy does not parse."""
+AMQP_PUBLISH_CALL: Final = "basic.publish"
+"""The name of the call that publishes an AMQP message. Its reply is the confirm, if the channel uses confirms."""
+AMQP_DELIVER_CALL: Final = "basic.deliver"
+"""The name of the call that delivers an AMQP message to a consumer. The delivery is the reply; there is no request."""
+
+
+class CallProtocol(StrEnum):
+    """The protocol of a call."""
+
+    HTTP = "http"
+    """HTTP/1.1, the only protocol on which faults such as `http_error` act."""
+    HTTP2 = "http2"
+    GRPC = "grpc"
+    AMQP = "amqp"
+    """AMQP 0-9-1, the protocol of RabbitMQ."""
+    REDIS = "redis"
+    POSTGRESQL = "postgresql"
+    MYSQL = "mysql"
+    MONGODB = "mongodb"
+    KAFKA = "kafka"
+    TLS = "tls"
+    """Any protocol within TLS that the proxy does not terminate."""
+    TCP = "tcp"
+    """Any other protocol. A new connection also has this value, because it has not sent anything yet."""
+
+
+class CallKind(StrEnum):
+    """The purpose of a call, as far as its protocol reveals it."""
+
+    CONNECT = "connect"
+    """A new connection."""
+    HANDSHAKE = "handshake"
+    """A login, or another step in setting up a session."""
+    READ = "read"
+    WRITE = "write"
+    BEGIN = "begin"
+    COMMIT = "commit"
+    ROLLBACK = "rollback"
+    CONTROL = "control"
+    """A call that neither reads nor writes data, such as PING or SQL's SET."""
+    BLOCKING = "blocking"
+    """A call that is meant to wait, such as BLPOP."""
+    UNKNOWN = "unknown"
+
+
+class CallOutcome(StrEnum):
+    """The result of a call, as its client experienced it."""
+
+    PENDING = "pending"
+    """The client is still waiting. The reply may have arrived at the proxy, where a fault holds it."""
+    ANSWERED = "answered"
+    ERROR = "error"
+    """The reply was an error, from the server or from a fault. For HTTP, this is any status from 400."""
+    CLIENT_CLOSED = "clientClosed"
+    """The client stopped waiting, and closed the connection or cancelled the call."""
+    CONNECTION_LOST = "connectionLost"
+    """The server or a fault ended the connection before the reply was delivered."""
+
+
+class Call(Record, frozen=True, kw_only=True, omit_defaults=True):
+    """The state of one call. A call is reported again whenever it has changed, and the later report is the valid one.
+
+    Times are in seconds of CLOCK_BOOTTIME.
+    """
+
+    id: Count
+    """A number that is unique among all proxies of a peer. It increases in the order in which calls start."""
+    proxy: Text
+    connection: Count
+    """A number that identifies the connection among all proxies of a peer."""
+    protocol: CallProtocol
+    name: Text
+    """The name without any values, such as `GET`, `SELECT users` or `GET /users/*`."""
+    kind: CallKind
+    statement: Text = ""
+    """The start of an SQL statement, with `?` in place of each literal."""
+    started_at: Finite
+    ended_at: Finite | None = None
+    outcome: CallOutcome = CallOutcome.PENDING
+    previous_name: Text = ""
+    """The name of the previous call on the same connection, which `call.after` matches, or "" if it is unknown."""
+    status: Count | None = None
+    """The HTTP status that the client received, or its equivalent for gRPC."""
+    digest: Text = ""
+    """A keyed hash of the request's content, which is equal for a repetition. HTTP headers are not included.
+
+    It covers only what the proxy has received, so it may differ for a request that a fault cut off before its end.
+    """
+    is_idempotent: bool = False
+    """Whether the protocol shows that a repetition changes nothing. It is false for every call of unknown kind."""
+    idempotency_key_digest: Text = ""
+    """A keyed hash of the request's idempotency key, or "" if it has none."""
+    in_transaction: bool = False
+    """Whether the call was made within a transaction. This is true for COMMIT, and false for BEGIN."""
+    rows_changed: Count | None = None
+    """The number of rows that an SQL statement changed, if the server has reported it."""
+    fault_ids: tuple[Text, ...] = ()
+    """The IDs of the trial faults that have affected the call."""
+
+
+class ProxyClient(Record, frozen=True):
+    """The protocol and the client library that the calls through one proxy have revealed."""
+
+    proxy: Text
+    protocol: CallProtocol
+    library: Text = ""
+    """The client library as it names itself, such as `redis-py 5.0.1` or `python-requests/2.32.3`, or "" if unknown."""
+
+
+class RecordedCalls(Record, frozen=True):
+    """The calls through one proxy that have started or changed since the previous report."""
+
+    calls: tuple[Call, ...] = ()
+    client: ProxyClient | None = None
+    """The protocol and the client library, or None while there has been no call other than new connections."""
+    dropped_calls: Count = 0
+    """The number of reports that were lost because there were too many. If it is not 0, the trace is incomplete."""

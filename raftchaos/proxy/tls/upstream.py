@@ -1,0 +1,103 @@
+"""TLS from a proxy to its *upstream*: the real service behind the proxy, such as a payment provider."""
+
+from __future__ import annotations
+
+import logging
+import os
+import ssl
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from raftchaos.common.errors import UsageError
+from raftchaos.common.system.files import read_regular_file
+from raftchaos.proxy.tls.termination import load_chain
+
+_MAX_CA_FILE_BYTES: Final = 1024 * 1024
+
+log = logging.getLogger(__name__)
+
+
+def check_upstream_tls_files(ca: str, certificate: str) -> None:
+    """Check that a proxy can use these files to connect to its upstream. `UpstreamTls` describes the files.
+
+    Raises UsageError or HostEnvironmentError, which name the unusable file.
+    """
+    _create_context(ca, certificate, "http/1.1")
+
+
+def _create_context(ca: str, certificate: str, protocol: str) -> ssl.SSLContext:
+    if ca and not os.path.isabs(ca):
+        raise UsageError(f"{ca[:200]!r} is a relative path, expected an absolute path on the peer's machine")
+    try:
+        trusted_pem = None
+        if ca:
+            # Another user may own the file, and could block all proxies by replacing it with a FIFO or a huge file.
+            # Therefore, read only a regular file, and limit the size.
+            pem = read_regular_file(Path(ca), _MAX_CA_FILE_BYTES).decode("ascii", "ignore")
+            # An empty string would select the system's CAs, so pass invalid data to get an error instead.
+            trusted_pem = pem or "none"
+        context = ssl.create_default_context(cadata=trusted_pem)
+    except OSError as error:
+        reason = "not PEM" if isinstance(error, ssl.SSLError) else error.strerror
+        raise UsageError(
+            f"the CA certificates in {ca} cannot be used: {reason}", hint="expected certificates in PEM"
+        ) from None
+    context.set_alpn_protocols(protocol.split())
+    if certificate:
+        load_chain(context, certificate, certificate)
+    return context
+
+
+def _trust_additionally(context: ssl.SSLContext, file: str) -> None:
+    try:
+        context.load_verify_locations(
+            cadata=read_regular_file(Path(file), _MAX_CA_FILE_BYTES).decode("ascii", "ignore")
+        )
+    except (OSError, ValueError) as error:  # The other CAs may be enough.
+        log.warning("the CA certificates in %s cannot be used: %s", file, error)
+
+
+class UpstreamTls:
+    """The TLS contexts with which a proxy connects to one upstream.
+
+    The upstream's certificate is verified against the CAs in the file `ca`, or against the system's CAs if `ca` is
+    empty. The optional file `certificate` holds the proxy's client certificate and its key. These files may be replaced
+    at any time, and new connections use their current content. The CAs in the files `extra_cas` are trusted too.
+    """
+
+    def __init__(self, ca: str, certificate: str, extra_cas: Sequence[str] = ()) -> None:
+        self._extra_cas = extra_cas
+        self._files = ca, certificate
+        self._modification_times: list[int] = []
+        self._contexts: dict[str, ssl.SSLContext] = {}
+        self.declined_http1 = False
+        """Whether the upstream was offered only HTTP/1.1 through ALPN and did not select it.
+
+        Such an upstream either speaks only HTTP/2, or does not use ALPN. The code that opens connections sets this
+        flag.
+        """
+
+    def context(self, protocol: str) -> ssl.SSLContext:
+        """Return a context that offers `protocol` through ALPN. The value is `http/1.1`, `h2` or `http/1.1 h2`.
+
+        Raises OSError, UsageError or HostEnvironmentError if the files are unusable.
+        """
+        modification_times = [os.stat(path).st_mtime_ns for path in self._files if path]
+        if modification_times != self._modification_times:
+            self._contexts = {}
+            self._modification_times = modification_times
+        # Contexts are cached, because loading the system's CAs takes several milliseconds.
+        if protocol not in self._contexts:
+            self._contexts[protocol] = _create_context(*self._files, protocol)
+            for file in self._extra_cas:
+                _trust_additionally(self._contexts[protocol], file)
+        return self._contexts[protocol]
+
+
+def unverified_client_context() -> ssl.SSLContext:
+    """Return a client context that accepts any certificate, as a database client does that merely prefers TLS."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context

@@ -1,0 +1,108 @@
+"""Which HTTPS hosts get faults, and which forward proxies and certificates are involved.
+
+A *forward proxy* is the HTTP proxy of a company network, as named by `HTTPS_PROXY`. It is a tunnel to any host, so it
+never gets faults itself.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+from urllib.parse import urlsplit
+
+from raftchaos.cluster.client import Client
+from raftchaos.cluster.messages.faults import ProxyView
+from raftchaos.common.network.address import (
+    HTTP_PREFIX,
+    HTTPS_PREFIX,
+    UNIX_PREFIX,
+    is_ip_address,
+    is_loopback,
+    matches_host,
+    parse_service,
+)
+from raftchaos.common.subprocesses.trust_stores import configured_bundles
+from raftchaos.scan.capture.hosts import HostPattern
+from raftchaos.scan.capture.process import ProcessOptions
+
+_HTTPS_PORT: Final = 443
+_FORWARD_PROXY_VARIABLES: Final = ("https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY", "http_proxy", "HTTP_PROXY")
+"""The variables that name forward proxies. If two name the same address, the credentials of the first are used."""
+_DEFAULT_PORTS: Final = {"http": 80, "https": _HTTPS_PORT}
+_SOCKS_PORT: Final = 1080
+
+
+@dataclass(frozen=True, slots=True)
+class HttpsPlan:
+    """The settings for routing the HTTPS connections of a command."""
+
+    hosts: Mapping[HostPattern, ProxyView | None] = field(default_factory=dict)
+    """The hosts that get faults, each with the proxy that the user has added for it, or None for a temporary one."""
+    forward_proxies: Mapping[HostPattern, str] = field(default_factory=dict)
+    """The URL of each forward proxy, by its address."""
+    ca_files: tuple[str, ...] = ()
+    """The CA bundles that the command is known to use. Temporary proxies trust them on its behalf."""
+
+    @classmethod
+    def create(
+        cls,
+        named_hosts: Iterable[HostPattern],
+        configured_proxies: Iterable[ProxyView],
+        environment: Mapping[str, str],
+        options: ProcessOptions,
+    ) -> HttpsPlan:
+        """Combine the hosts that the user has named with those for which the peer has proxies."""
+        hosts: dict[HostPattern, ProxyView | None] = {}
+        # A proxy that decrypts is preferred to one that only relays.
+        for proxy in sorted(configured_proxies, key=lambda proxy: not proxy.generated_certificate):
+            host, port, is_https = parse_service(proxy.upstream)
+            relays_https = port == _HTTPS_PORT and _is_remote_name(host) and not (is_https or proxy.certificate)
+            if proxy.generated_certificate or relays_https:
+                hosts.setdefault(HostPattern(host.lower(), port), proxy)
+        for pattern in named_hosts:
+            is_usual_https = pattern.port in (None, _HTTPS_PORT) and _is_remote_name(pattern.host)
+            if is_usual_https or (pattern.is_https and not is_ip_address(pattern.host)):
+                hosts.setdefault(HostPattern(pattern.host, pattern.port or _HTTPS_PORT), None)
+        bundles = [*options.ca_files, *configured_bundles(environment, options.directory or Path()).values()]
+        return cls(hosts, _find_forward_proxies(environment), tuple(sorted({str(file.absolute()) for file in bundles})))
+
+    def find(self, host: str, port: int) -> HostPattern | None:
+        """Return the key of `hosts` that covers a host, or None. An exact name takes precedence over a wildcard."""
+        if HostPattern(host, port) in self.hosts:
+            return HostPattern(host, port)
+        matching = (pattern for pattern in self.hosts if pattern.port == port and matches_host(pattern.host, host))
+        return next(matching, None)
+
+    async def fetch_certificates(self, client: Client) -> str:
+        """Return the certificates (PEM) that the proxies for the hosts present. Raises RaftchaosError."""
+        # A host always gets the same certificate. The proxies that are opened here only serve to learn it, because a
+        # host that the command never calls over HTTPS must not appear as a dependency.
+        async with client.temporary_proxies() as trial_proxies:
+            proxies = [
+                proxy or await trial_proxies.open("certificate", https_upstream(pattern.host, pattern.port))
+                for pattern, proxy in self.hosts.items()
+            ]
+        return "".join(proxy.generated_certificate for proxy in proxies)
+
+
+def https_upstream(host: str, port: int | None) -> str:
+    """Return the upstream of the proxy for an HTTPS host."""
+    return HTTPS_PREFIX + (host if port in (None, _HTTPS_PORT) else f"{host}:{port}")
+
+
+def _is_remote_name(host: str) -> bool:
+    return not (host.startswith(UNIX_PREFIX) or is_ip_address(host) or is_loopback(host))
+
+
+def _find_forward_proxies(environment: Mapping[str, str]) -> dict[HostPattern, str]:
+    urls_by_address: dict[HostPattern, str] = {}
+    for url in filter(None, map(environment.get, _FORWARD_PROXY_VARIABLES)):
+        with contextlib.suppress(ValueError):  # The command cannot use an invalid URL either.
+            parts = urlsplit(url if "://" in url else HTTP_PREFIX + url)
+            port = parts.port or _DEFAULT_PORTS.get(parts.scheme, _SOCKS_PORT)
+            if parts.hostname:
+                urls_by_address.setdefault(HostPattern(parts.hostname, port), url)
+    return urls_by_address

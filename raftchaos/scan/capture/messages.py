@@ -1,0 +1,102 @@
+"""The messages between a supervisor and the process that started it, its *client*."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.common.records.record import Record
+from raftchaos.scan.capture.unavailable import UnavailableReason
+from raftchaos.scan.capture.untouched import UntouchedReason
+
+MAX_MESSAGE_BYTES: Final = 8 * 1024 * 1024
+"""More than the kernel allows for a command with its environment, which is the largest message."""
+
+
+class Start(Record, frozen=True, tag=True):
+    """The client's first message. It holds bytes, because arguments and variables need not be valid UTF-8."""
+
+    command: tuple[bytes, ...]
+    environment: tuple[tuple[bytes, bytes], ...]
+    directory: bytes
+    inherited_fds: tuple[int, ...]
+    is_captured: bool
+    is_foreground: bool
+    certificates: str = ""
+    """The certificates (PEM) that the command is to trust in addition to its usual ones."""
+    ca_files: tuple[bytes, ...] = ()
+    """The CA bundles of the command that the user has named."""
+
+
+class Route(Record, frozen=True):
+    """The path of the connections to a destination: through a proxy, or else directly."""
+
+    proxy: str = ""
+    """The address at which the proxy listens."""
+    proxy_ipv6: str = ""
+    """The proxy's address for sockets that support only IPv6, if it has one."""
+    reason: UntouchedReason | None = None
+    """Why the destination is untouched. It is None if there is nothing to report, as when the destination refuses."""
+    is_reusable: bool = False
+    """Whether the route holds for as long as the same sockets listen at the destination and at the proxy."""
+    is_for_closed_port: bool = False
+    """Whether it also holds only while the port refuses. A DNAT rule can open a local port without any listener."""
+
+
+class RouteAnswer(Record, frozen=True, tag=True):
+    """The answer to the `RouteQuery` with the same ID."""
+
+    id: int
+    route: Route
+
+
+class ForwardSignal(Record, frozen=True, tag=True):
+    """A signal that the client has received on behalf of the command."""
+
+    number: int
+
+
+class Stop(Record, frozen=True, tag=True):
+    """A request to send SIGTERM to all processes, and SIGKILL after the grace period."""
+
+    grace_seconds: float
+
+
+class Started(Record, frozen=True, tag=True):
+    """The command is running."""
+
+    pid: int
+    has_partial_trust: bool = False
+    """Whether only environment variables, and not the CA files themselves, make the command trust the certificates."""
+
+
+class StartFailed(Record, frozen=True, tag=True):
+    """The command was not started, because capture is unavailable, or because of an OS error or a `problem`."""
+
+    unavailable: UnavailableReason | None = None
+    error_number: int = 0
+    problem: str = ""
+
+
+class RouteQuery(Record, frozen=True, tag=True):
+    """A question about the destination of a suspended `connect()`."""
+
+    id: int
+    destination: str
+
+
+class PassedUntouched(Record, frozen=True, tag=True):
+    """A report of one connection that got no proxy."""
+
+    destination: str
+    reason: UntouchedReason
+
+
+class Exited(Record, frozen=True, tag=True):
+    """The command has exited. Its descendants may still be running."""
+
+    code: int
+    """The exit code, or the negated number of the fatal signal."""
+
+
+ClientMessage = Start | RouteAnswer | ForwardSignal | Stop
+SupervisorMessage = Started | StartFailed | RouteQuery | PassedUntouched | Exited

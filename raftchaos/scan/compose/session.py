@@ -1,0 +1,299 @@
+"""`ComposeCapture`, which replaces a Compose service by a copy whose connections go through the local proxies."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import json
+import logging
+import time
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from pathlib import Path
+from typing import IO, Final
+
+from raftchaos.cluster.client import Client
+from raftchaos.common.errors import UsageError
+from raftchaos.common.network.address import UNIX_PREFIX, is_loopback, parse_address
+from raftchaos.common.system.portability import raise_open_file_limit
+from raftchaos.scan.capture import policy
+from raftchaos.scan.capture.hosts import HostPattern
+from raftchaos.scan.capture.https import HttpsPlan
+from raftchaos.scan.capture.listeners import is_local_host
+from raftchaos.scan.capture.process import ProcessOptions
+from raftchaos.scan.capture.router import CapturedDependency, CaptureEvent
+from raftchaos.scan.capture.untouched import UntouchedDestination
+from raftchaos.scan.compose import trust
+from raftchaos.scan.compose.container import ServiceContainer
+from raftchaos.scan.compose.docker import Container
+from raftchaos.scan.compose.options import ComposeOptions, ComposeStep
+from raftchaos.scan.compose.placeholders import start_placeholders
+from raftchaos.scan.compose.project import Project, wait_for_condition
+from raftchaos.scan.compose.replacement import Additions, Replacement
+from raftchaos.scan.compose.router import Router
+from raftchaos.scan.compose.sidecar_client import SidecarClient, check_sidecar, sidecar_command, sidecar_image
+from raftchaos.scan.compose.supervision import Supervision
+from raftchaos.scan.compose.volumes import VolumePolicy
+from raftchaos.scan.compose.watchdog import Watchdog
+
+_KEYS_THAT_COMPOSE_APPLIES_AT_START: Final = frozenset({"secrets", "configs", "post_start"})
+_HOOK_KEYS: Final = frozenset({"post_start", "pre_stop"})
+_RESTART_PAUSE_SECONDS: Final = 0.5
+_CLIENT_CHECK_SECONDS: Final = 1.0
+_PORT_WAIT_SECONDS: Final = 60.0
+"""The time for a database to set up a new volume. The copy then starts anyway, since a port may never open."""
+
+log = logging.getLogger(__name__)
+
+
+class ComposeCapture:
+    """A captured service. `copy` is available within `running`.
+
+    Args:
+        client: A client of the peer on this machine.
+        hosts: The destinations outside the project that get faults, as for `Capture`.
+        ca_files: The CA bundles on this machine that the service uses for them.
+        on_event: Receives each new dependency, each new untouched destination, and each step that may take long.
+        volume_policy: What becomes of the volumes that are created to start the project.
+
+    Raises:
+        UsageError: One of the hosts is invalid, or the peer is on another machine.
+    """
+
+    copy: ServiceContainer
+
+    def __init__(
+        self,
+        client: Client,
+        project: Project,
+        hosts: Sequence[str],
+        ca_files: Sequence[Path],
+        on_event: Callable[[CaptureEvent | ComposeStep], None],
+        volume_policy: VolumePolicy,
+    ) -> None:
+        if any(host.startswith(UNIX_PREFIX) for host in hosts):
+            raise UsageError("a Unix socket in a container cannot get faults", hint="let the service connect over TCP")
+        peer_host, _ = parse_address(client.peers[0].rpartition("/")[2])
+        if not is_loopback(peer_host) and not is_local_host(peer_host):
+            raise UsageError(f"--compose needs a peer on this machine, found {peer_host}", hint="leave out --peer")
+        self.project = project
+        self.proxies = client.temporary_proxies()
+        self.supervision = Supervision()
+        self.customize: Callable[[Path, Mapping[str, str]], Additions] = lambda folder, environment: Additions()
+        """Returns additions to the copy, given a private folder and the variables of the service."""
+        self._client = client
+        self._docker = project.engine.docker
+        self._ca_files = ca_files
+        self._on_event = on_event
+        self._watchdog = Watchdog(project, volume_policy)
+        self._sidecar = SidecarClient(project.engine, self.supervision)
+        patterns = list(map(HostPattern.parse, hosts))
+        self.router = Router(project, self._sidecar, self.proxies, patterns, on_event)
+        self.router.https = HttpsPlan.create(patterns, (), {}, ProcessOptions(ca_files=ca_files))
+        self._unstarted_dependents: set[str] = set()
+        self._model = b""
+        self._variable_options: list[str] = []
+
+    @property
+    def dependencies(self) -> tuple[CapturedDependency, ...]:
+        """The dependencies to which the service has connected, in the order of their first connections."""
+        return tuple(self.router.dependencies.values())
+
+    @property
+    def untouched_destinations(self) -> tuple[UntouchedDestination, ...]:
+        """The destinations whose connections got no proxy."""
+        return self.router.untouched.destinations()
+
+    @contextlib.asynccontextmanager
+    async def running(self, *, checks_health: bool) -> AsyncIterator[None]:
+        """Replace the service during a block, in which `start` starts the copy. The project is started if necessary.
+
+        Args:
+            checks_health: Whether the copy has its health check even if no other service waits for that.
+
+        Raises:
+            HostEnvironmentError: The engine cannot run the sidecar, or one of its commands has failed.
+            UsageError: The service runs with other settings than its files give.
+            Conflict: The project is already captured.
+        """
+        if self.router.https.hosts and not self.project.engine.is_local:
+            raise UsageError(
+                "a container on another machine cannot be made to trust the proxies for HTTPS",
+                hint="give --allow-host a port other than 443, or use a local engine",
+            )
+        if await self._docker.image_config(sidecar_image()) is None:
+            self._on_event(ComposeStep.PULLING_IMAGE)
+        await check_sidecar(self._docker)
+        raise_open_file_limit()  # Each relayed connection has a socket in this process.
+        async with contextlib.AsyncExitStack() as stack:
+            await stack.enter_async_context(self.proxies)
+            await stack.enter_async_context(self._watchdog.guarding())
+            await stack.enter_async_context(self.supervision.running(self._watchdog.send_heartbeats()))
+            originals = await _take_project(self.project, self._watchdog, self._on_event)
+            if not originals:
+                self._unstarted_dependents = self.project.dependents()
+                others = self.project.services.keys() - self._unstarted_dependents - {self.project.options.service}
+                await self.project.up(others, "--detach")
+                await self.project.wait_for_dependencies(others)
+            replacement = Replacement(self._watchdog.record.replacement, self.project, await self.project.containers())
+            for name in self.project.stopped_dependencies(replacement.containers):
+                log.warning("The dependency %s is not running, so it gets no faults.", name)
+            await self._create(replacement, checks_health=checks_health or self._is_health_awaited())
+            if originals:
+                self._on_event(ComposeStep.STOPPING_SERVICE)
+                await start_placeholders(replacement)
+                await self._watchdog.stop_containers(originals)
+            await stack.enter_async_context(self._sidecar.running(replacement.sidecar_name, self.router.dial))
+            await stack.enter_async_context(self.router.running(self.supervision))
+            await stack.enter_async_context(self.supervision.running(self._check_client_regularly()))
+            if not originals:
+                await self._wait_for_ports()
+            stack.push_async_callback(self.copy.close)
+            stack.callback(self._on_event, ComposeStep.RESTORING_PROJECT)
+            yield
+
+    async def start(self, output: IO[bytes] | None) -> None:
+        """Start the copy, and then those services that have been waiting for it."""
+        await self.copy.start(output)
+        if self._is_health_awaited():
+            service = self.project.options.service
+            await wait_for_condition(self._docker, self.copy.settings.id, service, "service_healthy")
+        if self._unstarted_dependents:
+            await self.project.up(self._unstarted_dependents, "--detach", "--no-deps")
+            self._unstarted_dependents = set()
+
+    async def serve(self) -> int:
+        """Run the copy with the service's restart policy and this process's output, and return its last exit code."""
+        restart, _, max_restarts = self.project.definition.get("restart", "no").partition(":")
+        remaining_restarts = float(max_restarts or "inf")
+        try:
+            while True:
+                await self.start(None)
+                code = await self.copy.wait()
+                if restart == "no" or (restart == "on-failure" and (code == 0 or remaining_restarts == 0)):
+                    return code
+                remaining_restarts -= 1
+                await asyncio.sleep(_RESTART_PAUSE_SECONDS)
+        except asyncio.CancelledError:
+            await self.copy.stop()
+            raise
+
+    async def verify(self) -> None:
+        """Raise `SidecarFailed` unless all connections were relayed, and update `untouched_destinations`."""
+        await self.router.collect_untouched()
+        self._sidecar.check_stall()
+        self.copy.check_client()
+
+    async def is_listening(self, host_port: int) -> bool:
+        """Return whether the copy listens behind a published port, at which Docker itself accepts in any case.
+
+        Any other port may be that of a reverse proxy, so it counts as listening.
+        """
+        port = self._sidecar.container.published_ports.get(host_port)
+        return port is None or port in await self._sidecar.call("listening_ports")
+
+    async def _wait_for_ports(self) -> None:
+        """Let the dependencies start. Many projects rely on a restart policy for this, which a scan does not apply."""
+        deadline = time.monotonic() + _PORT_WAIT_SECONDS
+        for service in self.project.definition.get("depends_on", ()):
+            while await self.router.is_starting(service) and time.monotonic() < deadline:  # noqa: ASYNC110
+                await asyncio.sleep(_RESTART_PAUSE_SECONDS)
+
+    async def _check_client_regularly(self) -> None:
+        while True:
+            await asyncio.sleep(_CLIENT_CHECK_SECONDS)
+            self.copy.check_client()
+
+    def _is_health_awaited(self) -> bool:
+        dependencies = (self.project.services[name]["depends_on"] for name in self._unstarted_dependents)
+        conditions = (entries.get(self.project.options.service, {}).get("condition") for entries in dependencies)
+        return "service_healthy" in conditions
+
+    async def _create(self, replacement: Replacement, *, checks_health: bool) -> None:
+        project = self.project
+        # As with `docker compose up`, an image that was built anew replaces the one that is running.
+        image = project.image_name(project.options.service)
+        if (config := await self._docker.image_config(image)) is None:
+            image = replacement.original.image
+            config = replacement.original.config
+        environment = config.environment | project.environment
+        additions = self.customize(self._watchdog.folder, environment) if project.engine.is_local else Additions()
+        if self.router.https.hosts:
+            await self._trust_proxies(replacement.original, environment, additions)
+        sidecar = {"image": sidecar_image(), "entrypoint": sidecar_command()}
+        model = replacement.model(sidecar, image, additions, checks_health=checks_health)
+        self._variable_options = project.variable_options(replacement.original)
+        self._model = json.dumps(model, ensure_ascii=False).replace("$", "$$").encode()
+        await self._compose("create")
+        (settings,) = await self._docker.inspect(replacement.copy_name)
+        self.router.verifies_database_tls = policy.mentions_verified_tls([*settings.args, *(settings.config.env or ())])
+        self.copy = ServiceContainer(self._docker, settings, self.supervision, self._launch)
+
+    async def _trust_proxies(self, original: Container, environment: Mapping[str, str], additions: Additions) -> None:
+        https = self.router.https
+        stores = await trust.read_stores(self._docker, original, environment, self._ca_files)
+        certificates = await https.fetch_certificates(self._client)
+        if trusted := trust.extend_stores(stores, certificates, environment, self._watchdog.folder, additions):
+            self.router.https = dataclasses.replace(https, ca_files=(*https.ca_files, str(trusted)))
+
+    async def _launch(self) -> None:
+        if _KEYS_THAT_COMPOSE_APPLIES_AT_START.isdisjoint(self.project.definition):
+            await self._docker.run("start", self.copy.settings.id)
+        else:
+            await self._compose("start", self.project.options.service)
+
+    async def _compose(self, *command: str) -> None:
+        """Run a command on the replacement. Its file has the service's secrets, so it is never written to the disk."""
+        options = ("--file=-", f"--project-name={self._watchdog.record.replacement}")
+        await self._docker.run("compose", *options, *self._variable_options, *command, stdin=self._model)
+
+
+async def running_originals(project: Project) -> list[Container]:
+    """Return the running containers of the chosen service. Raises `UsageError` if they cannot be replaced."""
+    service = project.options.service
+    originals = [entry for entry in await project.containers() if entry.service == service]
+    for original in originals:
+        if original.state.paused:
+            raise UsageError(f"{service} is paused", hint="resume it with `docker compose unpause`")
+        if original.state.running and not _HOOK_KEYS.isdisjoint(project.definition):
+            raise UsageError(
+                f"{service} has `post_start` or `pre_stop`, which would not run when it is stopped and restored",
+                hint=f"run `docker compose stop {service}` first",
+            )
+        await project.check_settings(original)
+    return [original for original in originals if original.state.running]
+
+
+async def _take_project(
+    project: Project, watchdog: Watchdog, on_step: Callable[[ComposeStep], None]
+) -> list[Container]:
+    """Lock a project, and return the running originals.
+
+    If there are none, create what is missing, and record that the containers which are not running will be started.
+    """
+    await watchdog.lock_project()
+    if originals := await running_originals(project):
+        return originals
+    on_step(ComposeStep.STARTING_PROJECT)
+    # This may take minutes. Whatever the user creates or starts meanwhile is theirs.
+    await project.prepare_images()
+    if originals := await running_originals(project):
+        return originals
+    await project.check_networks()
+    await watchdog.create_project()
+    containers = [container for container in await project.containers() if container.service in project.services]
+    watchdog.record.started = [container.id for container in containers if not container.state.running]
+    watchdog.save()
+    return []
+
+
+@contextlib.asynccontextmanager
+async def project_running(options: ComposeOptions) -> AsyncIterator[None]:
+    """Run a project without capture during a block, unless its service is already running."""
+    project = await Project.load(options)
+    watchdog = Watchdog(project, VolumePolicy.REMOVE)
+    await check_sidecar(project.engine.docker)
+    async with watchdog.guarding(has_lease=False):
+        if not await _take_project(project, watchdog, lambda _: None):
+            await project.up(project.services, "--detach")
+        yield

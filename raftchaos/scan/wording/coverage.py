@@ -1,0 +1,238 @@
+"""The wording of what a scan covered: the matrix, what the scan did not test, and what it did not touch."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
+from typing import Final
+
+from raftchaos.experiments.report.scan.findings import check_label
+from raftchaos.experiments.report.text import count_of, format_duration, format_latency
+from raftchaos.experiments.results.explanations import format_names
+from raftchaos.experiments.results.scan_report import (
+    CaseStatus,
+    CheckOutcome,
+    Criticality,
+    DependencyMatrix,
+    MatrixCell,
+    MatrixRow,
+)
+from raftchaos.scan.capture.untouched import (
+    OVERRIDABLE_REASONS,
+    UntouchedDestination,
+    UntouchedReason,
+    describe_untouched,
+)
+from raftchaos.scan.cases import Case, Gap
+from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.results import DependencyCriticality, Leftover, ScannedRequest, ScanResult
+from raftchaos.scan.wording.sentences import describe_outcome, request_label, site_label, without_backticks
+
+_CRITICALITY_LABELS: Final = {
+    Criticality.REQUIRED: "required",
+    Criticality.OPTIONAL: "optional",
+    Criticality.UNUSED: "-",
+    Criticality.DEGRADED: "degraded",
+    Criticality.FALLBACK: "fallback",
+    Criticality.UNKNOWN: "unknown",
+}
+_MAX_LISTED_OWN_PORTS: Final = 2
+"""A service may have a helper or two on fixed ports, which the user will recognize."""
+_NOTABLE_CALL_COUNT: Final = 10
+_LEGEND: Final = (
+    "A request fails without a required dependency, and works without an optional one. "
+    "Degraded: it succeeds, but loses content or a write. Fallback: it is called if another one is down or misses."
+)
+
+_GAPS: Final = {
+    Gap.REQUEST_FAILS: "it fails even without faults",
+    Gap.NO_CALLS: "no request called it. Add a request that does",
+    Gap.CALL_NOT_HIT: "the call was not made again, perhaps because of a cache",
+    Gap.NOT_REPRODUCED: "a problem showed once, but could not be confirmed",
+    Gap.UNREADABLE_PROTOCOL: "raftchaos cannot read this protocol, so it cannot tell which calls write",
+    Gap.ENCRYPTED: "TLS hides the calls. Turn it off for the scan, as with `sslmode=disable` for PostgreSQL",
+    Gap.COLD_CALL: "only some sends make the call, such as the first after a start. If a cache is the reason, "
+    "turn it off, or vary the request with `${unique}`",
+    Gap.UNATTRIBUTED_CALL: "the calls may be background traffic. Stop pollers and other clients during the scan",
+    Gap.NOT_SAMPLED: "a test gets these faults at only three calls, and at no connect. Name requests with `--url`",
+    Gap.NOT_PLANNED: "the check planned nothing. Let its `plan` yield a trial or a reason",
+    Gap.NO_OUTCOME: "the request was still waiting when the fault ended. Shorten its timeouts and retries",
+    Gap.CALL_GONE: "the call no longer occurs. Scan again without `--replay`",
+    Gap.UNDECIDED_REPLAY: "the replay has no result. Scan again without `--replay`",
+    Gap.NOT_CONCURRENT: "this needs concurrent HTTP requests. Name some with `--url`",
+    Gap.TOO_MANY_CALLS: "there are more calls than a scan tries",
+    Gap.FAULT_REFUSED: "the fault could not be injected into this proxy",
+    Gap.SIMILAR_FINDING: "it was skipped to save time, because a similar trial has a finding",
+    Gap.SHARED_CALL: "the call carries no data, and was tried in two similar requests instead. Scan a request alone "
+    "to try all of its calls",
+    Gap.ENOUGH_LOAD: "other calls have used up the time for repeated failures. If you scan many requests, try fewer",
+    Gap.SERVICE_DOWN: "the service was down, and could not be restarted",
+    Gap.SERVICE_EXITED: "the service exited instead of responding. Fix that first",
+    Gap.REQUEST_REJECTED: "the service began to reject a request with a 4xx status. Check whether its token has "
+    "expired, or the scan has used up a quota or a stock",
+    Gap.UNEXPLAINED_DAMAGE: "the service broke, but not again in the same trial. Scan the requests one at a time",
+    Gap.TESTS_FAIL: "the tests no longer passed without faults. Remove the data that they have left behind",
+    Gap.INVARIANT_FAILS: "`--verify` fails without faults. Correct it, restore the data, or look for a race "
+    "between concurrent requests",
+    Gap.TEST_SKIPPED: "pytest skips the test, or expects it to fail",
+    Gap.WRITES_NOT_ALLOWED: "requests that write are sent only with `--allow-writes`",
+    Gap.CANNOT_BUILD: "the OpenAPI document has no usable example. Give one with `--url` or `--path-value`",
+    Gap.NOT_REPEATABLE: (
+        "a request that appears destructive is sent only if you name it. Use `--url 'METHOD URL[ BODY]'`, or an "
+        "application's `sequence` that creates what it deletes"
+    ),
+    Gap.NO_LATER_WRITE: "the scan saw no work after the response that a restart could interrupt. If a worker does "
+    "it, scan that with `--enqueue`",
+    Gap.CHANGES_AT_START: "the responses also change after a normal start",
+    Gap.UNUSED_BY_JOBS: "the worker did not call it while it did jobs",
+    Gap.NO_EFFECT: "the worker made no call that the fault affects",
+    Gap.NO_BACKLOG: "the worker was faster than the producer. Let each job sleep for 50 ms",
+    Gap.JOB_NOT_HIT: "the fault may have fallen between jobs. Let each job sleep for 50 ms, and use a "
+    "producer that works without the worker",
+    Gap.TOO_FEW_RESETS: "the worker reconnects too slowly for more than 20 resets in a row",
+    Gap.FAILS_WITHOUT_FAULT: "the worker or its jobs failed, although the fault had no effect",
+    Gap.CANNOT_COUNT_JOBS: "jobs could no longer be enqueued or counted",
+    Gap.CHECK_FAILED: "the check raised an exception. Correct it, or leave it out with `--skip-check`",
+    Gap.OUT_OF_TIME: "the time was up. Raise `--max-duration`",
+    Gap.SIDECAR_FAILED: "the sidecar of raftchaos failed",
+    Gap.CANCELLED: "the scan was stopped",
+}
+
+
+def dependency_matrix(result: ScanResult) -> DependencyMatrix:
+    """Return the matrix of requests and dependencies."""
+    dependencies = tuple(dependency.name for dependency in result.dependencies)
+    rows = []
+    for request in result.requests:
+        entries = {entry.dependency: entry for entry in request.dependencies}
+        cells = (
+            _matrix_cell(entries.get(name, DependencyCriticality(name, Criticality.UNKNOWN)), request)
+            for name in dependencies
+        )
+        rows.append(MatrixRow(request.name, tuple(cells)))
+    notes = (
+        f"{request_label(request.name)} fails when {' and '.join(combination)} are down together."
+        for request in result.requests
+        for combination in request.failing_combinations
+    )
+    leftovers = (_describe_leftover(request.leftover) for request in result.requests if request.leftover)
+    return DependencyMatrix(dependencies, tuple(rows) if dependencies else (), (*notes, *leftovers), _LEGEND)
+
+
+def _describe_leftover(leftover: Leftover) -> str:
+    site = leftover.failure
+    writes = format_names([f"{name} at {dependency}" for dependency, name in leftover.writes])
+    failure = "got no reply from" if leftover.is_reply_lost else "failed at"
+    return (
+        f"Note: when {site.call or 'a call'} {failure} {site.dependency}, {request_label(site.request)} failed, "
+        f"and left behind {writes}."
+    )
+
+
+def _matrix_cell(entry: DependencyCriticality, request: ScannedRequest) -> MatrixCell:
+    text = _CRITICALITY_LABELS[entry.criticality]
+    if entry.outcome is not None:
+        if entry.outcome.kind is OutcomeKind.BAD_STATUS:
+            text += f" ({entry.outcome.status})"
+        elif entry.outcome.kind is OutcomeKind.NO_RESPONSE:
+            text += f" (waits over {format_duration(entry.seconds)})"
+    call_count = sum(call.count for call in request.calls if call.dependency == entry.dependency)
+    if call_count >= _NOTABLE_CALL_COUNT:
+        text += f", {call_count} calls"
+    return MatrixCell(entry.criticality, text)
+
+
+def explain_gap(gap: Gap, request: str, requests: Iterable[ScannedRequest]) -> str:
+    """Return a clause that says why something was not tested, followed by the remedy if there is one."""
+    if gap is Gap.REQUEST_FAILS:
+        for scanned in requests:
+            if scanned.name == request:
+                return without_backticks(f"it {describe_outcome(scanned.normal_outcome)} even without faults")
+    return _GAPS[gap]
+
+
+def _explain(case: Case, result: ScanResult) -> str:
+    return case.explanation or explain_gap(Gap(case.reason), case.site.request, result.requests)
+
+
+def describe_gaps(result: ScanResult) -> tuple[str, ...]:
+    """Return one sentence for each reason why cases were not tested, beginning with the reason that has the most."""
+    cases_by_explanation: defaultdict[str, list[Case]] = defaultdict(list)
+    for case in result.not_tested:
+        cases_by_explanation[_explain(case, result)].append(case)
+    gaps = sorted(cases_by_explanation.items(), key=lambda gap: -len(gap[1]))
+    return tuple(f"{without_backticks(_describe_cases(cases))}: {explanation}." for explanation, cases in gaps)
+
+
+def _describe_cases(cases: Sequence[Case]) -> str:
+    """Return a phrase such as "2 cases of timeout for GET /cart at redis (GET, SET)"."""
+    sites = [case.site for case in cases]
+    parts = {
+        " of {}": [check_label(case.check) for case in cases if case.site.call or case.site.event],
+        " for {}": [request_label(site.request) if site.request else site.event for site in sites],
+        " at {}": [site.dependency for site in sites],
+        " ({})": [site.call for site in sites if not site.event],
+    }
+    text = count_of(len(cases), "case")
+    for template, names in parts.items():
+        if any(names):
+            text += template.format(format_names(list(dict.fromkeys(filter(None, names)))))
+    return text
+
+
+def check_outcomes(result: ScanResult, accepted: Collection[str]) -> tuple[CheckOutcome, ...]:
+    """Return the worst result of each check for each request and dependency. A new finding is the worst of all."""
+
+    def rank(case: Case) -> tuple[int, bool]:
+        return list(CaseStatus).index(case.status), all(name in accepted for name in case.fingerprints)
+
+    worst_cases: dict[tuple[str, str], Case] = {}
+    for case in sorted(result.cases, key=rank):
+        if case.status is not CaseStatus.NOT_APPLICABLE:
+            worst_cases.setdefault((case.check, site_label(case.site)), case)
+    subjects: defaultdict[tuple[str, CaseStatus, str, str], list[str]] = defaultdict(list)
+    for (check, subject), case in worst_cases.items():
+        fingerprint = min(case.fingerprints, key=lambda name: name in accepted, default="")
+        explanation = _explain(case, result) if case.reason else ""
+        subjects[check, case.status, fingerprint, explanation].append(subject)
+    return tuple(CheckOutcome(*outcome, tuple(names)) for outcome, names in subjects.items())
+
+
+def call_rows(result: ScanResult) -> tuple[tuple[str, str, str], ...]:
+    """Return the calls that each request makes to each dependency without faults."""
+    rows = []
+    for request in result.requests:
+        label = f"{request.name} ({format_latency(request.normal_seconds * 1000)})"
+        for dependency in dict.fromkeys(call.dependency for call in request.calls):
+            calls = (
+                call.name if call.count == 1 else f"{call.name} ({call.count} times)"
+                for call in request.calls
+                if call.dependency == dependency
+            )
+            rows.append((label, dependency, ", ".join(calls)))
+    rows += [
+        ("In the background", dependency.name, ", ".join(dependency.background_call_names))
+        for dependency in result.dependencies
+        if dependency.background_call_names
+    ]
+    return tuple(rows)
+
+
+def describe_destinations(destinations: Sequence[UntouchedDestination]) -> tuple[str, ...]:
+    """Return sentences about the destinations that got no faults, beginning with those that the user can allow.
+
+    The command's own ports share one sentence, because a test command may listen on a new one in every run.
+    """
+    own_ports = [destination for destination in destinations if destination.reason == UntouchedReason.OWN_PROCESS]
+    others = [destination for destination in destinations if destination.reason != UntouchedReason.OWN_PROCESS]
+    others.sort(key=lambda destination: destination.reason not in OVERRIDABLE_REASONS)
+    if len(own_ports) <= _MAX_LISTED_OWN_PORTS:
+        return tuple(map(_describe_destination, [*others, *own_ports]))
+    first_address = without_backticks(own_ports[0].address)
+    summary = f"{first_address} and {len(own_ports) - 1} other addresses: they are part of the command itself."
+    return (*map(_describe_destination, others), summary)
+
+
+def _describe_destination(destination: UntouchedDestination) -> str:
+    text = f"{without_backticks(destination.address)}: {describe_untouched(destination.reason)}."
+    return f"{text} Allow faults with `--allow-host`." if destination.reason in OVERRIDABLE_REASONS else text

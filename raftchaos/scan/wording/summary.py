@@ -1,0 +1,173 @@
+"""Build the report of a scan: its verdict, and all of its sentences."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from raftchaos.experiments.evaluation.scan_verdict import ScanCounts
+from raftchaos.experiments.report.text import as_sentence, count_of, format_count, format_duration
+from raftchaos.experiments.results.explanations import format_names
+from raftchaos.experiments.results.finding_details import DetailedFinding
+from raftchaos.experiments.results.scan_report import (
+    FORMAT_VERSION,
+    AcceptedFinding,
+    CaseStatus,
+    ReportedFinding,
+    ScanReport,
+    Severity,
+)
+from raftchaos.scan.capture.untouched import OVERRIDABLE_REASONS
+from raftchaos.scan.cases import Gap
+from raftchaos.scan.results import Finding, ReportWithResult, ScanResult
+from raftchaos.scan.wording.coverage import (
+    call_rows,
+    check_outcomes,
+    dependency_matrix,
+    describe_destinations,
+    describe_gaps,
+)
+from raftchaos.scan.wording.sentences import request_label
+from raftchaos.scan.wording.workers import trial_table
+
+_EARLY_ENDINGS: Final = {
+    Gap.CHECK_FAILED: "is incomplete, because a check raised an exception",
+    Gap.SIDECAR_FAILED: "ended early, because its own sidecar failed",
+    Gap.OUT_OF_TIME: "ran out of time",
+    Gap.REQUEST_FAILS: "left out a request that fails even without faults",
+    Gap.SERVICE_DOWN: "ended early, because the service was down",
+    Gap.REQUEST_REJECTED: "ended early, because the service kept rejecting a request with a 4xx status",
+    Gap.UNEXPLAINED_DAMAGE: "saw the service exit or stay broken, but found no fault that does so again",
+    Gap.TESTS_FAIL: "ended, because the tests no longer passed without faults",
+    Gap.INVARIANT_FAILS: "injected no fault, because --verify fails even without one",
+    Gap.NO_EFFECT: "could not make any fault reach the worker's connections",
+    Gap.CALL_GONE: "did not see the call of this finding. Pass the same requests, or scan again without --replay",
+    Gap.UNDECIDED_REPLAY: "could not decide whether the finding is fixed",
+    Gap.TOO_FEW_RESETS: "could not reset the connections often enough",
+    Gap.NO_BACKLOG: "could not keep the worker busy",
+    Gap.JOB_NOT_HIT: "could not confirm that a fault met a job",
+    Gap.FAILS_WITHOUT_FAULT: "saw the worker fail without a fault",
+    Gap.CANNOT_COUNT_JOBS: "ended early, because jobs could not be enqueued or counted",
+}
+
+
+def build_scan_report(
+    result: ScanResult, task_id: str = "", accepted: Sequence[AcceptedFinding] = (), fail_on: Severity = Severity.LOW
+) -> ScanReport:
+    """Return the report of a scan. Findings that are `accepted`, or less severe than `fail_on`, do not fail it."""
+    accepted_by_fingerprint = {entry.fingerprint: entry for entry in accepted}
+    findings = [_describe(finding, accepted_by_fingerprint.get(finding.fingerprint)) for finding in result.findings]
+    findings.sort(key=lambda finding: (finding.accepted is not None, list(Severity).index(finding.severity)))
+    found_fingerprints = {finding.fingerprint for finding in findings}
+    tolerated_severities = () if result.is_replay else list(Severity)[list(Severity).index(fail_on) + 1 :]
+    counts = _count_results(result, findings, tolerated_severities)
+    summary = _summary(result, findings)
+    if tolerated_severities:
+        summary += f" Findings below the severity {fail_on} do not fail this scan."
+    return ScanReport(
+        format_version=FORMAT_VERSION,
+        task_id=task_id,
+        verdict=counts.verdict,
+        summary=summary,
+        findings=tuple(findings),
+        matrix=dependency_matrix(ScanResult() if result.is_replay else result),
+        trials=trial_table(result),
+        not_tested=describe_gaps(result),
+        untouched_destinations=describe_destinations(result.untouched_destinations),
+        absent_findings=tuple(entry for entry in accepted if entry.fingerprint not in found_fingerprints),
+        counts=counts,
+        duration_seconds=result.duration_seconds,
+        facts=_facts(result),
+        checks=check_outcomes(result, accepted_by_fingerprint),
+        calls=call_rows(result),
+    )
+
+
+def with_result(report: ScanReport, result: ScanResult) -> ReportWithResult:
+    """Return a report together with its data and the details of its findings, for the user's machine only."""
+    details = {finding.fingerprint: finding.details for finding in result.findings}
+    findings = tuple(
+        DetailedFinding(**msgspec.structs.asdict(finding), details=details[finding.fingerprint])
+        for finding in report.findings
+    )
+    return ReportWithResult(**msgspec.structs.asdict(report) | {"findings": findings}, result=result)
+
+
+def _describe(finding: Finding, accepted: AcceptedFinding | None) -> ReportedFinding:
+    text = " ".join(description.text for description in (finding.description, *finding.symptoms))
+    if other_requests := [request_label(name) for name in finding.requests[1:]]:
+        text += f" This also affects {format_names(other_requests)}."
+    return ReportedFinding(
+        fingerprint=finding.fingerprint,
+        check=finding.check,
+        severity=finding.severity,
+        title=finding.description.title,
+        text=text,
+        fix=finding.description.fix,
+        replay=finding.replay,
+        accepted=accepted,
+    )
+
+
+def _count_results(
+    result: ScanResult, findings: Sequence[ReportedFinding], tolerated: Sequence[Severity]
+) -> ScanCounts:
+    accepted_count = sum(finding.accepted is not None or finding.severity in tolerated for finding in findings)
+    passed_count = len(result.passed)
+    if result.is_replay:  # A fix can make a check inapplicable, as when the write has become idempotent.
+        passed_count += sum(case.status is CaseStatus.NOT_APPLICABLE for case in result.cases)
+    return ScanCounts(
+        new_findings=len(findings) - accepted_count,
+        accepted_findings=accepted_count,
+        passed_cases=passed_count,
+        untested_cases=len(result.not_tested),
+        is_complete=result.is_complete,
+    )
+
+
+def _facts(result: ScanResult) -> tuple[tuple[str, str], ...]:
+    size = ("Requests", format_count(len(result.requests)))
+    if result.worker is not None:
+        size = ("Jobs per second", f"{result.worker.jobs_per_second:.1f}")
+    return (size, ("Dependencies", format_count(len(result.dependencies))), ("Trials", format_count(result.trials)))
+
+
+def _summary(result: ScanResult, findings: Sequence[ReportedFinding]) -> str:
+    if result.is_replay and result.is_complete:
+        if findings and not result.has_replayed_finding:
+            return "The finding did not occur, but its trial shows a different one."
+        return "The finding still occurs." if findings else "The finding no longer occurs in its trial."
+    sentences = ["Nothing could be checked."]
+    if tested := sum(case.status in (CaseStatus.PASSED, CaseStatus.FINDING) for case in result.cases):
+        applicable = tested + len(result.not_tested)
+        # The share is rounded down, so that only a scan without gaps claims all of it.
+        share = f"{tested} of {count_of(applicable, 'case')} ({100 * tested // applicable}\N{NO-BREAK SPACE}%)"
+        sentences = [
+            as_sentence(_count_findings(findings)),
+            f"Tested {share} in {format_duration(result.duration_seconds)}.",
+        ]
+    if result.stopped_by is not None:
+        sentences.append(f"The scan {_EARLY_ENDINGS.get(result.stopped_by, 'was stopped before it had finished')}.")
+    elif result.missed_dependencies:
+        sentences.append(f"Faults could not be injected into {format_names(result.missed_dependencies)}.")
+    if spared := [entry.address for entry in result.untouched_destinations if entry.reason in OVERRIDABLE_REASONS]:
+        sentences.append(f"This does not cover {format_names(spared)}.")
+    if result.selected_trials:
+        sentences.append(f"This covers only the trials {format_names(result.selected_trials)}.")
+    if result.skipped_checks:
+        sentences.append(f"Checks left out: {format_names(result.skipped_checks)}.")
+    return " ".join(sentences)
+
+
+def _count_findings(findings: Sequence[ReportedFinding]) -> str:
+    """Return a phrase such as "2 new findings (1 high, 1 low), 3 accepted"."""
+    severities = [finding.severity for finding in findings if finding.accepted is None]
+    accepted_count = len(findings) - len(severities)
+    noun = "new finding" if accepted_count else "finding"
+    text = f"no {noun}s"
+    if severities:
+        counts = (f"{severities.count(severity)} {severity}" for severity in Severity if severity in severities)
+        text = f"{count_of(len(severities), noun)} ({', '.join(counts)})"
+    return f"{text}, {accepted_count} accepted" if accepted_count else text

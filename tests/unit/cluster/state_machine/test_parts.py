@@ -1,0 +1,470 @@
+"""Unit tests of targeting, size bounds, transitions, task summaries, invariants and verdicts."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from raftchaos.cluster.planning import admission, capability
+from raftchaos.cluster.planning.modes import is_offer_expired
+from raftchaos.cluster.state_machine import commands as c
+from raftchaos.cluster.state_machine import invariants, snapshot, task_summary
+from raftchaos.cluster.state_machine.access import Access, ApiToken, JoinToken, NodeIdentity, TrustedAuthority
+from raftchaos.cluster.state_machine.apply import transitions
+from raftchaos.cluster.state_machine.dedup import ResultCache
+from raftchaos.cluster.state_machine.notices import Notice
+from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
+from raftchaos.common import limits
+from raftchaos.common.node_selection import TargetRule
+from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.common.schema.reason import NameSample
+from raftchaos.experiments.evaluation.verdict import Conclusion, conclude, step_failure
+from raftchaos.experiments.reasons.execution import (
+    CancelRequested,
+    ContinuedWithoutNodes,
+    FaultAffectedNothing,
+    NoNodeMatched,
+    StepIncomplete,
+)
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.reasons.steady_state import MultiStepExposure, NotCheckedDuringFaults
+from raftchaos.experiments.state import targeting
+from raftchaos.experiments.state.evaluation import Evaluation
+from raftchaos.experiments.state.nodes import Node, NodeStatus
+from raftchaos.experiments.state.progress import Progress, SlotState, slot_state, slots
+from raftchaos.experiments.state.resolved import SafetyLimits
+from raftchaos.experiments.state.runs import LIVE_RUN_STATUSES, Run
+from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, ReasonCategory, TaskStatus, Verdict
+from raftchaos.experiments.state.tasks import Task
+from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.faults.spec.resolved import ResolvedFault
+from raftchaos.peer.api.task_views import find_task
+from raftchaos.probes.spec.resolved import ResolvedProbe
+from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
+
+
+def _nodes(*names: str, **labels: str) -> dict[str, Node]:
+    return {name: Node(name, 1, "d", "a:1", "a:2", labels=labels) for name in names}
+
+
+# ---- targeting
+
+
+def test_a_smaller_percentage_selects_a_subset_in_a_stable_order() -> None:
+    names = [f"n{index:03}" for index in range(100)]
+    chosen = {}
+    for percent in (10, 30, 50, 100):
+        document = orchestration(targets=TargetRule(percent=percent))
+        chosen[percent] = set(targeting.select_nodes(_nodes(*names), document).names)
+        assert len(chosen[percent]) == percent
+    assert chosen[10] < chosen[30] < chosen[50] < chosen[100]
+    without = [name for name in names if name not in chosen[10]]
+    assert targeting.sort_by_hash(7, names)[:10] != targeting.sort_by_hash(8, names)[:10]
+    assert targeting.sort_by_hash(7, without) == [name for name in targeting.sort_by_hash(7, names) if name in without]
+
+
+@pytest.mark.parametrize(("percent", "expected"), [(1, 1), (33, 1), (34, 2), (50, 2), (67, 3), (100, 3)])
+def test_a_percentage_of_targets_is_rounded_up(percent: int, expected: int) -> None:
+    document = orchestration(targets=TargetRule(percent=percent))
+    assert len(targeting.select_nodes(_nodes("a", "b", "c"), document).names) == expected
+
+
+@pytest.mark.parametrize(("percent", "expected"), [(0, 1), (1, 1), (33, 1), (34, 1), (67, 2), (100, 3)])
+def test_a_limit_is_rounded_down_and_at_least_one(percent: int, expected: int) -> None:
+    assert targeting.max_nodes(SafetyLimits(max_percent=percent), 3) == expected
+
+
+def test_the_smaller_limit_holds() -> None:
+    assert targeting.max_nodes(SafetyLimits(), 3) == limits.MAX_NODES
+    assert targeting.max_nodes(SafetyLimits(max_nodes=2, max_percent=100), 3) == 2
+    assert targeting.max_nodes(SafetyLimits(max_nodes=3, max_percent=50), 4) == 2
+
+
+def test_a_selector_needs_all_of_its_labels() -> None:
+    nodes = {**_nodes("a", zone="eu", tier="web"), **_nodes("b", zone="eu")}
+    rule = TargetRule(selector={"zone": "eu", "tier": "web"})
+    assert targeting.select_nodes(nodes, orchestration(targets=rule)).names == ("a",)
+    every = TargetRule(selector={"zone": "eu"}, count=5)
+    assert targeting.select_nodes(nodes, orchestration(targets=every)).names == ("a", "b")
+
+
+def test_peer_to_peer_keeps_all_matching_nodes_as_candidates() -> None:
+    document = orchestration("peerToPeer", targets=TargetRule(count=2))
+    assert targeting.select_nodes(_nodes("a", "b", "c"), document).names == ("a", "b", "c")
+
+
+def test_the_faults_on_proxies_are_those_of_the_catalog() -> None:
+    on_proxies = {name for name, fault in FAULTS.items() if "proxy" in fault.needs}
+    assert on_proxies >= capability.PROXY_FAULT_TYPES
+
+
+# ---- bounds
+
+
+@pytest.mark.parametrize("mode", ["parallel", "leaderAssigned", "peerToPeer"])
+def test_the_reserved_bytes_cover_the_largest_possible_task(mode: str) -> None:
+    names = [f"n{index}".ljust(limits.MAX_NAME_LENGTH, "x") for index in range(4)]
+    nodes = {name: Node(name, 1, "d", "a:1", "a:2", proxies=("p" * limits.MAX_NAME_LENGTH,)) for name in names}
+    steps = [step(f"s{index}", 5, retries=2) for index in range(5)]
+    document = orchestration(mode, *steps, targets=TargetRule(count=2))
+    task = Task("t" * limits.MAX_TASK_ID_LENGTH, document, tuple(names), limits.MAX_NODES, START_MS, START_MS)
+    state = ClusterState(tasks={task.id: task})
+    empty = len(snapshot.pack(snapshot.Snapshot(0, ClusterState(), ResultCache())))
+    attempts = 1 if mode == "parallel" else 3
+    runs = {}
+    for index in range(5):
+        for slot in slots(task, index):
+            for attempt in range(1, attempts + 1):
+                key = RunId(task.id, 1, index, slot if mode == "parallel" else f"{slot}{index}".ljust(63, "y"), attempt)
+                runs[key] = _largest_run(key, names[0])
+    packed = len(snapshot.pack(snapshot.Snapshot(0, replace(state, runs=runs), ResultCache())))
+    assert packed - empty <= admission.max_task_bytes(task, nodes)
+
+
+def _largest_run(key: RunId, node: str) -> Run:
+    big = 2**62
+    counts = {f"{index}".ljust(limits.MAX_EFFECT_NAME_LENGTH, "c"): big for index in range(limits.MAX_EFFECT_COUNTERS)}
+    return Run(
+        key,
+        RunStatus.REVERT_FAILED,
+        node,
+        big,
+        (),
+        big,
+        big,
+        big,
+        big,
+        big,
+        1.5,
+        "r" * limits.MAX_RUN_REASON_BYTES,
+        (counts,),
+    )
+
+
+def test_the_largest_state_fits_a_snapshot() -> None:
+    cache = ResultCache()
+    for index in range(limits.MAX_DEDUP_REQUESTS):
+        cache.remember(f"{index}".rjust(40, "r"), {"ok": False, "error": "x" * 1000})
+    halts = {}
+    for index in range(limits.MAX_ACTIVE_HALTS):
+        name = f"{index}".rjust(limits.MAX_TASK_ID_LENGTH, "h")
+        halts[name] = HaltRecord(name, "r" * limits.MAX_REASON_LENGTH, "n" * limits.MAX_NAME_LENGTH, START_MS)
+    state = ClusterState(
+        finished_tasks={
+            f"{index}".rjust(limits.MAX_TASK_ID_LENGTH, "t"): b"x" * limits.MAX_FINISHED_TASK_BYTES
+            for index in range(1000)
+        },
+        retired_task_hashes={index.to_bytes(8, "big"): None for index in range(limits.MAX_RETIRED_TASK_IDS)},
+        halts=halts,
+        lifted_halts={
+            f"{index}".rjust(limits.MAX_TASK_ID_LENGTH, "l"): None for index in range(limits.MAX_LIFTED_HALTS)
+        },
+        access=_largest_access(),
+        notices={f"{index}": _largest_notice(index) for index in range(limits.MAX_PENDING_NOTICES)},
+    )
+    packed = snapshot.pack(snapshot.Snapshot(2**60, state, cache))
+    assert len(packed) + limits.MAX_ACTIVE_STATE_BYTES <= limits.MAX_SNAPSHOT_BYTES
+
+
+def _largest_notice(index: int) -> Notice:
+    name = "n" * limits.MAX_NAME_LENGTH
+    task = "t" * limits.MAX_TASK_ID_LENGTH
+    run = str(RunId(task, 1, 199, name, 99_999))
+    names = tuple(f"{number}".rjust(limits.MAX_NAME_LENGTH, "r") for number in range(limits.MAX_NOTIFIERS))
+    reason = "r" * limits.MAX_NOTICE_REASON_BYTES
+    # A real notice has either a reason or an explanation, so one with both is an upper bound.
+    explanation = Explanation.of(None, CancelRequested("r" * limits.MAX_NOTICE_EXPLANATION_BYTES))
+    return Notice(
+        f"{2**60}-{index}", "revertFailed", 2**60, task, run, name, "revertFailed", "", reason, name, names, explanation
+    )
+
+
+def _largest_access() -> Access:
+    name = "n" * limits.MAX_NAME_LENGTH
+    big = 2**60
+    tokens = {
+        f"{index:016}": ApiToken(f"{index:016}", name, "operator", bytes(32), big, big, name)
+        for index in range(limits.MAX_API_TOKENS)
+    }
+    joins = {
+        f"{index:016}": JoinToken(f"{index:016}", bytes(32), big, big, True, name, name, name)
+        for index in range(limits.MAX_JOIN_TOKENS)
+    }
+    fingerprints = ("a" * 64, "b" * 64)
+    return Access(
+        tokens=tokens,
+        join_tokens=joins,
+        authorities={
+            fingerprint: TrustedAuthority(fingerprint, "x" * limits.MAX_PEM_LENGTH) for fingerprint in fingerprints
+        },
+        signer=fingerprints[0],
+        identities={
+            f"{index}".rjust(limits.MAX_NAME_LENGTH, "n"): NodeIdentity(
+                f"{index}".rjust(limits.MAX_NAME_LENGTH, "n"), fingerprints, fingerprints[0], fingerprints[0]
+            )
+            for index in range(limits.MAX_NODES)
+        },
+        revoked_directories={f"{index:032}": big for index in range(limits.MAX_REVOKED_DIRECTORIES)},
+    )
+
+
+# ---- transitions
+
+
+def test_the_transition_tables_are_consistent() -> None:
+    sources = {transition.before for transition in transitions.RUN_TRANSITIONS if transition.before}
+    reached = {transition.after for transition in transitions.RUN_TRANSITIONS}
+    assert reached == set(RunStatus)
+    assert sources == {RunStatus.PLANNED, *LIVE_RUN_STATUSES}
+    ends = {transition.after for transition in transitions.TASK_TRANSITIONS} - {
+        transition.before for transition in transitions.TASK_TRANSITIONS
+    }
+    assert ends == FINAL_TASK_STATUSES
+    for table in (transitions.RUN_TRANSITIONS, transitions.TASK_TRANSITIONS):
+        assert len(set(table)) == len(table)
+        assert all(transition.cause in c.KINDS for transition in table)
+
+
+def test_a_transition_outside_the_table_raises() -> None:
+    assert transitions.is_legal_for_run(RunStatus.PLANNED, "startRun", RunStatus.GRANTED)
+    with pytest.raises(transitions.IllegalTransitionError, match="from skipped to granted because of startRun"):
+        transitions.check_run(RunStatus.SKIPPED, "startRun", RunStatus.GRANTED)
+    with pytest.raises(transitions.IllegalTransitionError):
+        transitions.check_task(TaskStatus.COMPLETED, "halt", TaskStatus.HALTED)
+
+
+# ---- history
+
+
+def _summarize_task(
+    nodes: int, steps: int, reason: str = "", name: int = 8, services: int = 0, faults: int = 1
+) -> task_summary.FinishedTask:
+    names = tuple(f"n{index:0{name - 1}}" for index in range(nodes))
+    step_faults = tuple(ResolvedFault("latency", {"latencyMs": 1.0}) for _ in range(faults))
+    document = orchestration("parallel", *(step(f"step {index}", 5, faults=step_faults) for index in range(steps)))
+    proxies = tuple(f"{index:0{limits.MAX_PROXY_NAME_LENGTH}}" for index in range(services))
+    task = Task(
+        "task-1", document, names, limits.MAX_NODES, START_MS, START_MS + 1, started_ms=START_MS, services=proxies
+    )
+    runs = [
+        Run(
+            RunId("task-1", 1, index, node, 1),
+            RunStatus.FAILED if node == names[-1] else RunStatus.SUCCEEDED,
+            node,
+            reason=reason,
+            effects=({"affected": 3, "bytes": 1000},) * faults,
+        )
+        for index in range(steps)
+        for node in names
+    ]
+    end = Conclusion(TaskStatus.FAILED, Verdict.FAILED, Explanation.of(None, NoNodeMatched()))
+    data = task_summary.summarize(Progress(task, runs), end, Evaluation(), START_MS + 9)
+    assert len(data) <= limits.MAX_FINISHED_TASK_BYTES
+    return task_summary.decode_summary(data)
+
+
+def test_the_summary_of_a_small_task_is_complete() -> None:
+    summary = _summarize_task(2, 2)
+    assert summary.omitted_details == ()
+    both = {"bytes": 2000, "affected": 6}
+    assert summary.steps[0] == task_summary.FinishedStep(
+        0, "step 0", "failed", ("latency",), 5, (both,), ({"latencyMs": 1.0},)
+    )
+    assert list(summary.nodes) == ["n0000000", "n0000001"]
+    assert summary.nodes["n0000001"] == task_summary.FinishedNode("failed", "", 2, 6, both)
+    run = summary.runs[0]
+    assert str(summary.expand_run(run).id) == "task-1/1/0/n0000000/1"
+    assert (run.node, run.status, run.effects) == ("n0000000", "succeeded", ({"bytes": 1000, "affected": 3},))
+    assert summary.outcomes == {"succeeded": 1, "failed": 1}
+
+
+def test_a_finished_task_keeps_its_description_and_parameters() -> None:
+    driver = StateMachineDriver(1)
+    fault = ResolvedFault("http_error", {"proxy": ["web"], "statusCode": 503, "body": "down " * 100})
+    driver.accept("t", orchestration("parallel", step("one", 10, faults=(fault,)), description="Do clients cope?"))
+    driver.finish("t")
+    view = find_task(driver.state, "t", driver.now_ms)
+    assert view.description == "Do clients cope?"
+    (fault_view,) = view.steps[0].faults
+    assert fault_view.parameters["statusCode"] == 503
+    assert fault_view.parameters["body"].startswith("down down ")
+    assert len(fault_view.parameters["body"].encode()) <= 128
+
+
+def test_a_large_summary_omits_details_in_order_and_lists_them() -> None:
+    assert _summarize_task(10, 10).omitted_details == ("runs",)
+    assert _summarize_task(60, 2).omitted_details == ("runs", "dependency calls", "probes", "node effects")
+    many = _summarize_task(120, 2, reason="it broke")
+    details = ("step details", "node details")
+    assert many.omitted_details == (
+        "runs",
+        "dependency calls",
+        "probes",
+        "node effects",
+        "parameters",
+        "pods",
+        "assertions",
+        *details,
+    )
+    assert len(many.nodes) == 120
+    assert many.nodes["n0000119"] == task_summary.FinishedNode("failed")
+
+
+def test_the_largest_task_keeps_the_outcomes_and_the_nodes_that_failed() -> None:
+    summary = _summarize_task(limits.MAX_NODES, 20, name=limits.MAX_NAME_LENGTH, services=limits.MAX_TASK_SERVICES)
+    assert len(summary.services) == limits.MAX_TASK_SERVICES
+    assert summary.outcomes == {"succeeded": 499, "failed": 1}
+    assert summary.nodes_omitted == limits.MAX_NODES - len(summary.nodes)
+    assert max(summary.nodes) == "n" + str(limits.MAX_NODES - 1).rjust(limits.MAX_NAME_LENGTH - 1, "0")
+
+
+@settings(max_examples=20, deadline=None)
+@given(
+    st.integers(1, 80),
+    st.integers(1, 200),
+    st.text(max_size=100),
+    st.integers(5, limits.MAX_NAME_LENGTH),
+    st.integers(1, 16),
+)
+@example(nodes=1, steps=20, reason="", name=5, faults=16)
+def test_a_summary_always_fits_and_always_loads(nodes: int, steps: int, reason: str, name: int, faults: int) -> None:
+    summary = _summarize_task(nodes, steps, reason, name, limits.MAX_TASK_SERVICES, faults)
+    assert sum(summary.outcomes.values()) == nodes
+    assert summary.nodes
+
+
+@pytest.mark.parametrize("data", [b"", b"\x80", b"\x01", b"\xc1", b"\x81\xa7version\x01"])
+def test_bytes_that_are_no_summary_are_refused(data: bytes) -> None:
+    with pytest.raises(ValueError):
+        task_summary.decode_summary(data)
+
+
+def test_a_paused_attempt_does_not_make_its_node_look_interrupted() -> None:
+    driver = StateMachineDriver(1)
+    driver.accept("t", orchestration("parallel", step("one", 10)))
+    driver.pass_time(4)
+    driver.must(c.PauseTask("t"))
+    driver.settle()
+    driver.must(c.ResumeTask("t"))
+    result = driver.finish("t")
+    assert result.nodes["n1"].outcome == "succeeded"
+    assert result.nodes["n1"].affected_count == 10
+    assert [run.status for run in result.runs] == ["interrupted", "succeeded"]
+
+
+# ---- clocks
+
+
+def test_a_new_leader_restarts_the_offer_timeout_of_planned_runs() -> None:
+    driver = StateMachineDriver(1)
+    driver.nodes["n1"].asks = False
+    driver.accept("t", orchestration())
+    driver.pass_time(limits.OFFER_TIMEOUT - 1)
+    driver.now_ms += 3_600_000  # the next leader's clock is an hour ahead
+    driver.term = 2
+    driver.must(c.LeaderStarted(2, "n2"))
+    run = driver.state.runs_of("t")[0]
+    assert not is_offer_expired(driver.state, driver.now_ms, run)
+    assert is_offer_expired(driver.state, driver.now_ms + int(limits.OFFER_TIMEOUT * 1000) + 1, run)
+
+
+# ---- invariants
+
+
+def _violations_with(driver: StateMachineDriver, **changes: Any) -> list[str]:
+    return invariants.check(replace(driver.state, **changes))
+
+
+def _runs_with(run: Run, **changes: Any) -> dict[RunId, Run]:
+    return {run.id: replace(run, **changes)}
+
+
+def test_the_invariant_check_detects_violations() -> None:
+    driver = StateMachineDriver(3)
+    driver.accept("t", orchestration("sequential", step("one", 50), limits=SafetyLimits(max_nodes=1)))
+    driver.pass_time(1)
+    state = driver.state
+    run = driver.state.runs_of("t")[0]
+    task = driver.state.tasks["t"]
+    assert invariants.check(state) == []
+    other = replace(run, id=run.id._replace(node="n2"), node="n2")
+    two = {**state.runs, other.id: other}
+    assert {word for violation in _violations_with(driver, runs=two) for word in violation.split()} >= {
+        "sequential",
+        "allows",
+    }
+    same = replace(run, id=run.id._replace(step=0, attempt=2))
+    violations = _violations_with(driver, runs={**state.runs, same.id: same})
+    assert any("into proxy:web of n1" in violation for violation in violations)
+    assert any("two open runs" in violation for violation in violations)
+    assert any(
+        "not registered" in violation for violation in _violations_with(driver, runs=_runs_with(run, incarnation=9))
+    )
+    assert any(
+        "not a target" in violation for violation in _violations_with(driver, runs=_runs_with(run, node="ghost"))
+    )
+    assert any("belongs to no unfinished task" in violation for violation in _violations_with(driver, tasks={}))
+    paused = {"t": replace(task, status=TaskStatus.PAUSED)}
+    assert any("is paused and has runs" in violation for violation in _violations_with(driver, tasks=paused))
+    failed = {**state.nodes, "n1": replace(state.nodes["n1"], status=NodeStatus.FAILED)}
+    assert invariants.check(replace(state, nodes=failed))
+
+
+# ---- the verdict
+
+
+def test_a_verdict_needs_evidence_of_every_fault_of_every_step() -> None:
+    document = orchestration("parallel", step("one"), step("two"))
+    task = Task("t", document, ("a", "b"), 9, START_MS, START_MS)
+
+    def run(index: int, node: str, affected: int) -> Run:
+        effects = ({"affected": affected},)
+        return Run(RunId("t", 1, index, node, 1), RunStatus.SUCCEEDED, node, effects=effects)
+
+    good = [run(0, "a", 1), run(0, "b", 0), run(1, "a", 0), run(1, "b", 2)]
+    assert conclude(Progress(task, good), Evaluation()).verdict is Verdict.OBSERVED
+    assert conclude(Progress(task, good[:3]), Evaluation()).verdict is Verdict.INCONCLUSIVE
+    assert conclude(Progress(task, good[:3]), Evaluation()).explanation.reasons == (
+        FaultAffectedNothing("latency", "two"),
+    )
+    reason = "no request reached proxy web while it was slowed"
+    with_reason = [*good[:2], replace(good[2], reason=reason)]
+    assert conclude(Progress(task, with_reason), Evaluation()).explanation == Explanation.of(
+        ReasonCategory.NO_EVIDENCE, FaultAffectedNothing("latency", "two", reason)
+    )
+
+
+def test_continue_on_failure_hides_neither_a_fault_that_failed_nor_a_lost_node() -> None:
+    document = orchestration("parallel", step("one", continue_on_failure=True))
+    document = replace(document, steady_state=(ResolvedProbe("shop", "http", {}, {}),))
+    task = Task("t", document, ("a", "b"), 9, START_MS, START_MS)
+    good = Run(RunId("t", 1, 0, "a", 1), RunStatus.SUCCEEDED, "a", effects=({"affected": 1},))
+    failed = Run(RunId("t", 1, 0, "b", 1), RunStatus.FAILED, "b", reason="no such proxy")
+    lost = replace(failed, status=RunStatus.INTERRUPTED, reason="nodeFailed")
+    assert conclude(Progress(task, [good, failed]), Evaluation())[1:] == (
+        Verdict.INCONCLUSIVE,
+        Explanation.of(ReasonCategory.NO_EVIDENCE, StepIncomplete("one", "b", failed=True, run_reason="no such proxy")),
+    )
+    summary = NotCheckedDuringFaults(MultiStepExposure(2, 1000))
+    assert conclude(Progress(task, [good, lost]), Evaluation(fault_summary=summary))[1:] == (
+        Verdict.PASSED,
+        Explanation.of(None, summary, ContinuedWithoutNodes(NameSample.from_names(["b"]))),
+    )
+
+
+@pytest.mark.parametrize("mode", ["leaderAssigned", "peerToPeer"])
+@pytest.mark.parametrize("reason", ["nodeFailed", "peerRestarted"])
+def test_a_one_shot_run_that_may_have_happened_is_not_attempted_again(mode: str, reason: str) -> None:
+    fault = ResolvedFault("process_kill", {}, one_shot=True)
+    for step_, state in ((step("one", faults=(fault,)), SlotState.LOST), (step("one"), SlotState.RETRY_PENDING)):
+        task = Task("t", orchestration(mode, step_), ("a", "b"), 9, START_MS, START_MS)
+        lost = Run(RunId("t", 1, 0, "a", 1), RunStatus.INTERRUPTED, "a", granted_ms=START_MS, reason=reason)
+        assert slot_state(task, step_, [lost]) is state
+        skipped = replace(lost, status=RunStatus.SKIPPED, granted_ms=0)
+        assert slot_state(task, step_, [skipped]) is not SlotState.SUCCEEDED
+        failure = step_failure(Progress(task, [lost]), 0, "" if mode == "leaderAssigned" else "0", SlotState.LOST)
+        assert failure.may_have_happened is step_.one_shot

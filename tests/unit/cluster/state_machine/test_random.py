@@ -1,0 +1,456 @@
+"""Randomized tests of the state machine.
+
+In any history of a cluster, the invariants hold after each command, no run is granted twice, and every accepted task
+ends once the disruptions stop. In addition, no command that can be decoded makes `apply` raise.
+"""
+
+from __future__ import annotations
+
+import random
+import typing
+from collections import Counter
+from typing import Any
+
+import msgpack
+import msgspec
+import pytest
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
+
+from raftchaos.cluster.replicated_log import CommittedEntry
+from raftchaos.cluster.state_machine import commands as c
+from raftchaos.cluster.state_machine.invariants import check
+from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.common.identity.callers import Caller
+from raftchaos.common.node_selection import TargetRule
+from raftchaos.common.records.record import to_plain
+from raftchaos.common.runs import RunStatus
+from raftchaos.experiments.evaluation.scan_verdict import ScanCounts
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.reasons.steady_state import SteadyStateReason
+from raftchaos.experiments.state.evaluation import BreachLocation, Evaluation
+from raftchaos.experiments.state.nodes import NodeStatus
+from raftchaos.experiments.state.probe_counts import CountsDuringFaults
+from raftchaos.experiments.state.resolved import HookAt, OnNoTargets, ResolvedHook, ResolvedRollout, SafetyLimits
+from raftchaos.experiments.state.runs import Survival
+from raftchaos.experiments.state.schedules import Freeze, Schedule
+from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, TaskStatus
+from raftchaos.faults.spec.resolved import Pod
+from raftchaos.probes.results.probe_failures import ProbeFailure
+from raftchaos.probes.results.response_shapes import TaskBaselines
+from raftchaos.proxy.results.scan_obstacles import ScanObstacle
+from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, probe, step
+from tests.support.probe_results import STATUS_503
+from tests.support.sweeps import sweep
+
+NODES = ("n1", "n2", "n3", "n4")
+MODES = ("parallel", "sequential", "leaderAssigned", "peerToPeer")
+
+names = st.sampled_from(NODES)
+documents = st.builds(
+    lambda mode, steps, limit, count, iterations, in_parallel, stages: orchestration(
+        mode,
+        *steps,
+        limits=SafetyLimits(max_nodes=limit),
+        targets=TargetRule(count=count),
+        deadline_seconds=60.0,
+        iterations=iterations,
+        steps_in_parallel=in_parallel,
+        rollout=ResolvedRollout(tuple(TargetRule(count=stage_size) for stage_size in stages), 2.0)
+        if stages and mode == "parallel"
+        else None,
+    ),
+    st.sampled_from(MODES),
+    st.lists(
+        st.builds(
+            lambda seconds, delay, continue_on_failure, retries, backoff: step(
+                "s",
+                seconds,
+                delay_before_seconds=delay,
+                continue_on_failure=continue_on_failure,
+                retries=retries,
+                backoff_seconds=backoff,
+            ),
+            st.sampled_from([1.0, 4.0, 9.0]),
+            st.sampled_from([0.0, 0.0, 2.0]),
+            st.booleans(),
+            st.integers(0, 2),
+            st.sampled_from([None, 0.0, 2.0]),
+        ),
+        min_size=1,
+        max_size=3,
+    ),
+    st.sampled_from([None, None, 1, 2, 3]),
+    st.sampled_from([None, 1, 2]),
+    st.sampled_from([1, 1, 3]),
+    st.booleans(),
+    st.sampled_from([(), (), (1, 3)]),
+)
+
+
+class ClusterHistory(RuleBasedStateMachine):
+    """A cluster of four nodes that suffers random disruptions and then recovers."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.driver = StateMachineDriver(len(NODES))
+        self.driver.machine.events.subscribe(self.count_grant)
+        self.grants: Counter[str] = Counter()
+        self.accepted: list[str] = []
+        self.count = 0
+
+    @initialize(first=documents, second=documents)
+    def two_tasks(self, first: Any, second: Any) -> None:
+        self.submit(first)
+        self.submit(second)
+
+    def count_grant(self, event: Any) -> None:
+        if event.run and event.data["to"] == str(RunStatus.GRANTED):
+            self.grants[event.run] += 1
+
+    def pick_task(self, choice: int) -> str | None:
+        tasks = sorted(self.driver.state.tasks)
+        return tasks[choice % len(tasks)] if tasks else None
+
+    @rule(document=documents)
+    def submit(self, document: Any) -> None:
+        self.count += 1
+        task = f"t{self.count}"
+        if self.driver.submit(task, document)["ok"]:
+            self.accepted.append(task)
+
+    @rule(seconds=st.sampled_from([0.5, 1.0, 3.0, 9.0]))
+    def time_passes(self, seconds: float) -> None:
+        self.driver.pass_time(seconds)
+
+    @rule()
+    def the_leader_plans(self) -> None:
+        self.driver.plan()
+
+    @rule(name=names)
+    def is_cut_off(self, name: str) -> None:
+        self.driver.nodes[name].up = False
+
+    @rule(name=names)
+    def fails(self, name: str) -> None:
+        if name in self.driver.state.nodes and self.driver.state.nodes[name].status is not NodeStatus.FAILED:
+            self.driver.fail(name)
+
+    @rule(name=names)
+    def comes_back(self, name: str) -> None:
+        self.driver.nodes[name].up = True
+        record = self.driver.state.nodes.get(name)
+        if record and record.status is NodeStatus.FAILED:
+            self.driver.back(name)
+
+    @rule(name=names)
+    def restarts(self, name: str) -> None:
+        if name in self.driver.state.nodes:
+            self.driver.restart(name)
+
+    @rule(name=names, drained=st.booleans())
+    def is_drained(self, name: str, drained: bool) -> None:
+        self.driver.do(c.DrainNode(name, drained))
+
+    @rule(name=names, reasons=st.sampled_from([[], ["late"]]))
+    def is_degraded(self, name: str, reasons: list[str]) -> None:
+        self.driver.do(c.NodeDegraded(self.driver.term, name, self.driver.nodes[name].incarnation, reasons))
+
+    @rule(name=names)
+    def is_removed(self, name: str) -> None:
+        if self.driver.do(c.RemoveNode(name))["ok"]:
+            self.driver.nodes[name].up = False
+
+    @rule(name=names)
+    def joins_again(self, name: str) -> None:
+        if name not in self.driver.state.nodes:
+            self.driver.restart(name)
+
+    @rule(name=names, stuck=st.booleans(), step_number=st.integers(0, 3), affected=st.integers(0, 2))
+    def behaves(self, name: str, stuck: bool, step_number: int, affected: int) -> None:
+        node = self.driver.nodes[name]
+        node.stuck = stuck
+        node.fails = {step_number}
+        node.affected = affected
+
+    @rule(name=names, asks=st.booleans())
+    def is_silent(self, name: str, asks: bool) -> None:
+        self.driver.nodes[name].asks = asks
+
+    @rule(choice=st.integers(0, 9), what=st.sampled_from([c.CancelTask, c.PauseTask, c.ResumeTask]))
+    def a_user_changes_a_task(self, choice: int, what: Any) -> None:
+        task = self.pick_task(choice)
+        if task:
+            self.driver.do(what(task))
+
+    @rule(halt=st.sampled_from(["h1", "h2"]))
+    def halts(self, halt: str) -> None:
+        self.driver.do(c.Halt(f"{halt}-{self.count}", "trouble", "n1"))
+
+    @precondition(lambda self: self.driver.state.halts)
+    @rule()
+    def resumes(self) -> None:
+        self.driver.do(c.Resume(sorted(self.driver.state.halts)))
+
+    @rule(skew=st.sampled_from([-5000, 0, 20_000]))
+    def a_new_leader(self, skew: int) -> None:
+        driver = self.driver
+        driver.now_ms += skew
+        driver.term += 1
+        driver.must(c.LeaderStarted(driver.term, f"n{driver.term % 4 + 1}"))
+
+    @rule(choice=st.integers(0, 99), name=names, status=st.sampled_from(["succeeded", "interrupted", "failed"]))
+    def a_stray_report(self, choice: int, name: str, status: str) -> None:
+        runs = sorted(self.driver.state.runs)
+        if runs:
+            run = str(runs[choice % len(runs)])
+            self.driver.do(c.RunFinished(run, name, self.driver.nodes[name].incarnation, status))
+
+    @rule(choice=st.integers(0, 99), name=names)
+    def a_stray_request(self, choice: int, name: str) -> None:
+        runs = sorted(self.driver.state.runs)
+        if runs:
+            run = str(runs[choice % len(runs)])
+            incarnation = self.driver.nodes[name].incarnation
+            self.driver.do(c.StartRun(run, name, incarnation, f"dir-{name}", ["proxy:web"]))
+
+    @rule()
+    def a_snapshot_is_taken_and_restored(self) -> None:
+        replica = ReplicatedState()
+        replica.restore(self.driver.machine.snapshot())
+        assert replica.state == self.driver.state
+        assert replica.state_hash() == self.driver.machine.state_hash()
+
+    def teardown(self) -> None:
+        """End all disruptions, and check that every task ends and that replaying the log gives the same state."""
+        driver = self.driver
+        for name in NODES:
+            driver.nodes[name].asks = True
+            driver.nodes[name].stuck = False
+            driver.restart(name)
+            driver.do(c.DrainNode(name, False))
+        driver.do(c.Resume(sorted(driver.state.halts)))
+        waited = 0
+        while driver.state.tasks:
+            driver.pass_time(5, tick=1.0)
+            waited += 5
+            assert waited < 200, f"never ends: {driver.state.tasks} {driver.state.runs}"
+        assert not driver.state.runs
+        for task in self.accepted:
+            assert TaskStatus(driver.result(task).status) in FINAL_TASK_STATUSES
+        assert all(count == 1 for count in self.grants.values()), self.grants
+        assert sum(driver.state.outcome_counts.values()) == len(self.accepted)
+        replica = ReplicatedState()
+        for entry in driver.log:
+            replica.apply(entry)
+        assert replica.state_hash() == driver.machine.state_hash()
+
+
+ClusterHistory.TestCase.settings = settings(
+    max_examples=40, stateful_step_count=30, deadline=None, suppress_health_check=list(HealthCheck)
+)
+TestClusterHistory = pytest.mark.simulation(pytest.mark.timeout(300)(ClusterHistory.TestCase))
+
+
+def random_orchestration(rng: random.Random) -> Any:
+    """Return a random orchestration, which the cluster usually accepts."""
+    steps = [
+        step(
+            "s",
+            rng.choice([1.0, 4.0, 9.0, 15.0]),
+            delay_before_seconds=rng.choice([0.0, 0.0, 2.0]),
+            continue_on_failure=rng.random() < 0.3,
+            retries=rng.randint(0, 2),
+        )
+        for _ in range(rng.randint(1, 3))
+    ]
+    mode = rng.choice(MODES)
+    count = rng.choice([None, 1, 2]) if mode != "parallel" else rng.choice([1, 2])
+    return orchestration(
+        mode,
+        *steps,
+        limits=SafetyLimits(max_nodes=rng.choice([None, 2, 2, 3])),
+        targets=TargetRule(count=count),
+        deadline_seconds=rng.choice([30.0, 60.0]),
+        seed=rng.randint(0, 99),
+    )
+
+
+def apply_random_action(history: ClusterHistory, rng: random.Random) -> None:
+    """Apply one random action. The most likely action only lets time pass."""
+    name = rng.choice(NODES)
+    choice = rng.randint(0, 99)
+    actions: list[tuple[int, Any]] = [
+        (40, lambda: history.time_passes(rng.choice([0.5, 1.0, 1.0, 3.0]))),
+        (12, lambda: history.submit(random_orchestration(rng))),
+        (6, lambda: history.the_leader_plans()),
+        (4, lambda: history.is_cut_off(name)),
+        (5, lambda: history.fails(name)),
+        (9, lambda: history.comes_back(name)),
+        (4, lambda: history.restarts(name)),
+        (2, lambda: history.is_drained(name, True)),
+        (3, lambda: history.is_drained(name, False)),
+        (2, lambda: history.is_degraded(name, ["late"])),
+        (4, lambda: history.is_degraded(name, [])),
+        (1, lambda: history.is_removed(name)),
+        (3, lambda: history.joins_again(name)),
+        (2, lambda: history.behaves(name, rng.random() < 0.2, rng.randint(0, 5), rng.randint(0, 2))),
+        (2, lambda: history.is_silent(name, rng.random() < 0.7)),
+        (2, lambda: history.a_user_changes_a_task(choice, c.CancelTask)),
+        (4, lambda: history.a_user_changes_a_task(choice, c.PauseTask)),
+        (5, lambda: history.a_user_changes_a_task(choice, c.ResumeTask)),
+        (1, lambda: history.halts(rng.choice(["h1", "h2"]))),
+        (4, lambda: history.driver.state.halts and history.resumes()),
+        (2, lambda: history.a_new_leader(rng.choice([-5000, 0, 0, 20_000]))),
+        (3, lambda: history.a_stray_report(choice, name, rng.choice(["succeeded", "interrupted", "failed"]))),
+        (5, lambda: history.a_stray_request(choice, name)),
+        (1, lambda: history.a_snapshot_is_taken_and_restored()),
+    ]
+    weights = [weight for weight, _ in actions]
+    rng.choices(actions, weights)[0][1]()
+
+
+@pytest.mark.parametrize("seed", sweep(range(60), quick=(0, 1, 12, 29)))
+def test_a_random_history_keeps_the_invariants_and_finishes_all_tasks(seed: int) -> None:
+    rng = random.Random(seed)
+    history = ClusterHistory()
+    history.submit(random_orchestration(rng))
+    for _ in range(80):
+        apply_random_action(history, rng)
+    history.teardown()
+    assert history.accepted
+
+
+# ---- no command makes apply raise
+
+_GARBAGE = st.one_of(
+    st.none(),
+    st.booleans(),
+    st.integers(-(2**63), 2**63),
+    st.floats(),
+    st.text(max_size=6),
+    st.binary(max_size=4),
+    st.lists(st.integers(0, 3), max_size=2),
+    st.dictionaries(st.one_of(st.text(max_size=3), st.integers(0, 3)), st.integers(0, 3), max_size=2),
+)
+_RUNS = st.builds(
+    lambda task, index, node, attempt: f"{task}/1/{index}/{node}/{attempt}",
+    st.sampled_from(["a", "b", "gone"]),
+    st.integers(-1, 2),
+    st.sampled_from(["n1", "n2", "*", "x"]),
+    st.integers(0, 3),
+)
+_TEXT = st.sampled_from(
+    ["a", "b", "c", "n1", "n2", "dir-n1", "failed", "succeeded", "revertFailed", "h", "", "x" * 600]
+)
+_DOCUMENTS = st.one_of(
+    documents.map(to_plain),
+    st.builds(
+        lambda document, key, value: {**to_plain(document), key: value},
+        documents,
+        st.sampled_from(["mode", "steps", "targets", "limits", "deadlineSeconds", "seed", "name", "onNoTargets"]),
+        _GARBAGE,
+    ),
+    st.just(to_plain(orchestration(targets=TargetRule(selector={"a": "b"}), on_no_targets=OnNoTargets.SKIP))),
+    st.just(to_plain(orchestration(hooks=(ResolvedHook((HookAt.START, HookAt.END), probe()),), require_approval=True))),
+    st.dictionaries(st.text(max_size=4), _GARBAGE, max_size=2),
+)
+_BY_NAME = {
+    "run": _RUNS,
+    "orchestration": _DOCUMENTS,
+    "incarnation": st.integers(0, 3),
+    "term": st.integers(0, 3),
+    "status": st.sampled_from([str(status) for status in RunStatus]),
+    "node": st.sampled_from(["n1", "n2", "x"]),
+    "name": st.sampled_from(["n1", "n2", "n3", "*"]),
+    "runs": st.lists(st.tuples(_RUNS, st.floats(-1, 100)), max_size=3),
+    "effects": st.lists(st.dictionaries(st.text(max_size=20), st.integers(-1, 9), max_size=3), max_size=3),
+    "directory": st.just("dir-n1"),
+    "id": st.one_of(_TEXT, st.sampled_from(["0" * 16, "1" * 16])),
+    "role": st.sampled_from(["viewer", "admin", "open"]),
+    "fingerprint": st.sampled_from([letter * 64 for letter in "abc"]),
+    "issuer": st.sampled_from([letter * 64 for letter in "abc"]),
+    "trusts": st.lists(st.sampled_from([letter * 64 for letter in "abc"]), max_size=3),
+}
+_REASONS = st.tuples(st.just("noResponseInTime"), _TEXT | st.just("long " * 400))
+_BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
+    str: _TEXT,
+    int: st.integers(0, 3),
+    bool: st.booleans(),
+    float: st.floats(-1, 100),
+    HookAt: st.sampled_from(["start", "end", "never"]),
+    Survival: st.sampled_from(["survived", "broke", "unclear", "maybe"]),
+    Evaluation: st.fixed_dictionaries({"broken": _REASONS}),
+    ProbeFailure | None: st.sampled_from([None, to_plain(STATUS_503)]),
+    SteadyStateReason | None: st.none() | _REASONS,
+    Explanation: st.tuples(st.sampled_from([None, "steadyState", "deadline", "never"]), st.lists(_REASONS, max_size=2)),
+    TaskBaselines: st.fixed_dictionaries({"probes": st.lists(st.just([[[200]]]), max_size=2)}),
+    ScanCounts: st.builds(ScanCounts, *[st.integers(0, 1)] * 4, st.booleans()).map(to_plain),
+    ScanObstacle: st.sampled_from([["scanClientLost"], ["scanDisturbed", "web"]]),
+    Schedule: st.fixed_dictionaries(
+        {
+            "name": st.sampled_from(["nightly", "hourly"]),
+            "orchestration": _DOCUMENTS,
+            "when": st.just({"cron": "0 2 * * *"}),
+            "policy": st.sampled_from(["Forbid", "Allow", "Replace"]),
+            "startingDeadlineSeconds": st.just(300.0),
+            "historyLimit": st.integers(0, 3),
+            "suspended": st.booleans(),
+            "nextMs": st.integers(0, 3),
+            "firings": st.just([]),
+        }
+    ),
+    Freeze: st.fixed_dictionaries(
+        {"id": _TEXT, "fromMs": st.integers(0, 3), "toMs": st.integers(0, 2**50), "reason": _TEXT}
+    ),
+    bytes: st.sampled_from([bytes(32), b"", b"x" * 32]),
+    list[tuple[Pod, ...]]: st.just([[to_plain(Pod("shop", "web", "uid", "web", "n1"))]]),
+    list[str]: st.lists(_TEXT, max_size=3),
+    BreachLocation | None: st.none() | st.tuples(*[st.integers(0, 3)] * 3),
+    tuple[CountsDuringFaults, ...]: st.lists(st.tuples(*[st.integers(0, 3)] * 3), max_size=2),
+    dict[str, str]: st.dictionaries(_TEXT, _TEXT, max_size=2),
+}
+
+
+@st.composite
+def encoded_commands(draw: st.DrawFn) -> bytes:
+    """Draw an encoded command whose fields are mostly plausible and occasionally arbitrary."""
+    kind = draw(st.sampled_from(sorted(c.KINDS)))
+    hints = typing.get_type_hints(c.KINDS[kind])
+    fields: dict[str, Any] = {}
+    for field in msgspec.structs.fields(c.KINDS[kind]):
+        plausible = _BY_NAME[field.name] if field.name in _BY_NAME else _BY_TYPE[hints[field.name]]
+        fields[field.encode_name] = draw(_GARBAGE if draw(st.integers(0, 24)) == 0 else plausible)
+    callers = [
+        to_plain(Caller("ci", "admin", "", "token:" + "0" * 16)),
+        to_plain(Caller("root", "admin", "", "socket")),
+        None,
+        7,
+    ]
+    try:
+        return bytes(msgpack.packb([c.VERSION, kind, fields, *draw(st.lists(st.sampled_from(callers), max_size=1))]))
+    except OverflowError:
+        return b""
+
+
+@settings(max_examples=150, deadline=None, suppress_health_check=list(HealthCheck))
+@given(st.lists(encoded_commands(), min_size=1, max_size=40))
+def test_apply_never_raises_and_never_violates_an_invariant(commands: list[bytes]) -> None:
+    driver = StateMachineDriver(2)
+    driver.accept("a", orchestration("parallel", step("one", 5), step("two", 5)))
+    driver.accept("b", orchestration("peerToPeer", step("one", 5)))
+    driver.accept("c", orchestration("sequential", step("one", 5)))
+    driver.pass_time(1)
+    machine = driver.machine
+    for index, data in enumerate(commands):
+        entry = CommittedEntry(len(driver.log) + 1 + index, driver.term, "", START_MS + index * 100, data)
+        result = machine.apply(entry)
+        assert isinstance(result["ok"], bool)
+        assert result["ok"] or (result["code"] and result["error"])
+        msgpack.packb(result)
+        assert not machine.internal_errors, machine.internal_errors
+        assert check(machine.state) == []
+    replica = ReplicatedState()
+    replica.restore(machine.snapshot())
+    assert replica.state_hash() == machine.state_hash()

@@ -1,0 +1,97 @@
+"""Tests of the decision whether faults may be called reverted, and of its wording."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftchaos.cluster.messages.reverts import RevertConfirmation, RevertObstacle, UnrevertedFault
+from raftchaos.cluster.reverts.confirmation import (
+    MAX_LISTED_FAULTS,
+    NodeReport,
+    combine_tasks,
+    decide,
+    merge,
+    with_undo_journal,
+)
+from raftchaos.cluster.reverts.wording import advise, describe_unconfirmed
+
+CLEAN = NodeReport(is_stopped=True)
+ACTIVE = UnrevertedFault("t/1/0/b/1", "latency", "proxy:web")
+STUCK = UnrevertedFault("u/1/0/b/1", "custom", "plugin:lock", "custom on plugin:lock: cannot undo")
+
+
+def confirmation(*, knows_all_nodes: bool = True, **reports: NodeReport) -> RevertConfirmation:
+    """Decide for the nodes a and b, of which b is known to have a fault."""
+    return decide({"a": [], "b": [ACTIVE]}, reports, knows_all_nodes=knows_all_nodes)
+
+
+def obstacles(result: RevertConfirmation) -> dict[str, RevertObstacle]:
+    return {node.name: node.obstacle for node in result.unconfirmed_nodes}
+
+
+def test_faults_are_reverted_once_every_node_has_confirmed() -> None:
+    result = confirmation(a=CLEAN, b=CLEAN)
+    assert (result.reverted, result.confirmed_nodes) == (True, ("a", "b"))
+    assert describe_unconfirmed(result) == advise(result) == []
+
+
+@pytest.mark.parametrize(
+    ("reports", "obstacle", "faults"),
+    [
+        ({}, RevertObstacle.UNREACHABLE, (ACTIVE,)),
+        ({"b": NodeReport.of([ACTIVE], is_stopped=True)}, RevertObstacle.REVERTING, (ACTIVE,)),
+        ({"b": NodeReport.of([ACTIVE, STUCK], is_stopped=True)}, RevertObstacle.REVERT_FAILED, (STUCK, ACTIVE)),
+        ({"b": NodeReport(is_stopped=False)}, RevertObstacle.NOT_STOPPED, ()),
+    ],
+)
+def test_one_node_is_enough_to_withhold_the_claim(
+    reports: dict[str, NodeReport], obstacle: RevertObstacle, faults: tuple[UnrevertedFault, ...]
+) -> None:
+    result = decide({"a": [], "b": [ACTIVE]}, {"a": CLEAN, **reports}, knows_all_nodes=True)
+    assert (result.reverted, result.confirmed_nodes, obstacles(result)) == (False, ("a",), {"b": obstacle})
+    assert result.unconfirmed_nodes[0].faults == faults
+    (line,) = describe_unconfirmed(result)
+    assert line.startswith("b: ")
+    assert all(fault.run in line for fault in faults)
+    assert advise(result)
+
+
+def test_a_stale_list_of_nodes_confirms_nothing() -> None:
+    result = confirmation(a=CLEAN, b=CLEAN, knows_all_nodes=False)
+    assert not result.reverted
+    assert describe_unconfirmed(result)
+    assert advise(result)
+
+
+def test_the_sides_of_a_partition_complete_each_other() -> None:
+    minority = confirmation(a=CLEAN, knows_all_nodes=False)
+    assert merge([minority, confirmation(b=CLEAN)]).reverted
+    stuck = confirmation(b=NodeReport.of([STUCK], is_stopped=True))
+    assert obstacles(merge([minority, stuck])) == obstacles(merge([stuck, minority])) == {"b": "revertFailed"}
+
+
+def test_a_node_must_confirm_for_every_task() -> None:
+    results = [confirmation(a=CLEAN, b=NodeReport.of(faults, is_stopped=True)) for faults in ([], [ACTIVE], [STUCK])]
+    result = combine_tasks(results)
+    assert (result.reverted, result.confirmed_nodes, obstacles(result)) == (False, ("a",), {"b": "revertFailed"})
+    assert result.unconfirmed_nodes[0].faults == (ACTIVE, STUCK)
+
+
+def test_the_undo_journal_speaks_for_its_own_node_only() -> None:
+    assert with_undo_journal(confirmation(a=CLEAN), "b", []).reverted
+    assert obstacles(with_undo_journal(confirmation(a=CLEAN), "b", [ACTIVE.run])) == {"b": "peerDown"}
+    assert obstacles(with_undo_journal(confirmation(), "b", [])) == {"a": "unreachable"}
+
+
+def test_an_empty_undo_journal_does_not_overrule_the_report_of_a_running_node() -> None:
+    stuck = confirmation(a=CLEAN, b=NodeReport.of([STUCK], is_stopped=True))
+    assert obstacles(with_undo_journal(stuck, "b", [])) == {"b": "revertFailed"}
+
+
+def test_many_nodes_are_all_named_in_one_line() -> None:
+    names = [f"node-{number:02}" for number in range(25)]
+    result = decide({name: [ACTIVE] * 30 for name in names}, {}, knows_all_nodes=True)
+    assert {len(node.faults) for node in result.unconfirmed_nodes} == {MAX_LISTED_FAULTS}
+    (line,) = describe_unconfirmed(result)
+    assert line.startswith(", ".join(names))
+    assert line.endswith("and 747 more")

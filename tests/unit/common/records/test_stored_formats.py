@@ -1,0 +1,284 @@
+"""Tests of format versions: other versions are refused, and a stored schema cannot change without a new one."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import msgpack
+import msgspec
+import pytest
+
+from raftchaos._version import VERSION
+from raftchaos.analytics.recording import storage
+from raftchaos.cluster.state_machine import commands
+from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.common.errors import DataCorrupt, UnsupportedFormat
+from raftchaos.common.records import checksummed, formats
+from raftchaos.common.records.files import read_record, write_record
+from raftchaos.common.records.formats import Format
+from raftchaos.common.records.migrations import MIGRATIONS, Migration
+from raftchaos.faults.journal.offline_revert import revert_all
+from raftchaos.faults.process.procfs import read_process
+from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.peer.agent.data_directory import DataDirectory
+from raftchaos.peer.lifecycle.recovery import read_backup
+from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap, ClusterSpec
+from tests.stored_schemas import Schema, current_schemas, describe, pinned_schema, unversioned_changes
+
+DATA = Path(__file__).parents[3] / "data"
+UNVERSIONED = DATA / "unversioned"
+"""A data directory and a backup from before records had format versions. Never regenerate them."""
+
+
+def later(file_format: Format) -> Format:
+    return replace(file_format, version=file_format.version + 1)
+
+
+def contents(folder: Path) -> dict[Path, tuple[int, bytes]]:
+    """Return the modification time and the bytes of everything in a folder."""
+    paths = [folder, *folder.rglob("*")]
+    return {path: (path.stat().st_mtime_ns, path.read_bytes() if path.is_file() else b"") for path in paths}
+
+
+@pytest.fixture
+def old_directory(tmp_path: Path) -> Path:
+    folder = tmp_path / "data"
+    shutil.copytree(UNVERSIONED / "peer", folder)
+    folder.chmod(0o700)
+    return folder
+
+
+# ---- Schemas
+
+
+def test_no_stored_type_changes_without_a_new_version() -> None:
+    for name, current in current_schemas().items():
+        pinned = pinned_schema(name)
+        assert unversioned_changes(pinned, current) == [], f"raise the version of {name!r}, then run `make pages`"
+        assert pinned == current, "run `make pages`"
+
+
+def test_every_format_has_a_pinned_schema_and_is_checked_at_the_start() -> None:
+    declared = {value for value in vars(formats).values() if isinstance(value, Format)}
+    assert {file_format.name for file_format in declared} <= current_schemas().keys()
+    assert declared - {formats.BACKUP, formats.TASK_REPORT, formats.RECORDING, formats.ADDRESS_BOOK} == set(
+        formats.DATA_DIRECTORY_FILES.values()
+    )
+
+
+def test_renaming_a_fault_needs_a_new_version(monkeypatch: pytest.MonkeyPatch) -> None:
+    renamed = {"slowness" if name == "latency" else name: fault for name, fault in FAULTS.items()}
+    monkeypatch.setattr("tests.stored_schemas.FAULTS", renamed)
+    schemas = current_schemas()
+    for name in ("commands", "snapshot"):
+        assert "fault:latency" in unversioned_changes(pinned_schema(name), schemas[name])
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [[("attempts", int, 1)], [("count", float, 1)], [("count", int, 2)], [("count", int, 1), ("more", int, 1)], []],
+    ids=["renamed", "other type", "other default", "added", "removed"],
+)
+def test_changing_a_nested_field_needs_a_new_version(fields: list[tuple[str, type, int]]) -> None:
+    def schema(version: int, inner_fields: list[tuple[str, type, int]]) -> Schema:
+        inner = msgspec.defstruct("Inner", inner_fields)
+        return Schema(version, describe("outer", msgspec.defstruct("Outer", [("items", list[inner])])))
+
+    pinned = schema(1, [("count", int, 1)])
+    assert unversioned_changes(pinned, schema(1, fields))
+    assert not unversioned_changes(pinned, schema(2, fields))
+
+
+# ---- Other versions
+
+
+@pytest.mark.parametrize(("version", "build"), [(1, "an earlier"), (3, "a later")])
+def test_the_refusal_says_what_was_found_what_was_expected_and_what_to_do(
+    tmp_path: Path, version: int, build: str
+) -> None:
+    file = tmp_path / "notes"
+    expected = Format("notes", 2, "move it away")
+    write_record(file, replace(expected, version=version), [])
+    with pytest.raises(UnsupportedFormat) as refusal:
+        read_record(file, expected, list)
+    assert refusal.value.message == (
+        f"{file} was written by {build} build of raftchaos and was left untouched: "
+        f"found version {version}, expected version 2 of the format 'notes'"
+    )
+    assert refusal.value.hint == "use the build that wrote it, or move it away"
+
+
+def test_a_record_of_another_kind_is_not_accepted(tmp_path: Path) -> None:
+    write_record(tmp_path / "file", formats.HALTS, [])
+    with pytest.raises(DataCorrupt):
+        read_record(tmp_path / "file", formats.PROXIES, list)
+
+
+@pytest.mark.parametrize("pattern", formats.DATA_DIRECTORY_FILES)
+def test_one_file_of_another_version_keeps_a_data_directory_closed(tmp_path: Path, pattern: str) -> None:
+    file = tmp_path / pattern.replace("*", "any")
+    file.parent.mkdir(exist_ok=True)
+    write_record(file, later(formats.DATA_DIRECTORY_FILES[pattern]), {})
+    before = contents(tmp_path)
+    with pytest.raises(UnsupportedFormat, match=file.name):
+        DataDirectory(tmp_path)
+    assert contents(tmp_path) == before
+
+
+def test_reports_and_recordings_of_another_version_do_not_close_a_data_directory(tmp_path: Path) -> None:
+    (tmp_path / "reports").mkdir()
+    write_record(tmp_path / "reports" / "old.msgpack", later(formats.TASK_REPORT), {})
+    write_record(tmp_path / storage.FILE_NAME, later(formats.RECORDING), {})
+    DataDirectory(tmp_path).close()
+
+
+def test_every_recording_of_another_version_is_kept(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    for number in (1, 2):
+        write_record(tmp_path / storage.FILE_NAME, later(formats.RECORDING), number)
+        storage.save(storage.load(tmp_path), tmp_path)
+    for number in (1, 2):
+        assert read_record(tmp_path / f"recording.unreadable-{number}", later(formats.RECORDING), int) == number
+    assert [record.levelname for record in caplog.records] == ["WARNING", "WARNING"]
+
+
+def test_a_recording_that_cannot_be_opened_is_kept(tmp_path: Path) -> None:
+    (tmp_path / storage.FILE_NAME).mkdir()  # Unlike missing permissions, this also stops root.
+    storage.save(storage.load(tmp_path), tmp_path)
+    assert (tmp_path / "recording.unreadable-1").is_dir()
+
+
+def test_a_recording_stays_in_place_if_only_descriptors_are_lacking(tmp_path: Path) -> None:
+    storage.save(storage.load(tmp_path), tmp_path)
+    script = (
+        "import pathlib, resource, sys; from raftchaos.analytics.recording import storage;"
+        "resource.setrlimit(resource.RLIMIT_NOFILE, (0, 0)); storage.load(pathlib.Path(sys.argv[1]))"
+    )
+    loading = subprocess.run([sys.executable, "-c", script, tmp_path], capture_output=True, text=True, timeout=100)
+    assert "HostEnvironmentError: cannot read" in loading.stderr
+    assert [file.name for file in tmp_path.iterdir()] == [storage.FILE_NAME]
+
+
+async def test_the_servers_of_a_proxied_cluster_in_another_version_are_not_overwritten(tmp_path: Path) -> None:
+    file = tmp_path / "cluster-kafka.msgpack"
+    write_record(file, later(formats.CLUSTER_SERVERS), {})
+    with pytest.raises(UnsupportedFormat):
+        await ClusterPortMap.load(ClusterSpec("kafka", "127.0.0.1:19092", "127.0.0.1:19093-19095", str(file)))
+
+
+def test_a_snapshot_or_command_without_a_migration_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftchaos.common.records.migrations.MIGRATIONS", {})
+    magic, version, *rest = msgpack.unpackb(ReplicatedState().snapshot())
+    with pytest.raises(UnsupportedFormat) as snapshot_refusal:
+        ReplicatedState().restore(msgpack.packb([magic, version - 1, *rest]))
+    with pytest.raises(commands.UnknownCommandError) as command_refusal:
+        commands.decode(msgpack.packb([commands.VERSION - 1, "resume", {"halts": []}]))
+    assert snapshot_refusal.value.hint == command_refusal.value.hint == formats.EARLIER_BUILD_HINT
+
+
+# ---- The data of releases. `tests/system/cluster/test_upgrade.py` also starts peers on it.
+
+
+@pytest.mark.parametrize("release", sorted({VERSION, *(file.parent.name for file in DATA.glob("*/expected.json"))}))
+def test_the_data_of_every_release_can_be_opened(tmp_path: Path, release: str) -> None:
+    ReplicatedState().restore(read_backup(DATA / release / "cluster.backup").state)
+    for kind in ("log", "snapshot"):
+        folder = shutil.copytree(DATA / release / kind, tmp_path / kind)
+        folder.chmod(0o700)
+        with contextlib.closing(DataDirectory(folder)) as directory:
+            assert directory.identity is not None
+
+
+# ---- Migrations
+
+
+def test_a_file_is_read_through_an_unbroken_chain_of_migrations(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def appending(note: str) -> Migration:
+        return lambda data: msgpack.packb([*msgpack.unpackb(data), note])
+
+    file = tmp_path / "notes"
+    current = Format("notes", 3, "move it away")
+    write_record(file, replace(current, version=1), ["first"])
+    before = contents(tmp_path)
+    monkeypatch.setitem(MIGRATIONS, ("notes", 1), appending("second"))
+    with pytest.raises(UnsupportedFormat):
+        read_record(file, current, list)
+    monkeypatch.setitem(MIGRATIONS, ("notes", 2), appending("third"))
+    assert read_record(file, current, list) == ["first", "second", "third"]
+    assert contents(tmp_path) == before
+
+
+def test_a_command_is_migrated(monkeypatch: pytest.MonkeyPatch) -> None:
+    def rename_field(data: bytes) -> bytes:
+        version, kind, fields = msgpack.unpackb(data)
+        return msgpack.packb([version + 1, kind, {"halts": fields["stops"]}])
+
+    monkeypatch.setitem(MIGRATIONS, ("commands", commands.VERSION - 1), rename_field)
+    old_command = msgpack.packb([commands.VERSION - 1, "resume", {"stops": ["a"]}])
+    assert commands.decode(old_command) == commands.decode(commands.encode(commands.Resume(["a"])))
+
+
+def test_a_snapshot_is_migrated(monkeypatch: pytest.MonkeyPatch) -> None:
+    current = ReplicatedState().snapshot()
+    magic, version, *_ = msgpack.unpackb(current)
+    monkeypatch.setitem(MIGRATIONS, ("snapshot", version - 1), lambda _: current)
+    machine = ReplicatedState()
+    machine.restore(msgpack.packb([magic, version - 1, "an earlier layout"]))
+    assert machine.snapshot() == current
+
+
+# ---- Files of an earlier build
+
+
+def test_a_backup_of_an_earlier_build_is_refused() -> None:
+    with pytest.raises(UnsupportedFormat, match=r"cluster\.backup was written by an earlier build"):
+        read_backup(UNVERSIONED / "cluster.backup")
+
+
+def test_a_peer_refuses_the_data_directory_of_an_earlier_build_and_leaves_it_untouched(old_directory: Path) -> None:
+    # Make it look as if the peer had been killed.
+    (old_directory / "undo" / "main").write_text(f"{2**22} 1\n")
+    before = contents(old_directory)
+    command = [sys.executable, "-m", "raftchaos.cli.main", "peer", "--name", "node-1", "--data-dir", str(old_directory)]
+    # A reaper would inherit stderr, so this would also wait for whatever that writes to the directory.
+    peer = subprocess.run(command, capture_output=True, text=True, timeout=100, check=False)
+    assert peer.returncode == 5, peer.stderr
+    message = " ".join(peer.stderr.split())
+    assert "was written by an earlier build" in message
+    assert "raftchaos fault revert --all" in message
+    assert contents(old_directory) == before
+
+
+def test_a_fault_in_the_undo_journal_of_an_earlier_build_can_be_reverted(old_directory: Path) -> None:
+    with subprocess.Popen(["sleep", "600"]) as victim:
+        try:
+            running = read_process(victim.pid)
+            assert running is not None
+            victim.send_signal(signal.SIGSTOP)
+            os.waitpid(victim.pid, os.WUNTRACED)
+            step = {"do": "processes.resume", "pid": running.pid, "start": running.start_ticks}
+            entry = {"t": "open", "run": "old/1/0/a/1", "epoch": 0, "kind": "continuous", "plan": [step], "holder": ""}
+            with (old_directory / "undo" / "journal").open("ab") as journal:
+                journal.write(checksummed.encode_record(msgpack.packb(entry)))
+
+            assert revert_all(old_directory).reverted == ("old/1/0/a/1",)
+            resumed = read_process(victim.pid)
+            assert resumed is not None
+            assert not resumed.is_stopped
+        finally:
+            victim.kill()
+
+
+def test_an_undo_journal_of_a_later_version_is_not_called_damaged(tmp_path: Path) -> None:
+    (tmp_path / "undo").mkdir()
+    (tmp_path / "undo" / "journal").write_bytes(later(formats.UNDO_JOURNAL).header)
+    with pytest.raises(UnsupportedFormat):
+        revert_all(tmp_path)

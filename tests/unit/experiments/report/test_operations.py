@@ -1,0 +1,30 @@
+"""Tests of the commands and queries in a report, which are summed over all nodes for each window."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+from raftchaos.cluster.state_machine.task_history import TaskOperations, merge_recorded_operations
+from raftchaos.common.counters.histogram import LogHistogram, bucket_index
+from raftchaos.probes.traffic.operations import Operation
+
+
+def test_the_time_between_two_faults_belongs_to_the_faults() -> None:
+    one_second = [Operation("db", "GET", 10, 1, LogHistogram({bucket_index(5): 9}))]
+    runs: list[Any] = [
+        SimpleNamespace(active_ms=2_500, ended_ms=4_000),
+        SimpleNamespace(active_ms=6_000, ended_ms=7_200),
+    ]
+    operations = TaskOperations([one_second] * 3)
+    for second in range(9):
+        operations.add(one_second, 1000 * second, runs)
+    merged = merge_recorded_operations([*operations.to_records(), *operations.to_records()])
+    assert {
+        phase: (operation.requests, operation.failed, round(operation.p50 or 0))
+        for phase, (operation,) in merged.items()
+    } == {
+        "before": (100, 10, 5),
+        "faults": (120, 12, 5),
+        "after": (20, 2, 5),
+    }

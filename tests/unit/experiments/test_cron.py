@@ -1,0 +1,150 @@
+"""Tests of when schedules are due, especially around daylight saving time changes."""
+
+from __future__ import annotations
+
+from collections import Counter
+from datetime import UTC, date, datetime, timedelta
+from itertools import pairwise
+from zoneinfo import ZoneInfo
+
+import pytest
+from msgspec.structs import replace
+
+from raftchaos.experiments.spec.cron import latest_due_ms, next_due_ms
+from raftchaos.experiments.spec.schedule import ScheduleSpec
+from raftchaos.experiments.state.schedules import ScheduleTiming
+
+ZONES = [
+    "Africa/Cairo",
+    "Africa/Casablanca",
+    "America/Havana",
+    "America/New_York",
+    "America/Santiago",
+    "America/Sao_Paulo",
+    "America/St_Johns",
+    "Antarctica/Troll",
+    "Asia/Beirut",
+    "Asia/Kathmandu",
+    "Asia/Tehran",
+    "Atlantic/Azores",
+    "Australia/Adelaide",
+    "Australia/Lord_Howe",
+    "Europe/Berlin",
+    "Europe/Dublin",
+    "Pacific/Auckland",
+    "Pacific/Chatham",
+    "Pacific/Easter",
+    "UTC",
+]
+
+
+def _ms(*moment: int, zone: str = "UTC") -> int:
+    return int(datetime(*moment, tzinfo=ZoneInfo(zone)).timestamp() * 1000)  # type: ignore[misc,arg-type]
+
+
+def _clock_change_days(zone: str) -> list[date]:
+    """Return the days of 2027 on which a zone's clocks change, or an arbitrary day if they never do."""
+    days = [datetime(2027, 1, 1, tzinfo=ZoneInfo(zone)) + timedelta(days=day) for day in range(366)]
+    change_days = [day.date() for day, next_day in pairwise(days) if day.utcoffset() != next_day.utcoffset()]
+    return change_days or [date(2027, 6, 1)]
+
+
+@pytest.mark.parametrize("zone", ZONES)
+def test_a_daily_job_runs_once_a_day(zone: str) -> None:
+    for change in _clock_change_days(zone):
+        for minutes in range(0, 240, 30):
+            timing = ScheduleTiming(cron=f"{minutes % 60} {minutes // 60} * * *", time_zone=zone)
+            first_day = change - timedelta(days=2)
+            due = _ms(first_day.year, first_day.month, first_day.day, zone=zone) - 1
+            runs_per_day = Counter[date]()
+            for _ in range(5):
+                due = next_due_ms(timing, due, "")
+                runs_per_day[datetime.fromtimestamp(due / 1000, ZoneInfo(zone)).date()] += 1
+            assert runs_per_day == {first_day + timedelta(days=day): 1 for day in range(5)}, (change, minutes)
+
+
+@pytest.mark.parametrize("timing", [ScheduleTiming(cron="30 2 * * *"), ScheduleTiming(mean_seconds=60)])
+def test_nothing_is_due_in_the_past_during_a_repeated_hour(timing: ScheduleTiming) -> None:
+    timing = replace(timing, time_zone="Europe/Berlin")
+    for minute in range(60):
+        now = _ms(2027, 10, 31, 1, minute)
+        assert next_due_ms(timing, now, "") > now
+    assert next_due_ms(ScheduleTiming(cron="30 2 * * *", time_zone="Europe/Berlin"), now, "") == _ms(2027, 11, 1, 1, 30)
+
+
+def test_cron_macros_are_accepted_except_every() -> None:
+    assert next_due_ms(ScheduleTiming(cron="@hourly"), _ms(2027, 1, 1, 10, 5), "") == _ms(2027, 1, 1, 11)
+    with pytest.raises(ValueError, match="'@every 2m', expected five fields, or a word such as @daily"):
+        next_due_ms(ScheduleTiming(cron="@every 2m"), 0, "")
+
+
+def test_a_single_start_time_is_due_once() -> None:
+    timing = ScheduleTiming(at_ms=1000)
+    assert (next_due_ms(timing, 999, ""), next_due_ms(timing, 1000, "")) == (1000, 0)
+
+
+def test_a_schedule_without_any_time_is_not_due_at_every_moment() -> None:
+    with pytest.raises(ValueError, match="no cron line, time or mean interval"):
+        next_due_ms(ScheduleTiming(), 1000, "")
+
+
+def test_a_start_time_before_1970_is_in_the_past() -> None:
+    timing = ScheduleSpec(at="1969-07-20T20:17").to_timing()
+    assert next_due_ms(timing, 1000, "") == 0
+
+
+def test_random_start_times_are_in_their_window_and_deterministic() -> None:
+    timing = ScheduleTiming(mean_seconds=86_400, window="Mon-Fri 10:00-16:00", time_zone="Europe/Berlin")
+    due = _ms(2027, 1, 1)
+    gaps = []
+    for _ in range(300):
+        before = due
+        due = next_due_ms(timing, due, "surprise")
+        assert due == next_due_ms(timing, before, "surprise") > before
+        moment = datetime.fromtimestamp(due / 1000, ZoneInfo("Europe/Berlin"))
+        assert moment.weekday() < 5
+        assert 10 <= moment.hour < 16
+        gaps.append(due - before)
+    assert 86_400_000 < sum(gaps) / len(gaps) < 3 * 86_400_000
+
+
+def test_a_random_moment_is_later_even_if_the_drawn_gap_is_tiny() -> None:
+    start_ms = _ms(2027, 1, 1)
+    for after_ms in range(start_ms, start_ms + 200):
+        assert next_due_ms(ScheduleTiming(mean_seconds=0.001), after_ms, "often") > after_ms
+
+
+def test_missed_start_times_do_not_pile_up() -> None:
+    timing = ScheduleTiming(cron="*/5 * * * *")
+    due = _ms(2027, 1, 1)
+    now = _ms(2027, 1, 20, 12, 3)
+    assert latest_due_ms(timing, due, now) == _ms(2027, 1, 20, 12, 0)
+    assert latest_due_ms(ScheduleTiming(cron="* 2 * * *"), due, now) == _ms(2027, 1, 20, 2, 59)
+    assert latest_due_ms(ScheduleTiming(cron="0 2 1 * *"), due, now) == _ms(2027, 1, 1, 2)
+    assert latest_due_ms(ScheduleTiming(mean_seconds=60), due, now) == due
+
+
+def test_a_window_over_midnight_belongs_to_the_day_on_which_it_opens() -> None:
+    timing = ScheduleTiming(mean_seconds=3600, window="Fri 22:00-2:00")
+    friday = _ms(2027, 1, 1, 22)
+    saturday = _ms(2027, 1, 2, 2)
+    due = _ms(2026, 12, 31)
+    due_times = []
+    while (due := next_due_ms(timing, due, "night")) < _ms(2027, 1, 4):
+        due_times.append(due)
+    assert all(friday <= due_ms < saturday for due_ms in due_times)
+    assert due_times[-1] > _ms(2027, 1, 2)  # The window is still open after midnight.
+
+
+@pytest.mark.parametrize(
+    "cron", ["61 * * * *", "every day", "* * * * * *", "0 0 */15 * MON#2", "*/90 * * * *", "0 */36 * * *"]
+)
+def test_an_invalid_cron_line_is_refused(cron: str) -> None:
+    with pytest.raises(ValueError, match="cron line"):
+        next_due_ms(ScheduleTiming(cron=cron), 0, "")
+
+
+@pytest.mark.parametrize("window", ["Mon 16:00-16:00", "Foo 10:00-16:00", "10-16", "10:00-15:60"])
+def test_an_invalid_window_is_refused(window: str) -> None:
+    with pytest.raises(ValueError, match="window"):
+        next_due_ms(ScheduleTiming(mean_seconds=60, window=window), int(datetime.now(UTC).timestamp() * 1000), "")

@@ -1,0 +1,91 @@
+"""Tests of the files that `raftchaos dashboards export` writes."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+import yaml
+from setuptools import Distribution
+
+from raftchaos.cli.main import main
+from raftchaos.common.errors import UsageError
+from raftchaos.monitoring.dashboards.export import BUNDLE_DIRECTORY, DEFAULT_RUNBOOKS_URL, bundled_files, export
+
+PROJECT = Path(__file__).parents[4]
+
+
+def test_all_dashboards_and_monitoring_files_are_exported(tmp_path: Path) -> None:
+    exported = {file.relative_to(tmp_path) for file in export(tmp_path)}
+    expected = {file.relative_to(PROJECT / "grafana") for file in (PROJECT / "grafana" / "dashboards").glob("*.json")}
+    expected |= {
+        file.relative_to(PROJECT / "grafana") for file in (PROJECT / "grafana" / "provisioning").rglob("*.yaml")
+    }
+    expected |= {file.relative_to(PROJECT / "deploy") for file in (PROJECT / "deploy" / "prometheus").rglob("*.yml")}
+    assert exported == expected
+    for file in exported:
+        text = (tmp_path / file).read_text()
+        assert json.loads(text) if file.suffix == ".json" else yaml.safe_load(text)
+
+
+def test_the_runbook_url_is_configurable(tmp_path: Path) -> None:
+    assert main(["dashboards", "export", str(tmp_path), "--runbooks", "https://wiki.example/runbooks/"]) == 0
+    alerts = (tmp_path / "prometheus" / "rules" / "raftchaos-alerts.yml").read_text()
+    assert "runbook_url: https://wiki.example/runbooks/no-leader.md" in alerts
+    assert not [file for file in tmp_path.rglob("*.*") if file.is_file() and DEFAULT_RUNBOOKS_URL in file.read_text()]
+
+
+@pytest.mark.parametrize(
+    "address", ['https://wiki/"runbooks', "https://wiki/a b", "https://wiki/\n", "wiki/runbooks", ""]
+)
+def test_an_address_that_would_break_the_files_is_refused(tmp_path: Path, address: str) -> None:
+    with pytest.raises(UsageError, match="expected one that begins with https://"):
+        export(tmp_path, address)
+    assert not list(tmp_path.iterdir())
+
+
+def test_a_wheel_contains_all_bundled_files(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The bundled files are among the package data that setuptools puts into a wheel."""
+    monkeypatch.chdir(PROJECT)
+    distribution = Distribution({"name": "raftchaos"})
+    distribution.parse_config_files(["setup.cfg"], ignore_option_errors=True)
+    command = distribution.get_command_obj("build_py")
+    command.ensure_finalized()
+    (files,) = (names for package, *_, names in command.data_files if package == "raftchaos.monitoring.dashboards")
+    assert sorted(files) == sorted(str(file.relative_to(BUNDLE_DIRECTORY)) for file in bundled_files())
+
+
+def test_exported_files_do_not_conflict_with_existing_ones() -> None:
+    """Copying the files into a folder that is in use overwrites nothing. Grafana allows only one default source."""
+    assert all(file.name.startswith("raftchaos") for file in bundled_files())
+    (file,) = (BUNDLE_DIRECTORY / "provisioning" / "datasources").iterdir()
+    (source,) = yaml.safe_load(file.read_text())["datasources"]
+    assert (source["name"], source.get("isDefault", False)) == ("raftchaos", False)
+
+
+def test_grafana_knows_how_often_the_peers_are_scraped() -> None:
+    """Otherwise Grafana assumes 15 s, and computes rates over a minute or more."""
+    (source,) = yaml.safe_load((PROJECT / "grafana/provisioning/datasources/raftchaos.yaml").read_text())["datasources"]
+    for name in ("raftchaos.yml", "raftchaos-kubernetes.yml"):
+        scrape_interval = yaml.safe_load((PROJECT / "deploy" / "prometheus" / name).read_text())["global"][
+            "scrape_interval"
+        ]
+        assert source["jsonData"]["timeInterval"] == scrape_interval
+
+
+def test_an_unwritable_folder_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / "prometheus").write_text("in the way")
+    assert main(["dashboards", "export", str(tmp_path)]) == 2
+    assert "cannot be written" in capsys.readouterr().err
+
+
+def test_every_alert_has_a_runbook_a_severity_and_a_summary() -> None:
+    rules = yaml.safe_load((PROJECT / "deploy" / "prometheus" / "rules" / "raftchaos-alerts.yml").read_text())
+    alerts = [rule for group in rules["groups"] for rule in group["rules"]]
+    pages = {file.name for file in (PROJECT / "docs" / "guides" / "runbooks").glob("*.md")} - {"README.md"}
+    assert {alert["annotations"]["runbook_url"].removeprefix(f"{DEFAULT_RUNBOOKS_URL}/") for alert in alerts} == pages
+    assert all(alert["labels"]["severity"] in ("critical", "warning") for alert in alerts)
+    assert all(alert["annotations"]["summary"].endswith(".") for alert in alerts)
+    table = (PROJECT / "docs" / "guides" / "runbooks" / "README.md").read_text()
+    assert all(f"| {alert['alert']} | {alert['labels']['severity']} |" in table for alert in alerts)

@@ -1,0 +1,231 @@
+"""Tests of a single delivery attempt by `Notifier`: the payload, its signature, and failures."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import hmac
+import json
+import ssl
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+from aiohttp import web
+from msgspec.structs import replace
+
+from raftchaos.cluster.state_machine.notices import Notice
+from raftchaos.common import limits
+from raftchaos.common.errors import HostEnvironmentError
+from raftchaos.common.schema.reason import Abridged
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.common.system import threads
+from raftchaos.common.system.clock import SystemClock
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.reasons.observations import NoResponseInTime
+from raftchaos.experiments.reasons.sentences import describe_explanation
+from raftchaos.experiments.state.statuses import ReasonCategory
+from raftchaos.monitoring.notifiers.config import SLACK, WEBHOOK, NotifierSettings
+from raftchaos.monitoring.notifiers.notifier import DeliveryError, Notifier
+from raftchaos.monitoring.notifiers.payloads import webhook_body
+from tests.support.services.notification_receiver import NotificationReceiver, run_probe, secret_file
+from tests.support.tls.server_certificates import write_certificate
+
+KEY = "0123456789abcdef0123456789abcdef"
+CLUSTER = "c" * 32
+VERDICT = Notice(
+    "17-2", "verdict", 1_700_000_000_123, "checkout-1", "", "", "completed", "failed", "a <b> & c", "ops", ("pager",)
+)
+
+
+def test_the_reasons_of_a_verdict_are_worded_on_delivery_and_an_abridged_one_keeps_its_code() -> None:
+    explanation = Explanation.of(ReasonCategory.STEADY_STATE, NoResponseInTime("shop"), Abridged("stepFailed"))
+    body = json.loads(webhook_body(CLUSTER, replace(VERDICT, reason="", explanation=explanation)))
+    assert body["reasonCodes"] == ["noResponseInTime", "stepFailed"]
+    assert body["reason"] == describe_explanation(explanation)
+    assert body["text"].endswith(describe_explanation(explanation, plain=True))
+
+
+def webhook(folder: Path, url: str) -> Notifier:
+    settings = NotifierSettings("pager", WEBHOOK, url, secret_file(folder, KEY))
+    return Notifier(settings, SystemClock(), CLUSTER, run_probe)
+
+
+def slack(folder: Path, url: str) -> Notifier:
+    settings = NotifierSettings("chat", SLACK, "", secret_file(folder, url))
+    return Notifier(settings, SystemClock(), CLUSTER, run_probe)
+
+
+async def delivery_error(notifier: Notifier) -> str:
+    with pytest.raises(DeliveryError) as caught:
+        await notifier.send(VERDICT)
+    assert KEY not in str(caught.value)
+    assert "/hook" not in str(caught.value)
+    return str(caught.value)
+
+
+async def test_a_webhook_is_signed_and_has_all_fields(tmp_path: Path) -> None:
+    async with NotificationReceiver() as receiver:
+        notifier = webhook(tmp_path, receiver.url)
+        await notifier.send(VERDICT)
+        await notifier.send(VERDICT)
+    headers, body = receiver.got[0]
+    # Verify the signature as docs/guides/operations.md describes it for receivers.
+    parts = dict(part.split("=", 1) for part in headers["Raftchaos-Signature"].split(","))
+    expected_signature = hmac.new(KEY.encode(), f"{parts['t']}.".encode() + body, hashlib.sha256).hexdigest()
+    assert hmac.compare_digest(parts["v1"], expected_signature)
+    assert abs(time.time() - int(parts["t"])) < 60
+    assert headers["Raftchaos-Id"] == f"{CLUSTER}/17-2"
+    assert headers["Content-Type"] == "application/json"
+    payload = json.loads(body)
+    assert payload.pop("text") == "Task checkout-1 has ended: completed, verdict failed: a <b> & c"
+    assert payload == {
+        "id": f"{CLUSTER}/17-2",
+        "cluster": CLUSTER,
+        "kind": "verdict",
+        "time": "2023-11-14T22:13:20.123+00:00",
+        "task": "checkout-1",
+        "run": "",
+        "node": "",
+        "status": "completed",
+        "verdict": "failed",
+        "reason": "a <b> & c",
+        "reasonCodes": [],
+        "by": "ops",
+    }
+    assert receiver.got[1][1] == body, "every attempt sends the same body"
+
+
+async def test_a_slack_message_is_one_sentence_with_markup_escaped(tmp_path: Path) -> None:
+    async with NotificationReceiver() as receiver:
+        await slack(tmp_path, receiver.url).send(VERDICT)
+    (body,) = receiver.bodies
+    assert list(body) == ["text"]
+    assert "verdict failed: a &lt;b&gt; &amp; c" in body["text"]
+    assert f"{CLUSTER}/17-2" in body["text"]
+    assert "Raftchaos-Signature" not in receiver.got[0][0]
+
+
+@pytest.mark.parametrize(
+    ("kind", "sentence"),
+    [
+        ("revertFailed", "The fault of run t/1/0/n1/1 on n1 could not be reverted: stuck"),
+        ("halted", "The cluster was halted from n1 by ops: stuck"),
+    ],
+)
+async def test_each_kind_has_its_sentence(tmp_path: Path, kind: str, sentence: str) -> None:
+    notice = replace(VERDICT, kind=kind, task="t", run="t/1/0/n1/1", node="n1", reason="stuck")
+    async with NotificationReceiver() as receiver:
+        await webhook(tmp_path, receiver.url).send(notice)
+    assert receiver.bodies[0]["text"] == sentence
+
+
+async def test_the_http_proxy_of_the_environment_is_used(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with NotificationReceiver() as receiver:
+        monkeypatch.setenv("http_proxy", receiver.url.removesuffix("/hook"))
+        monkeypatch.setenv("no_proxy", "other.example")
+        await webhook(tmp_path, "http://127.0.0.1:1/hook").send(VERDICT)
+        assert receiver.got[0][0]["Host"] == "127.0.0.1:1"
+        monkeypatch.setenv("no_proxy", "127.0.0.1")
+        assert "cannot connect:" in await delivery_error(webhook(tmp_path, "http://127.0.0.1:1/hook"))
+
+
+async def test_a_receiver_can_subscribe_to_failures_only(tmp_path: Path) -> None:
+    async with NotificationReceiver() as receiver:
+        settings = NotifierSettings("pager", WEBHOOK, receiver.url, secret_file(tmp_path, KEY), only_failures=True)
+        notifier = Notifier(settings, SystemClock(), CLUSTER, run_probe)
+        for verdict in "passed", "failed", "observed", "inconclusive", "":
+            await notifier.send(replace(VERDICT, verdict=verdict))
+    assert [body["verdict"] for body in receiver.bodies] == ["failed", "inconclusive", ""]
+
+
+async def test_an_error_status_is_a_failure(tmp_path: Path) -> None:
+    async def answer(body: dict[str, Any]) -> web.StreamResponse:
+        return web.Response(status=500, text="boom")
+
+    async with NotificationReceiver(answer) as receiver:
+        assert await delivery_error(webhook(tmp_path, receiver.url)) == "got status 500, expected 2xx"
+
+
+async def test_a_redirect_is_not_followed(tmp_path: Path) -> None:
+    async with NotificationReceiver() as other:
+
+        async def answer(body: dict[str, Any]) -> web.StreamResponse:
+            return web.Response(status=307, headers={"Location": other.url})
+
+        async with NotificationReceiver(answer) as receiver:
+            assert "status 307" in await delivery_error(webhook(tmp_path, receiver.url))
+        assert not other.got
+
+
+async def test_a_hanging_receiver_times_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "NOTICE_TIMEOUT", 0.3)
+
+    async def answer(body: dict[str, Any]) -> web.StreamResponse:
+        await asyncio.sleep(30)
+        return web.Response()
+
+    async with NotificationReceiver(answer) as receiver:
+        assert await delivery_error(webhook(tmp_path, receiver.url)) == "no response within 0.3 s"
+
+
+async def test_an_unreachable_receiver_is_explained(tmp_path: Path) -> None:
+    assert "cannot connect:" in await delivery_error(webhook(tmp_path, f"http://127.0.0.1:{free_port()}/hook"))
+    assert "resolved" in await delivery_error(webhook(tmp_path, "https://nowhere.invalid/hook"))
+
+
+async def test_a_delivery_can_be_retried_after_a_thread_could_not_be_started(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail_to_start(*_: object) -> None:
+        raise RuntimeError("can't start new thread")
+
+    async with NotificationReceiver() as receiver:
+        notifier = webhook(tmp_path, receiver.url.replace("127.0.0.1", "localhost"))
+        with monkeypatch.context() as patched:
+            patched.setattr(threads, "start_new_thread", fail_to_start)
+            assert "cannot connect:" in await delivery_error(notifier)
+        await notifier.send(VERDICT)
+
+
+async def test_a_certificate_is_verified(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    certificate, key = write_certificate(tmp_path, "localhost")
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    tls.load_cert_chain(certificate, key)
+    async with NotificationReceiver(tls=tls) as receiver:
+        assert "certificate is not trusted" in await delivery_error(webhook(tmp_path, receiver.url))
+        assert not receiver.got
+        monkeypatch.setenv("SSL_CERT_FILE", certificate)
+        await webhook(tmp_path, receiver.url).send(VERDICT)
+        assert len(receiver.got) == 1
+
+
+def test_a_secret_that_others_may_read_is_refused(tmp_path: Path) -> None:
+    path = Path(secret_file(tmp_path, KEY))
+    path.chmod(0o644)
+    with pytest.raises(HostEnvironmentError, match="holds secrets"):
+        Notifier(NotifierSettings("pager", WEBHOOK, "http://127.0.0.1:1", str(path)), SystemClock(), "", run_probe)
+
+
+@pytest.mark.parametrize(
+    ("kind", "text", "message"),
+    [
+        (WEBHOOK, "short", "has 5 bytes"),
+        (WEBHOOK, "x" * 5000, "expected 16 to 4096"),
+        (SLACK, "http://example.com/services/T0/SECRET", "found no valid URL"),
+        (SLACK, "no url SECRET", "found no valid URL"),
+        (SLACK, "ünlesbar SECRET", "found no valid URL"),
+    ],
+)
+def test_a_bad_secret_is_refused_without_being_shown(tmp_path: Path, kind: str, text: str, message: str) -> None:
+    with pytest.raises(HostEnvironmentError, match=message) as caught:
+        Notifier(NotifierSettings("x", kind, "https://a.b", secret_file(tmp_path, text)), SystemClock(), "", run_probe)
+    assert "SECRET" not in str(caught.value)
+
+
+def test_a_missing_secret_names_its_file(tmp_path: Path) -> None:
+    with pytest.raises(HostEnvironmentError, match="nothing-here"):
+        Notifier(
+            NotifierSettings("x", WEBHOOK, "https://a.b", str(tmp_path / "nothing-here")), SystemClock(), "", run_probe
+        )

@@ -1,0 +1,428 @@
+"""Tests of /metrics: it matches the state, has every series from the start, and is bounded."""
+
+from __future__ import annotations
+
+import math
+import subprocess
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+from prometheus_client.parser import text_string_to_metric_families
+
+from docs.pages.metrics import RUNNING, uses
+from raftchaos.analytics.results.analyst_report import AnalystReport, LatestComponents
+from raftchaos.cluster.leases.node_lease import NodeLease
+from raftchaos.cluster.messages.faults import ActiveFault
+from raftchaos.cluster.state_machine import commands
+from raftchaos.cluster.state_machine.state import HaltRecord
+from raftchaos.common import limits
+from raftchaos.common.counters.histogram import LogHistogram
+from raftchaos.common.counters.interface import Meter
+from raftchaos.common.events import Event, EventType
+from raftchaos.common.runs import RunId
+from raftchaos.faults.results.observed_faults import ObservedFault
+from raftchaos.monitoring.live_events import LiveEvents
+from raftchaos.monitoring.metrics.catalog import METRICS, max_series
+from raftchaos.monitoring.metrics.catalog.metric import DynamicLabel
+from raftchaos.monitoring.metrics.counts import PeerCounters
+from raftchaos.monitoring.metrics.exposition import MetricsExporter
+from raftchaos.monitoring.peer_health import DriftReport
+from raftchaos.probes.traffic.operations import Operation
+from raftchaos.probes.traffic.traffic_totals import TrafficTotals
+from tests.support.analytics.insights import WARNING
+from tests.support.fakes.fake_metrics_source import NOW_MS, TERM, FakeMetricsSource, FixedClock, large_cluster_source
+from tests.support.requirements import require_programs
+
+Key = tuple[str, tuple[tuple[str, str], ...]]
+
+
+def scrape(metrics: MetricsExporter) -> dict[Key, float]:
+    """Return the samples by name and labels. Fail if a family or a sample occurs twice."""
+    samples: dict[Key, float] = {}
+    families = list(text_string_to_metric_families(metrics.text()))
+    assert len({family.name for family in families}) == len(families)
+    for family in families:
+        for sample in family.samples:
+            key = (sample.name, tuple(sorted(sample.labels.items())))
+            assert key not in samples
+            samples[key] = sample.value
+    return samples
+
+
+def key(name: str, **labels: str) -> Key:
+    return name, tuple(sorted(labels.items()))
+
+
+@pytest.fixture
+def source() -> FakeMetricsSource:
+    fake_source = FakeMetricsSource()
+    fake_source.do(commands.LeaderStarted(TERM, "node-1"))
+    fake_source.register("node-1", "node-2")
+    return fake_source
+
+
+@pytest.fixture
+def counts() -> PeerCounters:
+    return PeerCounters()
+
+
+@pytest.fixture
+def metrics(source: FakeMetricsSource, counts: PeerCounters) -> MetricsExporter:
+    return MetricsExporter(source, FixedClock(), counts)
+
+
+def test_every_metric_of_the_catalog_is_exported_and_no_other(metrics: MetricsExporter) -> None:
+    families = {
+        family.name + ("_total" if family.type == "counter" else ""): family
+        for family in text_string_to_metric_families(metrics.text())
+    }
+    assert set(families) == {metric.name for metric in METRICS}
+    for metric in METRICS:
+        assert families[metric.name].type == metric.type
+        assert families[metric.name].documentation == metric.description
+        for sample in families[metric.name].samples:
+            assert set(sample.labels) - {"le"} == set(metric.labels)
+            for label, values in metric.labels.items():
+                assert isinstance(values, DynamicLabel) or sample.labels[label] in values
+
+
+def test_every_known_value_is_there_from_the_start_with_0(metrics: MetricsExporter) -> None:
+    samples = scrape(metrics)
+    for metric in METRICS:
+        if metric.type == "counter" and metric.labels and all(isinstance(v, tuple) for v in metric.labels.values()):
+            series = [value for (name, _), value in samples.items() if name == metric.name]
+            size = 1
+            for values in metric.labels.values():
+                size *= len(values)
+            assert len(series) == size
+            if not metric.name.startswith(("raftchaos_process_", "raftchaos_chaos_events_")):
+                assert not any(series), metric.name
+    assert samples[key("raftchaos_failed_steps_total")] == 0
+    assert samples[key("raftchaos_node_heartbeat_total", node="node-2")] == 0
+
+
+def test_nodes_are_one_gauge_a_status_and_end_with_the_node(
+    source: FakeMetricsSource, metrics: MetricsExporter, counts: PeerCounters
+) -> None:
+    source.do(commands.NodeFailed(TERM, "node-2", 1))
+    counts.heartbeat("node-2")
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_node_status", node="node-2", status="failed")] == 1
+    assert samples[key("raftchaos_node_status", node="node-2", status="active")] == 0
+    assert samples[key("raftchaos_node_heartbeat_total", node="node-2")] == 1
+    source.do(commands.RemoveNode("node-2"))
+    assert not [name for name, labels in scrape(metrics) if ("node", "node-2") in labels]
+
+
+def test_the_metrics_of_the_peer_and_of_raft(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_leader_term")] == TERM
+    assert samples[key("raftchaos_is_leader")] == 1
+    assert samples[key("raftchaos_raft_quorum")] == 1
+    assert samples[key("raftchaos_raft_voters_reachable")] == 2
+    assert samples[key("raftchaos_raft_quorum_margin")] == 0
+    assert samples[key("raftchaos_raft_peer_connected", node="node-1", peer="node-2")] == 1
+    assert samples[key("raftchaos_raft_peer_connected", node="node-1", peer="node-3")] == 0
+    assert samples[key("raftchaos_raft_applied_index")] == 8
+    assert samples[key("raftchaos_raft_apply_lag_entries")] == 1
+    assert samples[key("raftchaos_raft_log_entries")] == 7
+    assert samples[key("raftchaos_raft_election_timeout_seconds")] == 0.3
+    assert math.isnan(samples[key("raftchaos_lease_age_seconds")])
+    assert samples[key("raftchaos_process_open_fds", component="main")] == 20
+    assert samples[key("raftchaos_process_restarts_total", component="proxy")] == 1
+    assert samples[key("raftchaos_process_cpu_seconds_total", component="main")] == 1.5
+    assert samples[key("raftchaos_process_resident_memory_bytes", component="proxy")] == 0
+    assert samples[key("raftchaos_halted")] == 0
+    source.halts.append(HaltRecord("h-1", "", "node-1", NOW_MS))
+    assert scrape(metrics)[key("raftchaos_halted")] == 1
+
+
+def test_a_running_task_shows_its_step_and_progress(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+    source.submit("t-1")
+    assert scrape(metrics)[key("raftchaos_tasks", status="pending")] == 1
+    source.run_first_step("t-1")
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_task_status", task="t-1", status="running")] == 1
+    assert samples[key("raftchaos_task_status", task="t-1", status="failed")] == 0
+    assert samples[key("raftchaos_orchestration_step", task="t-1")] == 1
+    assert samples[key("raftchaos_running_tasks", mode="parallel")] == 1
+    assert samples[key("raftchaos_running_tasks", mode="sequential")] == 0
+    assert samples[key("raftchaos_orchestration_iteration", task="t-1")] == 1
+    assert samples[key("raftchaos_orchestration_duration_seconds", task="t-1")] == 5
+    assert samples[key("raftchaos_step_status", task="t-1", status="running")] == 1
+    assert samples[key("raftchaos_step_status", task="t-1", status="waiting")] == 1
+    assert samples[key("raftchaos_blast_radius_nodes")] == 1
+    assert samples[key("raftchaos_blast_radius_limit_nodes")] == 2
+    # Half of one of two steps on one of two nodes.
+    assert samples[key("raftchaos_orchestration_progress", task="t-1")] == pytest.approx(0.125)
+
+
+def test_an_ended_task_counts_by_its_result(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+    source.submit("t-1", mode="sequential")
+    source.do(commands.CancelTask("t-1"))
+    source.do(commands.FinishTask(TERM, "t-1"))
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_task_completed_total", result="cancelled", mode="sequential")] == 1
+    assert samples[key("raftchaos_task_status", task="t-1", status="cancelled")] == 1
+    assert samples[key("raftchaos_tasks", status="cancelled")] == 1
+    assert not [name for name, labels in samples if "progress" in name and ("task", "t-1") in labels]
+
+
+def test_series_of_tasks_are_bounded(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+    for number in range(limits.MAX_TASK_SERIES + 20):
+        source.submit(f"t-{number}")
+        source.do(commands.CancelTask(f"t-{number}"))
+        source.do(commands.FinishTask(TERM, f"t-{number}"))
+    for number in range(30):
+        source.submit(f"u-{number}")
+    samples = scrape(metrics)
+    tasks = {dict(labels)["task"] for name, labels in samples if name == "raftchaos_task_status"}
+    assert tasks == {f"t-{number}" for number in range(20, limits.MAX_TASK_SERIES + 20)}
+    assert samples[key("raftchaos_tasks", status="pending")] == 30
+
+
+def test_active_faults_and_fault_counters(
+    source: FakeMetricsSource, metrics: MetricsExporter, counts: PeerCounters
+) -> None:
+    source.faults = [ActiveFault("r", "latency", "proxy:p"), ActiveFault("r", "of the future", "x")]
+    counts.fault_injected("latency")
+    counts.fault_injected("' or a flood of names")
+    counts.fault_effect("latency", 12)
+    counts.step_failed()
+    counts.event("taskStatus")
+    counts.event("unheard of")
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_active_faults", fault="latency")] == 1
+    assert samples[key("raftchaos_active_faults", fault="other")] == 1
+    assert samples[key("raftchaos_fault_injections_total", fault="latency")] == 1
+    assert samples[key("raftchaos_fault_injections_total", fault="other")] == 1
+    assert samples[key("raftchaos_fault_effect_total", fault="latency")] == 12
+    assert samples[key("raftchaos_failed_steps_total")] == 1
+    assert samples[key("raftchaos_chaos_events_total", type="taskStatus")] == 1
+    assert samples[key("raftchaos_chaos_events_total", type="other")] == 1
+
+
+def test_histograms_add_up(metrics: MetricsExporter, counts: PeerCounters) -> None:
+    for seconds in (0.001, 0.003, 0.7, 99.0, -1.0):
+        counts.committed(seconds)
+    counts.loop_late(0.02)
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_raft_commit_seconds_bucket", le="0.001")] == 2
+    assert samples[key("raftchaos_raft_commit_seconds_bucket", le="1.0")] == 4
+    assert samples[key("raftchaos_raft_commit_seconds_bucket", le="+Inf")] == 5
+    assert samples[key("raftchaos_raft_commit_seconds_count")] == 5
+    assert samples[key("raftchaos_raft_commit_seconds_sum")] == pytest.approx(99.704)
+    assert samples[key("raftchaos_event_loop_lag_seconds_count")] == 1
+
+
+def test_peer_counters_implement_every_method_of_the_meter() -> None:
+    assert {name for name in vars(Meter) if not name.startswith("_")} <= vars(PeerCounters).keys()
+
+
+def test_the_lease_is_as_old_as_the_ping_that_renewed_it(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+    source.lease = NodeLease()
+    source.lease.on_pong(source.lease.ping(98.5), 0, 99.0)
+    assert scrape(metrics)[key("raftchaos_lease_age_seconds")] == 1.5
+
+
+def test_only_a_leader_reports_lagging_members(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+    assert not [name for name, _ in scrape(metrics) if name == "raftchaos_raft_member_lag_entries"]
+    source.members_behind = {"node-2": 3}
+    assert scrape(metrics)[key("raftchaos_raft_member_lag_entries", node="node-2")] == 3
+
+
+def test_peers_hash_their_state_at_the_same_index(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+    other = FakeMetricsSource()
+    start = source.machine.snapshot()
+    for peer in (source, other):
+        peer.machine.restore(start)
+        for number in range(20):
+            peer.submit(f"t-{number}")
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_raft_state_hash_index")] == 16
+    state_hash = samples[key("raftchaos_raft_state_hash")]
+    assert state_hash == int(state_hash) > 0
+    assert other.checkpoint == source.checkpoint
+    third = FakeMetricsSource()
+    third.machine.restore(source.machine.snapshot())
+    third.machine.state = replace(third.state, leader_ms=1)
+    for number in range(20, 60):
+        source.submit(f"t-{number}")
+        third.submit(f"t-{number}")
+    assert third.checkpoint[0] == source.checkpoint[0] > 16
+    assert third.checkpoint[1] != source.checkpoint[1]
+
+
+def test_wanted_and_observed_faults_are_both_exported(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+    source.drift_report = DriftReport(
+        (
+            ObservedFault("r", "latency", "proxy:a", True, ""),
+            ObservedFault("r", "latency", "proxy:b", True, ObservedFault.MISSING),
+            ObservedFault("r", "latency", "proxy:c", True, ObservedFault.DORMANT),
+            ObservedFault("?", "packet_loss", "eth0", False, ObservedFault.LEFT_OVER),
+        ),
+        (ObservedFault.MISSING, ObservedFault.LEFT_OVER),
+        1,
+    )
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_desired_faults", fault="latency")] == 2
+    assert samples[key("raftchaos_observed_faults", fault="latency")] == 1
+    assert samples[key("raftchaos_observed_faults", fault="packet_loss")] == 1
+    assert samples[key("raftchaos_fault_mismatches", kind="missing")] == 1
+    assert samples[key("raftchaos_fault_mismatches", kind="unreadable")] == 0
+    assert samples[key("raftchaos_orphaned_faults")] == 1
+
+
+def test_traffic_is_in_seconds(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+    source.traffic = TrafficTotals(
+        affected_by_endpoint={"GET /a": 3},
+        rate_limited=2,
+        request_latencies=LogHistogram(),
+        injected_delays=LogHistogram(),
+    )
+    for latency_ms in (3.0, 300.0, 300.0):
+        source.traffic.request_latencies.add(latency_ms)
+    source.traffic.injected_delays.add(299.0)
+    source.traffic.protocols["tls"] = 4
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_latency_observed_seconds_bucket", le="0.005")] == 1
+    assert samples[key("raftchaos_latency_observed_seconds_bucket", le="0.5")] == 3
+    assert samples[key("raftchaos_latency_observed_seconds_sum")] == pytest.approx(0.603, rel=0.01)
+    assert samples[key("raftchaos_latency_injected_seconds_count")] == 1
+    assert samples[key("raftchaos_rate_limit_violations_total")] == 2
+    assert samples[key("raftchaos_endpoint_affected_total", endpoint="GET /a")] == 3
+    assert samples[key("raftchaos_endpoint_affected_total", endpoint="other")] == 0
+    assert samples[key("raftchaos_protocol_events_total", protocol="tls")] == 4
+
+
+def test_a_forecast_is_exported_with_its_outcome(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+    detections = LogHistogram()
+    detections.add(70_000)
+    due = replace(WARNING, actual=0.15)
+    source.analytics = AnalystReport(
+        forecast_coverage=0.75,
+        forecast_failures={"modelFailed": 2},
+        components={"latency_p95": LatestComponents(observed=40.0, trend=45.0, seasonal=-7.0, remainder=2.0)},
+        due_insights={"error_ratio": due},
+        insights=(replace(WARNING, metric='error_ratio{endpoint="/a"}'), replace(WARNING, crossing_probability=0.3)),
+        detection_delays=detections.pack(),
+    )
+    samples = scrape(metrics)
+    band = [samples[key(f"raftchaos_forecast_{line}", metric="error_ratio")] for line in ("lower", "actual", "upper")]
+    assert band == [0.0, 0.15, 0.2]
+    assert math.isnan(samples[key("raftchaos_forecast_predicted", metric="latency_p95")])
+    assert samples[key("raftchaos_forecast_crossing_probability", metric="error_ratio")] == 0.9
+    assert samples[key("raftchaos_insight", metric="error_ratio", statistic="limit")] == 0.05
+    assert samples[key("raftchaos_forecast_coverage_ratio")] == 0.75
+    assert samples[key("raftchaos_decomposition", metric="latency_p95", component="seasonal")] == -7
+    assert math.isnan(samples[key("raftchaos_decomposition", metric="error_ratio", component="trend")])
+    assert samples[key("raftchaos_forecast_failures_total", reason="modelFailed")] == 2
+    assert samples[key("raftchaos_detection_seconds_bucket", le="90.0")] == 1
+
+
+def test_tasks_and_steps_are_timed_from_their_events(
+    source: FakeMetricsSource, metrics: MetricsExporter, counts: PeerCounters
+) -> None:
+    events: list[Event] = []
+    source.machine.events.subscribe(events.append)
+    live = LiveEvents(counts)
+
+    def deliver_events() -> None:
+        while events:
+            live.on_event(events.pop(0), source.state)
+
+    source.submit("t-1", mode="sequential")
+    run = source.run_first_step("t-1")
+    deliver_events()
+    source.do(commands.RunFinished(run, "node-1", 1, "failed", "broken", []), at_ms=NOW_MS + 8_000)
+    deliver_events()
+    source.do(commands.CancelTask("t-1"), at_ms=NOW_MS + 9_000)
+    deliver_events()
+    source.do(commands.FinishTask(TERM, "t-1"), at_ms=NOW_MS + 20_000)
+    deliver_events()
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_failed_steps_total")] == 1
+    assert samples[key("raftchaos_step_duration_seconds_sum", result="failed")] == 8
+    assert samples[key("raftchaos_task_duration_seconds_sum", mode="sequential")] == 20
+    assert samples[key("raftchaos_task_duration_seconds_count", mode="parallel")] == 0
+    assert samples[key("raftchaos_orchestration_duration_seconds", task="t-1")] == 20
+    assert samples[key("raftchaos_chaos_events_total", type="taskStatus")] >= 3
+
+
+def test_a_step_fails_at_its_first_node_and_ends_with_its_last(source: FakeMetricsSource, counts: PeerCounters) -> None:
+    events: list[Event] = []
+    source.machine.events.subscribe(events.append)
+    live = LiveEvents(counts)
+    counts_after_each_run = []
+    source.register("node-3")
+    source.submit("t-1")
+    runs = {node: source.run_first_step("t-1", node) for node in ("node-1", "node-2", "node-3")}
+    for node, status in (("node-2", "succeeded"), ("node-1", "failed"), ("node-3", "succeeded")):
+        source.do(commands.RunFinished(runs[node], node, 1, status, "", []))
+        while events:
+            live.on_event(events.pop(0), source.state)
+        counts_after_each_run.append((counts.failed_steps, counts.step_durations["failed"].cumulative()[-1]))
+    assert counts_after_each_run == [(0, 0), (1, 0), (1, 1)]
+
+
+@pytest.mark.parametrize("end", [commands.CancelTask("t-1"), commands.Halt("halt-1", "enough", "node-1")])
+def test_a_step_that_a_person_ends_has_not_failed(
+    source: FakeMetricsSource, counts: PeerCounters, end: commands.Command
+) -> None:
+    events: list[Event] = []
+    source.machine.events.subscribe(events.append)
+    live = LiveEvents(counts)
+    source.submit("t-1")
+    run = source.run_first_step("t-1")
+    source.do(end)
+    reason = source.state.runs[RunId.parse(run)].reason
+    source.do(commands.RunFinished(run, "node-1", 1, "interrupted", reason, []))
+    for event in events:
+        live.on_event(event, source.state)
+    assert counts.failed_steps == 0
+    assert not any(histogram.cumulative()[-1] for histogram in counts.step_durations.values())
+
+
+def test_leaders_that_take_over_are_counted(
+    source: FakeMetricsSource, metrics: MetricsExporter, counts: PeerCounters
+) -> None:
+    LiveEvents(counts).on_event(Event(9, 0, EventType.LEADER_CHANGED, NOW_MS), source.state)
+    assert scrape(metrics)[key("raftchaos_leader_changes_total")] == 1
+
+
+def test_a_large_cluster_stays_below_the_bound_that_is_stated(counts: PeerCounters) -> None:
+    source = large_cluster_source(limits.MAX_NODES, limits.MAX_FINISHED_TASKS, RUNNING)
+    for number in range(limits.MAX_ENDPOINT_SERIES):
+        source.traffic.affected_by_endpoint[f"GET /{number}"] = 1
+    source.traffic.operations = [
+        Operation("db", f"select t{n}", 1, 0, LogHistogram()) for n in range(limits.MAX_OPERATION_NAMES)
+    ]
+    text = MetricsExporter(source, FixedClock(), counts).text()
+    sample_lines = [line for line in text.splitlines() if not line.startswith("#")]
+    bound = max_series(limits.MAX_NODES, RUNNING, limits.MAX_FINISHED_TASKS, limits.MAX_VOTERS)
+    assert bound - limits.MAX_VOTERS <= len(sample_lines) <= bound  # This source has fewer voters than the maximum.
+    assert len(text) < 1024 * 1024
+
+
+def test_promtool_takes_the_exposition(metrics: MetricsExporter) -> None:
+    require_programs("promtool")
+    promtool = subprocess.run(
+        ["promtool", "check", "metrics"], input=metrics.text(), capture_output=True, text=True, timeout=30, check=False
+    )
+    assert promtool.returncode == 0, promtool.stdout + promtool.stderr
+
+
+def test_uses_are_read_from_dashboards_and_rules(tmp_path: Path) -> None:
+    boards = tmp_path / "grafana" / "dashboards"
+    rules = tmp_path / "deploy" / "prometheus"
+    boards.mkdir(parents=True)
+    rules.mkdir(parents=True)
+    panel = '{"title": "Commits", "targets": [{"expr": "rate(raftchaos_raft_commit_seconds_bucket[1m])"}]}'
+    (boards / "one.json").write_text(f'{{"panels": [{{"title": "Row", "panels": [{panel}]}}]}}')
+    rule = "{alert: NoLeader, expr: sum(raftchaos_is_leader) == 0}"
+    (rules / "rules.yml").write_text(f"groups: [{{name: raftchaos, rules: [{rule}]}}]")
+    assert uses(tmp_path) == {
+        "raftchaos_raft_commit_seconds": ["one: Commits"],
+        "raftchaos_is_leader": ["alert NoLeader"],
+    }

@@ -1,0 +1,183 @@
+"""Tests of `Scheduler`: the leader starts each due task once and promptly, also across failovers."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+import pytest
+
+from raftchaos.cluster.state_machine.commands import CancelTask, FinishTask, SaveSchedule
+from raftchaos.common.errors import ApiServerFailed, Refused
+from raftchaos.experiments.spec.cron import next_due_ms
+from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.state.schedules import Schedule, ScheduleTiming
+from raftchaos.peer.agent.scheduler import Scheduler
+from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
+from tests.support.core.state_machine_driver import orchestration
+from tests.support.virtual_time import run_virtually
+from tests.support.waiting import until
+
+EVERY_FIVE_MINUTES = ScheduleTiming(cron="*/5 * * * *")
+
+
+class FakePodResolver:
+    """A fake pod resolver that can be slow, refuse, or be unavailable."""
+
+    seconds = 0.0
+    refusal = ""
+    unavailable = False
+
+    async def __call__(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
+        await asyncio.sleep(self.seconds)
+        if self.unavailable:
+            raise ApiServerFailed("the API server does not answer")
+        if self.refusal:
+            raise Refused(self.refusal)
+        return orchestration
+
+
+def run_scenario(scenario: Callable[[LeaseCluster, dict[str, LeasePeer], FakePodResolver], Awaitable[None]]) -> None:
+    async def main() -> None:
+        cluster = LeaseCluster("a", "b", "c")
+        resolver = FakePodResolver()
+        peers = {name: LeasePeer(cluster, name) for name in cluster.names}
+        schedulers = [
+            Scheduler(peer.this, acting=lambda peer=peer: peer.leader.acting, resolve_pods=resolver)  # type: ignore[misc]
+            for peer in peers.values()
+        ]
+        async with asyncio.TaskGroup() as group:
+            tasks = [task for peer in peers.values() for task in peer.start(group)]
+            tasks += [group.create_task(scheduler.run()) for scheduler in schedulers]
+            cluster.elect("a")
+            await until(lambda: all(peer.registration.registered for peer in peers.values()))
+            now_ms = int(peers["a"].clock.wall() * 1000)
+            schedule = Schedule(
+                "test", orchestration(), EVERY_FIVE_MINUTES, next_due_ms=next_due_ms(EVERY_FIVE_MINUTES, now_ms, "test")
+            )
+            await peers["a"].this.write(SaveSchedule(schedule))
+            await scenario(cluster, peers, resolver)
+            for task in tasks:
+                task.cancel()
+
+    run_virtually(main)
+
+
+def _firings(peer: LeasePeer) -> list[tuple[str, str]]:
+    return [(firing.task, firing.reason) for firing in peer.state().schedules["test"].firings]
+
+
+def test_each_due_time_fires_once() -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], resolver: FakePodResolver) -> None:
+        await asyncio.sleep(601)
+        assert len(_firings(peers["b"])) == 2
+        assert len(peers["b"].state().tasks) == 1  # Nothing finishes the first task here.
+        assert "is unfinished" in _firings(peers["b"])[1][1]
+
+    run_scenario(scenario)
+
+
+def test_a_failover_during_a_firing_starts_no_second_task() -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], resolver: FakePodResolver) -> None:
+        resolver.seconds = 3
+        due = peers["a"].state().schedules["test"].next_due_ms
+        await asyncio.sleep(due / 1000 - peers["a"].clock.wall() + 1.5)
+        cluster.isolate("a")
+        cluster.elect("b")
+        await until(lambda: _firings(peers["c"]))
+        cluster.heal()
+        await asyncio.sleep(20)
+        assert len(peers["c"].state().tasks) == 1
+        assert [bool(task) for task, _ in _firings(peers["c"])] == [True]
+
+    run_scenario(scenario)
+
+
+def test_after_an_hour_without_a_majority_nothing_piles_up() -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], resolver: FakePodResolver) -> None:
+        await asyncio.sleep(10)
+        cluster.separate()
+        await asyncio.sleep(3600)
+        cluster.elect("c")
+        await until(lambda: _firings(peers["c"]))
+        assert len(_firings(peers["c"])) == 1
+        assert peers["c"].state().schedules["test"].next_due_ms > peers["c"].clock.wall() * 1000
+
+    run_scenario(scenario)
+
+
+def test_a_clock_that_was_ahead_for_a_minute_skips_no_firing() -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], resolver: FakePodResolver) -> None:
+        clocks = [cluster.clock, *(peer.clock for peer in peers.values())]
+        soon = int(peers["a"].clock.wall() + 240) * 1000
+        random = ScheduleTiming(mean_seconds=600.0)
+        for name, when in (("once", ScheduleTiming(at_ms=soon)), ("random", random)):
+            schedule = Schedule(name, orchestration(), when, next_due_ms=next_due_ms(when, soon - 240_000, name))
+            await peers["a"].this.write(SaveSchedule(schedule))
+        for seconds in (365 * 86_400.0, 0.0):
+            for clock in clocks:
+                clock.wall_offset = seconds
+            resolver.refusal = "no pod matches"  # A task would keep the log's clock ahead.
+            await asyncio.sleep(70)
+        resolver.refusal = ""
+        state = peers["b"].state()
+        assert {name: stored.next_due_ms > soon + 10**9 for name, stored in state.schedules.items()} == dict.fromkeys(
+            ("test", "once", "random"), False
+        )
+        await until(lambda: any(firing.task for firing in peers["b"].state().schedules["once"].firings), 400)
+        assert peers["a"].clock.wall() * 1000 - soon < 10_000
+        await asyncio.sleep(70)
+        assert peers["b"].state().schedules["once"].next_due_ms == 0
+
+    run_scenario(scenario)
+
+
+def test_a_clock_that_is_set_back_past_a_firing_starts_no_second_task() -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], resolver: FakePodResolver) -> None:
+        await until(lambda: _firings(peers["a"]), 400)
+        ((task, _),) = _firings(peers["a"])
+        await peers["a"].this.write(CancelTask(task, ""))
+        await peers["a"].this.write(FinishTask(peers["a"].state().term, task))
+        for clock in (cluster.clock, *(peer.clock for peer in peers.values())):
+            clock.wall_offset = -30.0
+        await asyncio.sleep(120)
+        assert _firings(peers["a"]) == [(task, "")]
+
+    run_scenario(scenario)
+
+
+def test_an_unknown_time_zone_does_not_stop_other_schedules(caplog: pytest.LogCaptureFixture) -> None:
+    """Another machine knew the time zone and accepted the schedule."""
+
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], resolver: FakePodResolver) -> None:
+        foreign_schedule = Schedule(
+            "a", orchestration(), ScheduleTiming("*/5 * * * *", time_zone="Europe/New_Town"), next_due_ms=1
+        )
+        await peers["a"].this.write(SaveSchedule(foreign_schedule))
+        await until(lambda: _firings(peers["a"]), 400)
+        assert peers["a"].state().schedules["a"].next_due_ms == 1, "another leader may know it"
+
+    run_scenario(scenario)
+    assert len([record for record in caplog.records if "New_Town" in record.message]) == 1
+
+
+def test_a_firing_records_why_its_task_could_not_start() -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], resolver: FakePodResolver) -> None:
+        resolver.refusal = "no pod matches"
+        await until(lambda: _firings(peers["a"]), 400)
+        assert _firings(peers["a"]) == [("", "no pod matches")]
+
+    run_scenario(scenario)
+
+
+def test_an_api_server_outage_of_a_minute_skips_no_firing() -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], resolver: FakePodResolver) -> None:
+        resolver.unavailable = True
+        due = peers["a"].state().schedules["test"].next_due_ms
+        await asyncio.sleep(due / 1000 - peers["a"].clock.wall() + 60)
+        resolver.unavailable = False
+        await until(lambda: _firings(peers["a"]), 5)
+        ((task, reason),) = _firings(peers["a"])
+        assert (bool(task), reason) == (True, "")
+
+    run_scenario(scenario)

@@ -1,0 +1,79 @@
+"""Tests that the API and the commands show the warnings of all nodes, and claim nothing about silent ones."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from raftchaos.analytics.results.views import InsightStatus, UncheckedCause
+from raftchaos.cli.mcp.server import Tools
+from raftchaos.peer.api.interface import FanoutResult
+from raftchaos.peer.api.survey import own_warnings
+from tests.support.analytics.insights import WARNING
+from tests.support.fakes.fake_peer import ReportingAnalyst, ServedPeers
+
+
+async def test_a_warning_of_another_node_is_shown_and_makes_starting_unsafe(served: ServedPeers) -> None:
+    ReportingAnalyst(served, served.peers[1], WARNING, replace(WARNING, status=InsightStatus.UNCERTAIN))
+    ReportingAnalyst(served, served.peers[2], replace(WARNING, status=InsightStatus.BREACHED))
+    status = await served.client.status()
+    assert [(warning.node, warning.age_seconds) for warning in status.warnings] == [("node-3", 120), ("node-2", 120)]
+    assert status.unsafe_reasons == ("there are warnings at node-2, node-3",)
+    answer = await Tools(served.client).status()
+    assert [warning.node for warning in answer.warnings] == ["node-3", "node-2"]
+    assert answer.unsafe_reasons
+
+
+async def test_a_warning_does_not_block_an_experiment(served: ServedPeers, document: dict[str, Any]) -> None:
+    ReportingAnalyst(served, served.peers[0], WARNING)
+    assert (await served.client.status()).unsafe_reasons == ("there is a warning at node-1",)
+    assert (await served.client.submit(document)).status == "pending"
+
+
+async def test_the_low_health_of_another_node_makes_starting_unsafe(served: ServedPeers) -> None:
+    served.peers[1].measured = {"errors": 0.5}
+    status = await served.client.status()
+    assert (status.health_scores, status.unsafe_reasons) == ({"node-2": 0}, ("the health of node-2 is 0 of 100",))
+
+
+async def test_a_node_whose_warnings_are_unknown_does_not_count_as_fine(served: ServedPeers) -> None:
+    served.peers[1].frozen = True
+    ReportingAnalyst(served, served.peers[2]).is_down = True
+    status = await served.client.status()
+    causes = {unchecked.node: unchecked.cause for unchecked in status.unchecked_nodes}
+    assert causes == {"node-2": UncheckedCause.UNREACHABLE, "node-3": UncheckedCause.ANALYST_DOWN}
+    assert status.unsafe_reasons == ("unreachable: node-2", "no analytics: node-3")
+    assert [node.status for node in await Tools(served.client).list_nodes()] == ["active", "unreachable", "active"]
+
+
+async def test_nodes_that_are_known_to_be_cut_off_are_not_waited_for(served: ServedPeers) -> None:
+    served.peers[0].quorum = False
+    status = await served.client.status()
+    assert [unchecked.node for unchecked in status.unchecked_nodes] == ["node-2", "node-3"]
+    assert served.peers[0].asked == []
+
+
+async def test_the_status_of_one_peer_asks_no_other(served: ServedPeers) -> None:
+    await served.client.status(other_nodes=False)
+    assert served.peers[0].asked == []
+
+
+async def test_an_answer_that_is_invalid_or_from_another_peer_is_not_believed(
+    served: ServedPeers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def poll(path: str, nodes: Collection[str]) -> FanoutResult:
+        return FanoutResult({"node-2": b"{", "node-3": msgspec.json.encode(own_warnings(served.peers[1], 0))}, {})
+
+    monkeypatch.setattr(served.peers[0], "poll", poll)
+    assert (await served.client.status()).unsafe_reasons == ("unreachable: node-2, node-3",)
+
+
+async def test_insights_have_the_warnings_of_all_nodes_unless_one_is_named(served: ServedPeers) -> None:
+    for peer in served.peers[:2]:
+        ReportingAnalyst(served, peer, WARNING)
+    assert [warning.node for warning in (await served.client.insights()).warnings] == ["node-1", "node-2"]
+    assert [warning.node for warning in (await served.client.insights(node="node-1")).warnings] == ["node-1"]

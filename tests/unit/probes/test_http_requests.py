@@ -1,0 +1,73 @@
+"""Tests of the validation and redaction of logins and sequences."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from raftchaos.common.schema.base import SpecModel
+from raftchaos.common.schema.secrets import redact_secrets
+from raftchaos.common.schema.validator import ignore_problem, parse_model, parse_model_or_raise
+from raftchaos.experiments.results.redaction import redact_load
+from raftchaos.probes.catalog.base import find_hosts
+from raftchaos.probes.catalog.http import HttpParameters
+from raftchaos.probes.spec.load_parameters import LoadParameters
+
+SECRET = {"valueFrom": "password"}
+LOGIN = [
+    {"path": "/login", "method": "POST", "form": {"password": SECRET}, "capture": {"token": {"header": "X-Token"}}}
+]
+VALID: dict[str, Any] = {"url": "http://localhost:3000", "login": LOGIN, "sequence": [{"path": "/a/${token}"}]}
+MODELS = [(HttpParameters, {}), (LoadParameters, {"requestsPerSecond": 1})]
+
+
+@pytest.mark.parametrize(("model", "required"), MODELS)
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"url": "http://shop:3000"},
+        {"url": "http://localhost.example:3000"},
+        {"url": "https://shop", "verify": False},
+        {"url": "http://shop", "login": None, "sequence": [{"path": "/", "body": {"a": [SECRET]}}]},
+        {"url": "http://localhost:3000/api"},
+        {"url": "https://${token}.example/a", "sequence": None},
+        {"method": "POST"},
+        {"headers": {"Authorization": "${other}"}},
+        {"sequence": [{"path": "/${other}"}]},
+        {"url": "http://localhost", "login": None, "sequence": [{"path": "${link}", "form": {"a": SECRET}}]},
+        {"sequence": [{"path": "@other.example/"}]},
+        {"sequence": [{"path": "http://other.example/"}]},
+        {"sequence": [{"path": "/", "headers": {"Host": "other.example"}}]},
+        {"sequence": [{"path": "/", "body": {"a": {"valueFrom": "../key"}}}]},
+        {"sequence": [{"path": "/", "body": "a", "form": {"a": "b"}}]},
+        {"sequence": [{"path": "/", "capture": {"a": {"header": "A", "cookie": "a"}}}]},
+        {"login": None, "sequence": None, "sessionSeconds": 60},
+    ],
+    ids=str,
+)
+def test_an_unsafe_or_inconsistent_plan_is_refused(
+    model: type[SpecModel], required: dict[str, Any], changes: dict[str, Any]
+) -> None:
+    assert parse_model(model, {**VALID, **required}, ignore_problem) is not None
+    assert parse_model(model, {**VALID, **required, **changes}, ignore_problem) is None
+
+
+def test_a_ledger_does_not_take_its_login_to_another_port() -> None:
+    load = {**VALID, "requestsPerSecond": 1, "sequence": [{"path": "/a", "form": {"text": "{record}"}}]}
+    assert parse_model(LoadParameters, {**load, "audit": {"read": "http://localhost:3000/a"}}, ignore_problem)
+    assert not parse_model(LoadParameters, {**load, "audit": {"read": "http://localhost:3001/a"}}, ignore_problem)
+
+
+def test_literal_credentials_are_redacted_and_the_host_is_found() -> None:
+    requests = [
+        {"path": "/a?key=hunter2", "headers": {"A": "hunter2"}, "form": {"a": "hunter2", "b": SECRET}},
+        {"path": "/b", "body": {"password": "hunter2"}},
+    ]
+    document = {"url": "https://shop", "login": requests, "sequence": requests}
+    probe = parse_model_or_raise(HttpParameters, document).to_document()
+    load = parse_model_or_raise(LoadParameters, {**document, "requestsPerSecond": 1})
+    for redacted in (redact_secrets(HttpParameters, probe), redact_load(load).to_document()):
+        assert "hunter2" not in repr(redacted)
+        assert redacted["login"][0]["form"]["b"] == SECRET
+    assert set(find_hosts(HttpParameters, probe)) == {"shop"}

@@ -1,0 +1,118 @@
+"""Tests of the supervisor with fixed routes, and of controlling a command with its descendants."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shlex
+import signal
+import sys
+
+import psutil
+import pytest
+
+from raftchaos.common.errors import UsageError
+from raftchaos.scan.capture.messages import Route
+from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess, start_process
+from raftchaos.scan.capture.untouched import UntouchedReason
+from tests.support.processes.capture_driver import PROGRAM, GreetingServer, ProgramDriver, has_exited
+from tests.support.waiting import until
+
+OWNER = """
+import asyncio, sys
+from raftchaos.scan.capture.process import ProcessOptions, start_process
+
+async def main():
+    await (await start_process(sys.argv[1:], ProcessOptions(stdin=None))).wait()
+
+asyncio.run(main())
+"""
+
+
+class StalledRouting:
+    """Lets connections proceed, but never answers for one destination."""
+
+    def __init__(self, stalled_destination: str) -> None:
+        self.is_stalled = asyncio.Event()
+        self._stalled_destination = stalled_destination
+
+    async def route(self, destination: str) -> Route:
+        if destination == self._stalled_destination:
+            self.is_stalled.set()
+            await asyncio.Future()
+        return Route()
+
+    def record_untouched(self, destination: str, reason: UntouchedReason) -> None:
+        raise AssertionError(f"{destination} was reported as {reason}")
+
+
+async def test_a_missing_program_is_a_usage_error() -> None:
+    with pytest.raises(UsageError):
+        await start_process(["/nonexistent/program"])
+
+
+async def test_stopping_ends_a_daemon_that_outlives_the_command(program: ProgramDriver) -> None:
+    process = await start_process(PROGRAM, ProcessOptions(stdin=program.stream, stdout=program.stream))
+    daemon = await program.call("start_daemon")
+    assert process.exit_code() is None
+    program.send("exit_with", 7)
+    assert await process.wait() == 7
+    assert not has_exited(daemon)
+    await process.stop(grace_seconds=0)
+    assert has_exited(daemon)
+
+
+async def test_a_command_ends_when_its_owner_is_killed(program: ProgramDriver) -> None:
+    streams = {"stdin": program.stream, "stdout": program.stream}
+    owner = await asyncio.create_subprocess_exec(sys.executable, "-c", OWNER, *PROGRAM, **streams)
+    pids = await program.call("process_ids")
+    owner.kill()
+    await owner.wait()
+    await until(lambda: all(map(has_exited, pids)))
+
+
+async def test_a_waiting_call_delays_no_other_and_survives_the_supervisor(
+    program: ProgramDriver, server: GreetingServer
+) -> None:
+    stalled_port = await server.listen()
+    routing = StalledRouting(f"127.0.0.1:{stalled_port}")
+    options = ProcessOptions(stdin=program.stream, stdout=program.stream, is_foreground=True)
+    process = SupervisedProcess(PROGRAM, options, routing)
+    await process.start()
+    await program.call("connect_in_background", "127.0.0.1", stalled_port)
+    await routing.is_stalled.wait()
+    assert await program.call("connect", "127.0.0.1", await server.listen()) == "direct"
+    assert server.connection_count == 1
+    _, supervisor = await program.call("process_ids")
+    os.kill(supervisor, signal.SIGKILL)
+    await until(lambda: server.connection_count == 2)
+    assert await program.call("connect", "127.0.0.1", stalled_port) == "direct"
+    await process.release()
+
+
+async def test_a_caller_that_is_killed_while_it_connects_has_not_passed_untouched(server: GreetingServer) -> None:
+    port = await server.listen()
+    untouched = []
+
+    class KillingRouting:
+        """Kills the first caller before it answers."""
+
+        has_killed = False
+
+        async def route(self, destination: str) -> Route:
+            if not self.has_killed:
+                self.has_killed = True
+                (caller,) = psutil.Process(process.pid).children()
+                caller.kill()
+                await until(lambda: has_exited(caller.pid))
+            return Route(proxy=destination)
+
+        def record_untouched(self, destination: str, reason: UntouchedReason) -> None:
+            untouched.append(reason)
+
+    connect = shlex.join([sys.executable, "-c", f"import socket; socket.create_connection(('127.0.0.1', {port}))"])
+    process = SupervisedProcess(["sh", "-c", f"{connect}; {connect}"], ProcessOptions(), KillingRouting())
+    await process.start()
+    assert await process.wait() == 0
+    await process.stop()
+    assert untouched == []
