@@ -40,6 +40,8 @@ from raftchaos.common.records.record import Count, Text
 from raftchaos.common.text import clip
 from raftchaos.probes.traffic.traffic_bucket import PendingRequests, RequestTotals
 
+MAX_HEALTH_SAMPLES: Final = 12
+"""The maximum number of health samples that a node keeps. Together, they cover one minute."""
 MIN_HEALTHY_SCORE: Final = 60
 """No experiment should start while a health score is below this value."""
 MAX_SCORE_HUNDREDTHS: Final = 100 * 100
@@ -198,7 +200,7 @@ class HealthTracker:
     def __init__(self, node: str) -> None:
         self._node = node
         self._current = _Span()
-        self._closed: deque[_Span] = deque(maxlen=limits.MAX_HEALTH_SAMPLES)
+        self._closed: deque[_Span] = deque(maxlen=MAX_HEALTH_SAMPLES)
         self.reading = HealthReading()
         """The report for the newest span that has ended."""
 

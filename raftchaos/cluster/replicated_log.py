@@ -51,7 +51,7 @@ class StateMachine(Protocol):
         ...
 
     def snapshot(self) -> bytes:
-        """Return the whole state in at most `limits.MAX_SNAPSHOT_BYTES` bytes."""
+        """Return the whole state in at most `raftchaos.cluster.state_machine.backup.MAX_SNAPSHOT_BYTES` bytes."""
         ...
 
     def restore(self, data: bytes) -> None:

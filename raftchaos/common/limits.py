@@ -1,4 +1,4 @@
-"""Limits, timeouts and intervals that several modules or their tests share.
+"""Limits, timeouts and intervals that several modules share.
 
 A constant that only one module needs is defined in that module. Times are in seconds unless the name gives another
 unit. Names that end in `_BYTES` are sizes, and names that end in `_LENGTH` are string lengths.
@@ -24,40 +24,19 @@ PING_INTERVAL: Final = 0.5
 LEASE_SECONDS: Final = 3.0
 """The length of a lease. It exceeds the longest period without a leader plus two ping intervals."""
 REVERT_BUDGET: Final = 2.0
-"""The time allowed for reverting faults. Each fault's declared revert time plus REVERT_SLACK must fit into it."""
-REVERT_SLACK: Final = 0.5
-"""The allowance for a revert that starts late."""
-TOXIPROXY_LEASE: Final = 3.0
-"""The lease on faults set through the toxiproxy API. They end this long after the main process hangs or is killed."""
+"""The time allowed for reverting faults. Each fault's declared revert time must fit, even if it starts late."""
 CLOCK_DRIFT_FACTOR: Final = 1.03
 """The allowance for two clocks that each drift by 1%, with a small margin."""
 NODE_FAILURE_TIMEOUT: Final = (LEASE_SECONDS + REVERT_BUDGET) * CLOCK_DRIFT_FACTOR
 """A silent node is declared failed after this time. By then, its lease has expired and its faults are reverted."""
-MAX_RUN_OVERRUN: Final = 20.0
-"""A node gets no more leases once one of its runs exceeds its duration by this time."""
-OFFER_TIMEOUT: Final = 8.0
-"""The time for which the leader offers a planned run. The run is skipped if no node asks to start it by then."""
 REVERT_CONFIRMATION_TIMEOUT: Final = 5
 """The time for all nodes to confirm their reverts. A halt has taken effect everywhere by then (guarantee G6)."""
 REVERT_FAILURE_TIMEOUT: Final = 60.0
 """A run becomes `revertFailed` if its revert keeps failing for this long."""
-REAPER_LOCK_TIMEOUT: Final = 0.3
-"""The reaper kills the main process if it cannot lock the undo journal within this time."""
-MAX_OPEN_PINGS: Final = 40
-"""The maximum number of unanswered pings that a node remembers. A node sends this many in 20 s."""
-MAX_PENDING_PONGS: Final = 12
-"""The maximum number of pongs (replies to pings) that wait on a node. A node receives this many in 6 s.
-
-Each pong carries a commit index, and waits until the node has applied the Raft log up to that index.
-"""
-LEADER_TICK_INTERVAL: Final = 0.1
-"""The leader checks the nodes and plans new runs at least this often."""
 PROPOSAL_RETRY_DELAY: Final = 1.0
 """The leader proposes a command again if the first proposal has had no effect after this time."""
 HEALTH_SAMPLE_SECONDS: Final = 5.0
 """The period that one health sample of a node covers. A few requests per second are enough for a useful sample."""
-MAX_HEALTH_SAMPLES: Final = 12
-"""The maximum number of health samples that a node keeps. Together, they cover one minute."""
 LATE_REQUEST_SECONDS: Final = 5.0
 """An open request counts as late after this time without any response."""
 MAX_DEGRADED_REASONS: Final = 8
@@ -83,25 +62,20 @@ MAX_RETIRED_TASK_IDS: Final = 50_000
 """The maximum number of ids of tasks that have been evicted from the history. The ids are stored as hashes."""
 MAX_DEDUP_REQUESTS: Final = 10_000
 """The maximum number of request ids whose results are kept, so that a retry gets the same result."""
-MAX_SNAPSHOT_BYTES: Final = 8 * 1024 * 1024
 MAX_NODES: Final = 500
 MAX_STEP_SERVICES: Final = 16
 MAX_STEP_PODS: Final = 100
 """The maximum number of pods of one step. Each takes about 150 bytes of the state."""
-MAX_DEDUP_BYTES: Final = 1024 * 1024
-"""The maximum total size of the remembered request ids and their results."""
 MAX_ACTIVE_STATE_BYTES: Final = 2 * 1024 * 1024
 """The maximum encoded size of the nodes, unfinished tasks and runs.
 
 Finished tasks take most of the rest of a snapshot.
 """
 MAX_ACTIVE_HALTS: Final = 256
-MAX_SCHEDULES: Final = 100
 MAX_SCHEDULE_FIRINGS: Final = 50
 """The maximum number of past firings that a schedule remembers."""
 STARTING_DEADLINE: Final = 300.0
 """A scheduled experiment may start this much later than its scheduled time."""
-MAX_FREEZES: Final = 100
 MAX_LIFTED_HALTS: Final = 1_000
 """The maximum number of ids of lifted halts that are remembered."""
 MAX_RUN_TARGETS: Final = 200
@@ -116,11 +90,6 @@ MAX_EFFECT_COUNTERS: Final = 12
 MAX_EFFECT_NAME_LENGTH: Final = 24
 MAX_RETARGETS: Final = 5
 """The maximum number of times that a run switches from lost targets to their replacements."""
-MAX_PAUSED_RUNS: Final = 32
-"""The maximum number of a task's runs that may be interrupted by pausing the task.
-
-If the task has more target nodes than this, the number of target nodes is the limit instead.
-"""
 MAX_RESULT_TEXT_LENGTH: Final = 1_024
 """The maximum length of the error message in the result of a command."""
 
@@ -129,31 +98,10 @@ MAX_RESULT_TEXT_LENGTH: Final = 1_024
 
 MAX_PENDING_NOTICES: Final = 256
 """Beyond this many undelivered notices, the oldest is dropped and counted."""
-MAX_NOTICE_REASON_BYTES: Final = 256
-MAX_NOTICE_EXPLANATION_BYTES: Final = 512
-"""The maximum encoded size of the reasons in a notice that announces a task's verdict."""
 MAX_NOTIFIERS: Final = 8
 """The maximum number of distinctly named receivers of notices in one cluster."""
-NOTICE_TIMEOUT: Final = 10.0
-"""The time for one attempt to deliver a notice."""
-NOTICE_RETRY_DELAY: Final = 1.0
-"""The first delay before a notice is sent again. It doubles after each failed attempt."""
-MAX_BUFFERED_LOG_LINES: Final = 100
-"""The maximum number of log lines of the proxy process that the main process has not yet collected."""
-MAX_QUEUED_LOG_LINES: Final = 10_000
-"""The maximum number of log lines queued for writing to a stalled disk. Further lines are dropped and counted."""
 MAX_LOG_LINE_LENGTH: Final = 4 * 1024
 """The maximum length of one line that the proxy process buffers."""
-MAX_AUDIT_FILE_BYTES: Final = 8 * 1024 * 1024
-"""The maximum size of one audit file. A line takes about 400 bytes, or 60 to 110 bytes when compressed."""
-MAX_AUDIT_FILES: Final = 120
-"""The maximum number of audit files.
-
-At two commands per second, they cover two weeks and take 130 to 230 MiB when compressed.
-"""
-MAX_QUEUED_AUDIT_RECORDS: Final = 32_768
-"""The maximum number of records that wait for the disk. Each takes about 300 bytes."""
-MAX_AUDIT_BATCH_LINES: Final = 1_000
 
 # ---- identity
 
@@ -195,27 +143,13 @@ DEFAULT_DEADLINE: Final = 3600.0
 MAX_DEADLINE: Final = 7 * 24 * 3600.0
 MAX_LABELS: Final = 64
 MAX_PROXIES: Final = 200
-MAX_TEMPORARY_PROXIES: Final = 128
-"""The part of MAX_PROXIES that captured programs may use, so that configured proxies can always be added."""
 TEMPORARY_PROXY_LEASE: Final = 15.0
 """A temporary proxy is removed this long after its owner has last renewed it."""
 MAX_PROXY_NAME_LENGTH: Final = 63
-MAX_TOXICS: Final = 500
-"""The maximum number of toxics (toxiproxy's word for faults) that the toxiproxy API may set on one peer.
-
-The limit exists because all faults of a proxy process must fit into MAX_CONTROL_FRAME_BYTES.
-"""
-MAX_TOXIC_NAME_LENGTH: Final = 128
-MAX_EVENT_STREAMS: Final = 64
-"""The maximum number of open server-sent event streams of one peer."""
 MAX_REASON_LENGTH: Final = 512
 MAX_POD_NAME_LENGTH: Final = 253
 """The maximum length of a pod's name, as in Kubernetes."""
-MAX_LABEL_LENGTH: Final = 128
-"""The maximum length of the key or the value of a label."""
 MAX_STEP_RETRIES: Final = 10
-MAX_PROBLEMS_SHOWN: Final = 50
-"""An error message lists at most this many problems of a document, followed by the number of remaining ones."""
 MAX_SCENARIO_FAULTS: Final = 16
 MAX_PROBES: Final = 32
 """The maximum number of probes of one experiment."""
@@ -224,15 +158,11 @@ MAX_DEPENDENCY_CALLS: Final = 48
 MAX_VARIABLES_SIZE: Final = 16 * 1024
 """The maximum size of the variables of one experiment, and of the result of an expression."""
 MAX_EXPRESSION_LENGTH: Final = 1024
-MAX_EXPRESSIONS: Final = 100
-"""The maximum number of distinct expressions in one document. Each takes about a millisecond to compile."""
 
 # ---- faults
 
 MAX_FAULT_DELAY_MS: Final = 600_000.0
 """The longest delay that a fault may add. Ten minutes is longer than any client's timeout."""
-MAX_MATCH_LENGTH: Final = 256
-"""The maximum length of one pattern in a matcher, which selects the requests that a fault affects."""
 MAX_MATCH_VALUES: Final = 64
 """The maximum number of values in one field of a matcher. Each is compared with every request."""
 MAX_TRAFFIC_BYTES: Final = 1 << 40
@@ -241,16 +171,10 @@ MAX_CORRUPTION_RATIO: Final = 0.1
 """The maximum fraction of bytes that a fault may change. More would take the proxy's time away from other streams."""
 MAX_HEADER_LENGTH: Final = 1_024
 """The maximum length of the value of a header that a fault sets."""
-HOST_LOOKUP_TIMEOUT: Final = 1.0
-"""The time to resolve one host name. INJECT_TIMEOUT bounds the whole injection."""
 MAX_PATH_LENGTH: Final = 1_024
 """The maximum length of a path or a command argument in the parameters of a fault."""
 MAX_FAULT_SPACE_BYTES: Final = 2**50
 """A fault can request at most 1 PiB of memory or disk space."""
-MIN_FREE_MEMORY_BYTES: Final = 256 * 1024 * 1024
-"""Faults leave this much memory available, or 5% of the total if that is more."""
-RESERVED_PROCESSES: Final = 64
-"""The number of processes and threads that a stress fault leaves available for the peer and other programs."""
 IO_STRESS_FILE_BYTES: Final = 64 * 1024 * 1024
 """The size of the file that each disk stress process uses."""
 
@@ -261,7 +185,6 @@ MAX_PROPOSALS_IN_FLIGHT: Final = 256
 MAX_COMMAND_BYTES: Final = 512 * 1024
 MAX_REQUEST_ID_LENGTH: Final = 256
 """The maximum length of a request id, which identifies the retries of a command."""
-MAX_RAFT_FRAME_BYTES: Final = 4 * 1024 * 1024
 HANDSHAKE_TIMEOUT: Final = 5.0
 """A connection is closed unless it identifies itself within this time."""
 MAX_OPEN_HANDSHAKES: Final = 64
@@ -277,9 +200,6 @@ MAX_VOTERS: Final = 7
 Seven voters tolerate the loss of three, and more would only slow down every write. Further peers become observers,
 which only receive the log.
 """
-MAX_OBSERVER_MESSAGE_RATE: Final = 2_000
-"""The maximum number of messages per second from the leader to all observers. Each takes about 50 µs to send."""
-LOG_ENTRIES_BEFORE_SNAPSHOT: Final = 20_000
 LOG_BYTES_BEFORE_SNAPSHOT: Final = 16 * 1024 * 1024
 
 # ---- proxy
@@ -288,28 +208,17 @@ MAX_PROXY_CONNECTIONS: Final = 4_096
 """The maximum number of connections of each proxy."""
 PROXY_BUFFER_BYTES: Final = 256 * 1024
 """Reading pauses when this much is buffered for one direction of a connection."""
-PROXY_WORK_BUDGET_SECONDS: Final = 0.001
-"""After the data of one socket has taken this long to process, all other connections get a turn."""
 SPLICE_TRIGGER_BYTES: Final = 128 * 1024
 """A single read of this size indicates a bulk transfer, which the kernel may then move with splice(2)."""
-MIN_SPLICE_BYTES: Final = 1024 * 1024
-"""splice(2) is worth using only if at least this many bytes remain to be relayed."""
 MAX_HTTP_HEAD_BYTES: Final = 64 * 1024
 MAX_CONTROL_FRAME_BYTES: Final = 1024 * 1024
 PROXY_BACKLOG: Final = 1_024
 """The maximum number of connections that can wait to be accepted, even while the proxy process restarts."""
-PROXY_ACCEPT_BATCH: Final = 16
-"""The maximum number of connections accepted per iteration of the event loop.
-
-Busy connections make each iteration slow. At one accept per iteration, accepting 1000 connections would take 10 s.
-"""
 PROXY_CONNECT_TIMEOUT: Final = 10.0
 """An upstream counts as down unless it accepts a connection within this time.
 
 This allows for four TCP SYN packets, which the kernel sends at 0, 1, 3 and 7 s.
 """
-HAPPY_EYEBALLS_DELAY: Final = 0.25
-"""If an address does not respond within this time, the next one is tried in parallel (RFC 8305)."""
 MAX_DELAYED_BYTES: Final = 8 * 1024 * 1024
 """The most data that a fault may hold back in one direction of a connection. At 80 MB/s, this is a 100 ms delay."""
 MAX_TOTAL_DELAYED_BYTES: Final = 128 * 1024 * 1024
@@ -317,35 +226,16 @@ MAX_TOTAL_DELAYED_BYTES: Final = 128 * 1024 * 1024
 
 Beyond this, the limit for each connection drops to PROXY_BUFFER_BYTES.
 """
-MAX_DECODED_BYTES: Final = 8 * 1024 * 1024
-"""The most content to which one read of compressed HTTP bodies may expand. This is 32 times PROXY_BUFFER_BYTES."""
-MAX_DELAYED_EVENTS: Final = 10_000
-"""The most server-sent events of one read that are delayed separately. Any further ones arrive with the last."""
 MAX_SHAPED_BYTES: Final = 64 * 1024
 """The buffer of a fault that slows or stops a stream. It is small, so that the sender gets backpressure."""
 MAX_OPEN_CALLS: Final = 16_384
 """The number of unanswered calls that are tracked on one connection. One read of a Redis pipeline may hold 10,000."""
-MAX_RECORDED_CALLS: Final = 20_000
-"""The number of calls that a proxy keeps during a scan until they are fetched. Each takes about 1 KiB."""
 MAX_PIPELINED_REQUESTS: Final = 1_024
 """Reading pauses when a connection has this many unanswered requests."""
-MAX_PIPELINED_HEAD_BYTES: Final = 2 * 1024 * 1024
-"""Reading also pauses when the heads of a connection's unanswered HTTP/1.1 requests have this size in total."""
-MAX_HTTP2_STREAMS: Final = 1_024
-"""The maximum number of open streams that are tracked per connection."""
 MAX_REWRITE_BYTES: Final = 4 * 1024 * 1024
 """The largest message that is buffered for rewriting. A Redis reply that lists 16,384 slot ranges fits into it."""
 PROXY_LINGER_SECONDS: Final = 2.0
 """After the last response, the client has this long to close the connection first."""
-TLS_SHUTDOWN_TIMEOUT: Final = 60.0
-"""A TLS client has this long to read the remaining data and to confirm the shutdown."""
-TLS_PASSTHROUGH_SECONDS: Final = 60.0
-"""After a client rejects a proxy's certificate, its traffic is relayed undecrypted for this long."""
-MAX_TLS_CLIENT_KINDS: Final = 256
-"""The maximum number of client kinds that a proxy remembers as accepting, or as rejecting, its certificate.
-
-A client kind is the combination of an IP address and a TLS fingerprint.
-"""
 PROXY_ORPHAN_TIMEOUT: Final = 600.0
 """A proxy process exits after this long without a main process."""
 MAX_RETAINED_EFFECTS: Final = 1_000
@@ -355,12 +245,6 @@ CONTROL_CALL_TIMEOUT: Final = 5.0
 
 The same limit applies to receiving the rest of a partly read frame.
 """
-CONTROL_PING_INTERVAL: Final = 1.0
-"""The main process checks this often whether the proxy process responds."""
-CONTROL_BUSY_TIMEOUT: Final = 30.0
-"""Even a busy proxy process counts as hung after this long without a response."""
-REAPER_POLL_INTERVAL: Final = 0.5
-"""A proxy process with active faults checks this often whether a reaper is running."""
 CONTROL_RETRY_DELAY: Final = 0.02
 """The delay between attempts while briefly waiting for another process to act."""
 MAX_CONTROL_FDS: Final = 253
@@ -378,24 +262,12 @@ Adding includes contacting the member, and removing may require handing over the
 """
 MAX_HTTP_BODY_BYTES: Final = MAX_DOCUMENT_BYTES + 64 * 1024
 """The maximum size of a request body: a document, including its scenarios, and the JSON around it."""
-MAX_CHECKED_YAML_LENGTH: Final = 64 * 1024
-"""The longest YAML text that a peer parses. A longer one could occupy its CPU for seconds."""
-MAX_ANONYMOUS_BODY_BYTES: Final = 16 * 1024
-"""The maximum size of the body of an unauthenticated request, which is a sign-in or a join."""
 VALIDATION_CPU_SECONDS: Final = 3
 """The CPU time for validating one document."""
 VALIDATION_TIMEOUT: Final = 30.0
 """The wall-clock time for validating one document on a busy machine."""
 VALIDATION_MEMORY_BYTES: Final = 512 * 1024 * 1024
 """The memory limit of a process that validates documents."""
-VALIDATION_IDLE_TIMEOUT: Final = 60.0
-"""The processes that validate documents exit after this time without a document."""
-VALIDATION_QUEUE_TIMEOUT: Final = 5.0
-"""A document waits at most this long for the same caller's earlier documents to be validated."""
-HTTP_BODY_TIMEOUT: Final = 20.0
-"""The body of a request must arrive within this time."""
-MAX_HTTP_CONNECTIONS: Final = 512
-"""The maximum number of connections to each HTTP port. Beyond it, unauthenticated ones are closed first."""
 MAX_PAGE_SIZE: Final = 200
 """The maximum number of items in one page of a list."""
 DEFAULT_PAGE_SIZE: Final = 50
@@ -419,18 +291,6 @@ MAX_TASK_ID_LENGTH: Final = 80
 
 INJECT_TIMEOUT: Final = 2.0
 """The time to inject all faults of a run. Less time is available if the node's lease expires sooner."""
-CAPABILITY_TIMEOUT: Final = 2.5
-"""The time for the target nodes to report whether they can run a task.
-
-The task is written to the Raft log afterward, so the submitting client may wait this long plus WRITE_TIMEOUT.
-"""
-NODE_RECOVERY_TIMEOUT: Final = 3.0
-"""The time for degraded nodes to recover when a submitted task targets them by name.
-
-The task is written to the Raft log afterward, so the submitting client may wait this long plus WRITE_TIMEOUT.
-"""
-CAPABILITY_POLL_INTERVAL: Final = 0.25
-"""During a capability check, the peer polls this often whether a target node is reachable or down."""
 OBSERVE_TIMEOUT: Final = 2.0
 """The time to read back which faults of one type are active."""
 FAULT_MONITOR_INTERVAL: Final = 0.5
@@ -439,31 +299,13 @@ DRIFT_CHECK_INTERVAL: Final = 2.0
 """The interval between comparisons of the machine with the undo journal, for the active fault types."""
 MAX_TARGET_LOOKUPS: Final = 4
 """The maximum number of concurrent lookups of targets on one node. Each has a thread."""
-TARGET_LOOKUP_TIMEOUT: Final = 10.0
-"""A slower lookup counts as hung, for example on a file system whose server is gone."""
 MIN_LEASE_TO_INJECT: Final = 0.5
 """A node starts an injection only if more than this much of its lease remains.
 
 Otherwise, the main process might still be injecting when the lease expires and the reaper starts to revert.
 """
-UNDO_WRITE_TIMEOUT: Final = 1.0
-"""A revert that cannot be written to the undo journal within this time counts as not done."""
 MAX_RUN_ACTIONS: Final = 32
 """The maximum number of concurrent injections, reverts and reports on one node."""
-START_REQUEST_INTERVAL: Final = 2.0
-"""The interval at which a node repeats its request to start a run.
-
-It is short enough that a node can retry a lost request within OFFER_TIMEOUT.
-"""
-MAX_OFFER_JITTER: Final = 0.5
-"""The longest delay before a node asks to start a planned run. The actual delay depends on the node and the run."""
-REVERT_HANG_TIMEOUT: Final = 2 * REVERT_BUDGET
-"""A revert that has not returned after this time counts as hung."""
-MAX_REVERT_RETRY_DELAY: Final = 5.0
-MAX_LOCAL_HALTS: Final = 64
-"""The maximum number of halts that a peer keeps on disk until they reach the Raft log."""
-HALT_COMMIT_TIMEOUT: Final = 5.0
-"""After a node has stopped a run because of a halt, it waits this long for the halt to reach the Raft log."""
 SHUTDOWN_TIMEOUT: Final = 25
 """A stopping peer exits within this time, even if something hangs. The value must be an integer.
 
@@ -472,26 +314,13 @@ It is below the 30 s that both systemd and Kubernetes allow.
 
 # ---- readiness
 
-MAX_LOOP_LAG: Final = 1.0
-"""A node is degraded if its event loop lags by more than this on average."""
-MAX_DISK_SYNC_SECONDS: Final = 0.5
-"""A node is degraded if its fsync takes longer than this.
-
-A Raft vote needs two synced writes, and would risk missing the 1.2 s for which peers wait for each other.
-"""
 MIN_FREE_DISK_BYTES: Final = 64 * 1024 * 1024
 """A node with less free space is degraded."""
-MIN_FREE_INODES: Final = 32
-"""A node with fewer free inodes is degraded."""
-HANDOVER_TIMEOUT: Final = 1.0
-"""A stopping leader gives its successor this long to take over."""
 
 # ---- recording
 
 MAX_EVENT_NAME_LENGTH: Final = 256
 """The maximum length of any name by which events are counted, such as an endpoint or a node."""
-MAX_EVENT_TYPES: Final = 31
-"""The maximum number of event types that are counted separately. The rest share one counter."""
 MAX_EVENT_ENDPOINTS: Final = 200
 """The maximum number of endpoints whose events are counted separately. The rest share one counter."""
 MAX_EVENT_STATUSES: Final = 31
@@ -509,8 +338,6 @@ MAX_QUEUED_BUCKETS: Final = 120
 
 Beyond this, the oldest is dropped.
 """
-MAX_ENDPOINT_LENGTH: Final = 128
-"""The maximum length of the name that the proxy process gives to an endpoint."""
 MAX_BUCKET_SAMPLES: Final = 20
 """The maximum number of individual events in one traffic bucket."""
 
@@ -519,13 +346,9 @@ MAX_BUCKET_SAMPLES: Final = 20
 ANALYST_QUERY_TIMEOUT: Final = 20.0
 """The time for one query. Fitting a model takes seconds on a busy machine, and another fit may be running."""
 MAX_ANALYST_MESSAGE_BYTES: Final = 16 * 1024 * 1024
-"""The maximum size of one message between the main process and the analyst. It must exceed MAX_FANOUT_BYTES."""
-BUCKET_INTERVAL: Final = 1.0
-"""Traffic buckets are passed to the analyst this often."""
-MAX_ANALYST_QUEUE: Final = 256
-"""The maximum number of messages that wait for the analyst.
+"""The maximum size of one message between the main process and the analyst. 
 
-The queue holds over a minute of traffic buckets while the analyst fits a model.
+It must exceed `raftchaos.peer.api.fanout.MAX_FANOUT_BYTES`.
 """
 MAX_FORECAST_MINUTES: Final = 1_440
 """A forecast covers at most one day."""
@@ -534,22 +357,9 @@ DECOMPOSITION_SECONDS: Final = 7 * 86_400
 
 It equals the time for which five-minute data points are kept.
 """
-MAX_SEASONS: Final = 4
-"""The maximum number of seasonal periods of one decomposition."""
-MAX_ANALYST_QUERIES: Final = 32
-"""The maximum number of queries that wait for a response."""
-ANALYST_EXIT_TIMEOUT: Final = 5.0
-"""The analyst has this long to save its recording when the main process stops it."""
-ANALYST_SILENCE_TIMEOUT: Final = 120
-"""A silent analyst is replaced after this time.
-
-The analyst normally reports every second, but fitting a model or working through a backlog delays its reports.
-"""
 
 # ---- the probe process
 
-PROBES_IDLE_TIMEOUT: Final = 60
-"""The probe process exits after this long without any probe to run."""
 PROBES_SILENCE_TIMEOUT: Final = 15
 """A silent probe process is replaced after this time.
 
@@ -565,10 +375,6 @@ MAX_SEQUENCE_REQUESTS: Final = 16
 """The maximum number of requests in a sequence or login. A longer sequence would hardly fit into a probe's timeout."""
 MAX_CAPTURES: Final = 8
 """The maximum number of values that are captured from one response. Each may need a search of the whole body."""
-MAX_SECRET_LENGTH: Final = 8 * 1024
-"""The maximum length of a secret. Cookies and signed tokens can be as long as web servers allow a header to be."""
-PROBE_CHECK_CPU_SECONDS: Final = 0.05
-"""The CPU time for checking one response. It is limited because a regular expression might never finish."""
 
 # ---- hooks and loads
 
@@ -576,8 +382,6 @@ MAX_HOOKS: Final = 10
 """The maximum number of hooks of one document."""
 MAX_LOADS: Final = 10
 """The maximum number of loads of one document."""
-MAX_LOAD_RATE: Final = 1_000.0
-"""The maximum number of requests per second of one load. One core can send about twice as many."""
 MAX_JOBS: Final = 50_000
 """The maximum number of jobs in one job ledger. They take about 10 MB of memory."""
 MAX_AUDITED_WRITES: Final = 500_000
@@ -585,27 +389,13 @@ MAX_AUDITED_WRITES: Final = 500_000
 
 This many records take 8 MB of memory, and verifying them takes half a second.
 """
-MAX_LOAD_BODY_BYTES: Final = 256 * 1024
-"""A load keeps this much of a response to check that it is complete. Thousands of responses may be in progress."""
-MAX_OPEN_LOAD_REQUESTS: Final = 2_000
-"""The maximum number of unanswered requests of one load. Further requests are not sent and count as failed."""
 
 # ---- queries to all peers (fan-out)
 
-MAX_PEER_RESPONSE_BYTES: Final = 1536 * 1024
-"""The maximum size of one peer's response. Two days of per-minute histograms take a third of this."""
-MAX_PEER_FINDINGS: Final = 2_100
-"""The maximum number of anomalies or insights (predictions) in one response. Each peer stores at most 2,000."""
-MAX_FANOUT_BYTES: Final = 12 * 1024 * 1024
-"""The maximum total size of all peers' responses to one query."""
 FANOUT_TIMEOUT: Final = 8.0
 """A peer that has not responded within this time is reported as missing."""
 POLL_TIMEOUT: Final = 1.5
 """The status of the cluster waits this long for the warnings of another node."""
-FANOUT_CONCURRENCY: Final = 32
-"""The maximum number of peers that are queried at the same time."""
-MAX_FANOUT_QUERIES: Final = 3
-"""The maximum number of queries to all peers that one peer runs at the same time."""
 
 # ---- scans, which inject one fault at each call that a service makes
 
@@ -613,9 +403,3 @@ SCAN_LEASE: Final = 5.0
 """A scan whose client has not renewed it for this long loses its faults, and its task ends."""
 SCAN_START_TIMEOUT: Final = 10.0
 """The longest wait for the start of an accepted scan. It includes the time that a new peer needs to get a lease."""
-MAX_SCAN_FAULTS: Final = 128
-"""The maximum number of faults that are active in one scan at the same time."""
-MAX_SCAN_CALLS_PER_EXCHANGE: Final = 1_000
-"""The maximum number of calls in one response. A call takes about 300 bytes, so they fit into a control frame."""
-MAX_SCAN_RESULT_BYTES: Final = 1024 * 1024
-"""The maximum size of a scan's result as JSON. A record with such a result is within MAX_PEER_RESPONSE_BYTES."""

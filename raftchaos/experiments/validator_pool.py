@@ -35,6 +35,10 @@ from raftchaos.experiments.validation.loader import (
     parse_submission,
 )
 
+VALIDATION_IDLE_TIMEOUT: Final = 60.0
+"""The processes that validate documents exit after this time without a document."""
+VALIDATION_QUEUE_TIMEOUT: Final = 5.0
+"""A document waits at most this long for the same caller's earlier documents to be validated."""
 T = TypeVar("T")
 
 _TEXT_SOURCE_NAME: Final = "text"
@@ -105,7 +109,7 @@ class ValidatorPool:
         """
         caller_lock = self._caller_locks.setdefault(caller, asyncio.Lock())
         try:
-            async with asyncio.timeout(limits.VALIDATION_QUEUE_TIMEOUT):
+            async with asyncio.timeout(VALIDATION_QUEUE_TIMEOUT):
                 await caller_lock.acquire()
         except TimeoutError:
             raise Busy(
@@ -123,7 +127,7 @@ class ValidatorPool:
         finally:
             caller_lock.release()
             if self._stop_when_idle:
-                _set_idle_timer(limits.VALIDATION_IDLE_TIMEOUT, _stop_idle_workers)
+                _set_idle_timer(VALIDATION_IDLE_TIMEOUT, _stop_idle_workers)
         if not response:
             raise TooLarge(
                 f"the document is too complex: it takes more than {limits.VALIDATION_CPU_SECONDS} s of CPU time or "
@@ -151,7 +155,7 @@ def prepare() -> None:
     # If this fails, the first validation tries again and reports the error.
     with contextlib.suppress(OSError):
         _idle_workers.append(_spawn_worker())
-    _set_idle_timer(limits.VALIDATION_IDLE_TIMEOUT, _stop_idle_workers)
+    _set_idle_timer(VALIDATION_IDLE_TIMEOUT, _stop_idle_workers)
 
 
 async def _call_worker(request: bytes) -> bytes:

@@ -25,10 +25,19 @@ from typing import BinaryIO, Final, cast
 import msgspec
 
 from raftchaos.cluster.messages.access import AuditGap, AuditLine
-from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.system.files import write_all, write_atomically
 
+MAX_AUDIT_FILE_BYTES: Final = 8 * 1024 * 1024
+"""The maximum size of one audit file. A line takes about 400 bytes, or 60 to 110 bytes when compressed."""
+MAX_AUDIT_FILES: Final = 120
+"""The maximum number of audit files.
+
+At two commands per second, they cover two weeks and take 130 to 230 MiB when compressed.
+"""
+MAX_QUEUED_AUDIT_RECORDS: Final = 32_768
+"""The maximum number of records that wait for the disk. Each takes about 300 bytes."""
+MAX_AUDIT_BATCH_LINES: Final = 1_000
 _WRITE_INTERVAL_SECONDS: Final = 0.2
 _COMPRESSED_SUFFIX: Final = ".gz"
 _GZIP_LEVEL: Final = 6
@@ -75,7 +84,7 @@ class AuditFile:
         if record.index <= self._last_queued_index:
             return
         self._last_queued_index = record.index
-        if len(self._queue) >= limits.MAX_QUEUED_AUDIT_RECORDS:
+        if len(self._queue) >= MAX_QUEUED_AUDIT_RECORDS:
             self._on_lost(1)
             return
         self._queue.append((previous_index, record))
@@ -129,7 +138,7 @@ class AuditFile:
         last_error = None
         with self._lock:
             while self._queue:
-                batch = [self._queue.popleft() for _ in range(min(len(self._queue), limits.MAX_AUDIT_BATCH_LINES))]
+                batch = [self._queue.popleft() for _ in range(min(len(self._queue), MAX_AUDIT_BATCH_LINES))]
                 try:
                     self._append(batch)
                 except OSError as error:
@@ -138,7 +147,7 @@ class AuditFile:
         return lost_lines, last_error
 
     def _append(self, batch: list[tuple[int, AuditLine]]) -> None:
-        if self._size >= limits.MAX_AUDIT_FILE_BYTES:
+        if self._size >= MAX_AUDIT_FILE_BYTES:
             # Rotation fails if no file descriptor is available. In that case, keep writing to the current file.
             with contextlib.suppress(OSError):
                 self._rotate()
@@ -194,7 +203,7 @@ class AuditFile:
             os.close(self._fd)
         self._fd = fd
         self._size = 0
-        excess_count = max(len(files) + 1 - limits.MAX_AUDIT_FILES, 0)  # The new file counts too.
+        excess_count = max(len(files) + 1 - MAX_AUDIT_FILES, 0)  # The new file counts too.
         for old_file in files[:excess_count]:
             old_file.unlink(missing_ok=True)
         if files and files[-1].suffix != _COMPRESSED_SUFFIX:

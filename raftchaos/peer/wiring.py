@@ -22,7 +22,6 @@ from raftchaos._version import VERSION
 from raftchaos.cluster.log_clock import LogClock
 from raftchaos.cluster.state_machine.commands import RegisterNode
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.common import limits
 from raftchaos.common.errors import Halted, HostEnvironmentError
 from raftchaos.common.identity.unix_socket import describe_peer, server_socket_path
 from raftchaos.common.identity.usage_lock import TaskOwners
@@ -64,6 +63,8 @@ from raftchaos.peer.observation.reporting import Reporting
 from raftchaos.peer.security.cert_rotation import CertificateManager
 from raftchaos.peer.security.identity import PeerIdentity
 
+HANDOVER_TIMEOUT: Final = 1.0
+"""A stopping leader gives its successor this long to take over."""
 _CLOSE_TIMEOUT_SECONDS: Final = 5.0  # Per component.
 
 LOGGER = logging.getLogger(__name__)
@@ -366,7 +367,7 @@ class Peer:
             runs = ", ".join(sorted({fault.run for fault in self.agent.unreverted_faults()}))
             LOGGER.warning("not reverted yet: %s; to try again, run `raftchaos fault revert --all`", runs)
         if self.replica.status().leader_ready:
-            await self.replica.transfer_leadership(timeout=limits.HANDOVER_TIMEOUT)
+            await self.replica.transfer_leadership(timeout=HANDOVER_TIMEOUT)
         # If a fault could not be reverted, the reaper outlives this process and keeps trying.
         await self.data_plane.reaper.stop()
 

@@ -606,7 +606,7 @@ MUTANTS = (
         "common.http_server.server:_max_connections",
         "getrlimit",
         "unit/common/http_server/test_server.py",
-        "return limits.MAX_HTTP_CONNECTIONS",
+        "return MAX_HTTP_CONNECTIONS",
     ),
     Mutant(
         "the health check syncs a voter's disk",

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from raftchaos._version import VERSION
-from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError
+from raftchaos.peer.agent.agent import MAX_REVERT_RETRY_DELAY
 from raftchaos.peer.agent.data_directory import DataDirectory, StoredIdentity
 from tests.simulation.effects import Effect
 from tests.simulation.peer import PeerProcess
@@ -246,7 +246,7 @@ class Machine:
         """Set whether reverts fail on this machine. Faults on proxies are not affected."""
         self.undo_fails = fails
         if not fails:  # A process that retries may be in its longest backoff.
-            self.can_revert_since = self.boot() + limits.MAX_REVERT_RETRY_DELAY
+            self.can_revert_since = self.boot() + MAX_REVERT_RETRY_DELAY
 
     def copy_disk(self) -> None:
         """Save a copy of the disk."""

@@ -21,7 +21,6 @@ from raftchaos.cluster.replicated_log import CommittedEntry
 from raftchaos.cluster.state_machine import version_gate
 from raftchaos.cluster.state_machine.commands import RegisterNode
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError, Refused
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
@@ -41,6 +40,7 @@ from raftchaos.peer.agent.scheduler import Scheduler
 from raftchaos.peer.api.backend import PeerBackend
 from raftchaos.peer.lifecycle.membership import PeerReplica, wait_for_membership
 from raftchaos.peer.lifecycle.shutdown import ShutdownMonitor
+from raftchaos.peer.wiring import HANDOVER_TIMEOUT
 from tests.simulation.effects import BURN, STRIKE, BurnFault, StrikeFault
 from tests.simulation.joining import Settings, ask_to_join
 from tests.simulation.process_loop import ProcessLoop
@@ -310,7 +310,7 @@ class PeerProcess:
         async def leave() -> None:
             await self.agent.stop()
             if self.replica.status().leader_ready:
-                await self.replica.transfer_leadership(timeout=limits.HANDOVER_TIMEOUT)
+                await self.replica.transfer_leadership(timeout=HANDOVER_TIMEOUT)
             self.exit_reason = STOPPED
             self._main_task.cancel()
             await asyncio.wait([self._main_task])

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from raftchaos.common import limits
 from raftchaos.common.errors import ProxyUnavailable
 from raftchaos.proxy.control.interface import HasFileno
+from raftchaos.proxy.control.reaper_watchdog import REAPER_POLL_INTERVAL
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.spec.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 from tests.simulation.process_loop import poll_until
@@ -98,7 +99,7 @@ class ProxyProcess(FakeDataPlane):
             return
         if self.runs and self.faults and self._machine.reaper is None:
             self._machine.start_reaper(self.lease_end)
-        self._machine.world.at(limits.REAPER_POLL_INTERVAL, self._watch_reaper)
+        self._machine.world.at(REAPER_POLL_INTERVAL, self._watch_reaper)
 
 
 class ProxyLink:

@@ -8,12 +8,11 @@ from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.system.clock import Backoff
 from raftchaos.faults.journal.reverter import Reverter
 from raftchaos.faults.journal.store import UndoJournal
-from raftchaos.faults.reaper.main import RETRY_BACKOFF_SECONDS, Reaper, ReaperJournal
+from raftchaos.faults.reaper.main import REAPER_LOCK_TIMEOUT, RETRY_BACKOFF_SECONDS, Reaper, ReaperJournal
 from tests.simulation.process_loop import poll_until
 from tests.simulation.seams import use_clock
 
@@ -135,7 +134,7 @@ class ReaperProcess(Reaper):
         now = self.machine.boot()
         if self._blocked_since is None:
             self._blocked_since = now
-        if now - self._blocked_since >= limits.REAPER_LOCK_TIMEOUT:
+        if now - self._blocked_since >= REAPER_LOCK_TIMEOUT:
             self._main.kill()
             if self._journal.try_lock():
                 self._blocked_since = None

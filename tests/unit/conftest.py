@@ -61,7 +61,7 @@ def _long_blocking_timeouts() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(plan, "STEP_TIMEOUT_SECONDS", BLOCKING_TIMEOUT_SECONDS)
         patch.setattr(logs, "_FLUSH_TIMEOUT_SECONDS", BLOCKING_TIMEOUT_SECONDS)
-        patch.setattr(limits, "HOST_LOOKUP_TIMEOUT", BLOCKING_TIMEOUT_SECONDS)
+        patch.setattr("raftchaos.faults.network.host_resolver.HOST_LOOKUP_TIMEOUT", BLOCKING_TIMEOUT_SECONDS)
         patch.setattr(limits, "ANALYST_QUERY_TIMEOUT", BLOCKING_TIMEOUT_SECONDS)
         patch.setattr(container_engine.list_engine_containers, "__defaults__", (BLOCKING_TIMEOUT_SECONDS,))
         yield

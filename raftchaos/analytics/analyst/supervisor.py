@@ -20,6 +20,20 @@ from raftchaos.common.subprocesses import spawn
 from raftchaos.common.subprocesses.child import ChildProcess
 from raftchaos.common.system.clock import Clock
 
+MAX_ANALYST_QUEUE: Final = 256
+"""The maximum number of messages that wait for the analyst.
+
+The queue holds over a minute of traffic buckets while the analyst fits a model.
+"""
+MAX_ANALYST_QUERIES: Final = 32
+"""The maximum number of queries that wait for a response."""
+ANALYST_EXIT_TIMEOUT: Final = 5.0
+"""The analyst has this long to save its recording when the main process stops it."""
+ANALYST_SILENCE_TIMEOUT: Final = 120
+"""A silent analyst is replaced after this time.
+
+The analyst normally reports every second, but fitting a model or working through a backlog delays its reports.
+"""
 _THREAD_LIMIT_VARIABLES: Final = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS")
 """The environment variables that set the number of threads in numpy's math libraries."""
 
@@ -37,7 +51,7 @@ class AnalystProcess(ChildProcess):
         super().__init__(
             "analyst",
             [*command, "--node", node],
-            max_queued=limits.MAX_ANALYST_QUEUE,
+            max_queued=MAX_ANALYST_QUEUE,
             environment=spawn.inherited_environment(dict.fromkeys(_THREAD_LIMIT_VARIABLES, "1")),
         )
         self._clock = clock
@@ -84,7 +98,7 @@ class AnalystProcess(ChildProcess):
         """
         caller_lock = self._caller_locks.setdefault(caller_key(), asyncio.Lock())
         query = self._run_query(caller_lock, what, timeout, fields)
-        return await self._query_slots.run(limits.MAX_ANALYST_QUERIES, caller_queue_class(), query)
+        return await self._query_slots.run(MAX_ANALYST_QUERIES, caller_queue_class(), query)
 
     async def _run_query(
         self, caller_lock: asyncio.Lock, operation: str, timeout: float, fields: dict[str, Any]
@@ -121,7 +135,7 @@ class AnalystProcess(ChildProcess):
 
     def _timeouts(self) -> tuple[int, float]:
         """Return how many seconds the analyst may stay silent, and how many it may take to exit."""
-        return limits.ANALYST_SILENCE_TIMEOUT, limits.ANALYST_EXIT_TIMEOUT
+        return ANALYST_SILENCE_TIMEOUT, ANALYST_EXIT_TIMEOUT
 
     def _create_receiver(self) -> Callable[[bytes], None]:
         return frame_receiver(TO_MAIN, self._on_message, limits.MAX_ANALYST_MESSAGE_BYTES)

@@ -101,7 +101,7 @@ class ScanSession(ClientBase):
         inconclusive, or has no verdict yet.
 
         Raises:
-            TooLarge: The report exceeds `limits.MAX_SCAN_RESULT_BYTES`.
+            TooLarge: The report exceeds `raftchaos.peer.api.handlers.scans.MAX_SCAN_RESULT_BYTES`.
             Unreachable: The peer does not respond.
         """
         try:

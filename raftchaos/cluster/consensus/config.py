@@ -6,10 +6,12 @@ import ssl
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from raftchaos.common import limits
 from raftchaos.common.errors import UsageError
+
+LOG_ENTRIES_BEFORE_SNAPSHOT: Final = 20_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +110,7 @@ class ReplicaConfig:
     timeouts: Timeouts = field(default_factory=Timeouts)
     tls: PeerTls | None = None
     """The TLS settings, or None for plain connections (`--insecure`)."""
-    entries_before_snapshot: int = limits.LOG_ENTRIES_BEFORE_SNAPSHOT
+    entries_before_snapshot: int = LOG_ENTRIES_BEFORE_SNAPSHOT
     """The number of new log entries after which a snapshot is taken."""
     bytes_before_snapshot: int = limits.LOG_BYTES_BEFORE_SNAPSHOT
     """The total size of new log entries, in bytes, after which a snapshot is taken."""

@@ -32,6 +32,8 @@ from raftchaos.common.text import clip
 from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.experiments.state.runs import Run
 
+MAX_RUN_OVERRUN: Final = 20.0
+"""A node gets no more leases once one of its runs exceeds its duration by this time."""
 _PONG_STALL_SECONDS: Final = 6.0
 """The leader stops answering a node if, for this long, the node's pings show that it has received no new pong."""
 _HEALTH_DEBOUNCE_SECONDS: Final = 2.0
@@ -278,7 +280,7 @@ class LeaderLeases:
             monitor = self._monitors.get(run.node)
             if monitor is None:
                 continue
-            grace_seconds = limits.MAX_RUN_OVERRUN
+            grace_seconds = MAX_RUN_OVERRUN
             if str(run.id) in monitor.reverting_runs:
                 grace_seconds += limits.REVERT_FAILURE_TIMEOUT
             expected_seconds = 0.0 if run.status is RunStatus.REVERTING else run.duration_seconds

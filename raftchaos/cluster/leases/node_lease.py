@@ -12,9 +12,17 @@ All times are in seconds of this machine's boot clock, and are never compared wi
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from raftchaos.common import limits
+
+MAX_OPEN_PINGS: Final = 40
+"""The maximum number of unanswered pings that a node remembers. A node sends this many in 20 s."""
+MAX_PENDING_PONGS: Final = 12
+"""The maximum number of pongs (replies to pings) that wait on a node. A node receives this many in 6 s.
+
+Each pong carries a commit index, and waits until the node has applied the Raft log up to that index.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,11 +92,11 @@ class NodeLease:
     def ping(self, now: float) -> int:
         """Record a new ping and return its sequence number.
 
-        Only the last `limits.MAX_OPEN_PINGS` pings are remembered.
+        Only the last `MAX_OPEN_PINGS` pings are remembered.
         """
         self._seq += 1
         self._ping_sent_at[self._seq] = now
-        self._ping_sent_at.pop(self._seq - limits.MAX_OPEN_PINGS, None)
+        self._ping_sent_at.pop(self._seq - MAX_OPEN_PINGS, None)
         return self._seq
 
     def on_pong(self, seq: int, commit_index: int, now: float) -> LeaseChange:
@@ -106,7 +114,7 @@ class NodeLease:
             return self.check(now)
         self._newest_pong = max(self._newest_pong, seq)
         self._pending_pongs.append(_PendingPong(sent_at, commit_index))
-        del self._pending_pongs[: -limits.MAX_PENDING_PONGS]
+        del self._pending_pongs[:-MAX_PENDING_PONGS]
         return self._take_effect(now)
 
     def on_applied(self, applied_index: int, now: float) -> LeaseChange:

@@ -6,7 +6,7 @@ faults that should be active, and receives the *trace*: the calls that the scan'
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Final
 
 from msgspec import Meta
 
@@ -16,6 +16,9 @@ from raftchaos.common.schema.api_body import ApiRequestBody, ApiResponse, Name, 
 from raftchaos.experiments.results.scan_report import ScanReport
 from raftchaos.experiments.results.tasks import TaskId
 from raftchaos.proxy.spec.trials import Trace, TrialFault
+
+MAX_SCAN_FAULTS: Final = 128
+"""The maximum number of faults that are active in one scan at the same time."""
 
 
 class ScanBody(ApiRequestBody, frozen=True):
@@ -48,8 +51,8 @@ class ExchangeBody(ApiRequestBody, frozen=True):
     faults: Annotated[
         tuple[TrialFault, ...],
         Meta(
-            max_length=limits.MAX_SCAN_FAULTS,
-            description=f"a list of at most {limits.MAX_SCAN_FAULTS} faults, each with id, proxy, type and parameters",
+            max_length=MAX_SCAN_FAULTS,
+            description=f"a list of at most {MAX_SCAN_FAULTS} faults, each with id, proxy, type and parameters",
         ),
     ] = ()
 

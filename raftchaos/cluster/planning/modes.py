@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from itertools import pairwise
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -30,7 +31,6 @@ from raftchaos.cluster.state_machine.commands import (
     WindDownTask,
 )
 from raftchaos.cluster.state_machine.state import ClusterState
-from raftchaos.common import limits
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.common.schema.errors import ExpressionError
 from raftchaos.experiments.evaluation import bisection
@@ -49,6 +49,9 @@ from raftchaos.experiments.state.statuses import CoordinationMode, ReasonCategor
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.results import early_end_reasons
 from raftchaos.probes.spec.resolved import ProbePhase
+
+OFFER_TIMEOUT: Final = 8.0
+"""The time for which the leader offers a planned run. The run is skipped if no node asks to start it by then."""
 
 
 @dataclass(slots=True)
@@ -453,4 +456,4 @@ def is_offer_expired(state: ClusterState, now_ms: int, run: Run) -> bool:
     The timeout restarts whenever a node requests the run but has to wait because of a limit (`deferred_ms`). It also
     restarts with each new leader, because nodes cannot request runs while there is no leader.
     """
-    return now_ms - max(run.planned_ms, run.deferred_ms, state.leader_ms) > limits.OFFER_TIMEOUT * 1000
+    return now_ms - max(run.planned_ms, run.deferred_ms, state.leader_ms) > OFFER_TIMEOUT * 1000

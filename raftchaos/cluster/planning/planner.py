@@ -10,6 +10,8 @@ end of a task.
 
 from __future__ import annotations
 
+from typing import Final
+
 from raftchaos.cluster.planning import modes
 from raftchaos.cluster.planning.blast_radius import runs_in_blast_radius
 from raftchaos.cluster.planning.hooks import gate_on_hooks
@@ -40,6 +42,8 @@ from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.results import early_end_reasons
 from raftchaos.probes.spec.resolved import ProbePhase
 
+HALT_COMMIT_TIMEOUT: Final = 5.0
+"""After a node has stopped a run because of a halt, it waits this long for the halt to reach the Raft log."""
 _EMPTY_EVALUATOR = Evaluator()
 
 
@@ -171,7 +175,7 @@ def _is_halt_in_flight(round_: PlanningRound, progress: Progress) -> bool:
     A node obeys a halt before the halt is logged, so the node's report may arrive first. The planner then waits briefly
     for the halt, so that the halt is recorded as the reason why the task ended.
     """
-    since_ms = round_.now_ms - int(limits.HALT_COMMIT_TIMEOUT * 1000)
+    since_ms = round_.now_ms - int(HALT_COMMIT_TIMEOUT * 1000)
     return any(
         run.status is RunStatus.INTERRUPTED and run.reason == run_reasons.HALTED and run.ended_ms > since_ms
         for run in progress.runs

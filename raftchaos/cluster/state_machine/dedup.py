@@ -21,8 +21,10 @@ from typing import Any, Final
 from raftchaos.common import limits
 from raftchaos.common.records.record import pack, unpack
 
+MAX_DEDUP_BYTES: Final = 1024 * 1024
+"""The maximum total size of the remembered request ids and their results."""
 _MAX_GENERATION_ENTRIES: Final = limits.MAX_DEDUP_REQUESTS // 2
-_MAX_GENERATION_BYTES: Final = limits.MAX_DEDUP_BYTES // 2
+_MAX_GENERATION_BYTES: Final = MAX_DEDUP_BYTES // 2
 CachedResult = tuple[str, bytes]
 """A request ID and its encoded result."""
 

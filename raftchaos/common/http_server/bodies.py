@@ -6,11 +6,15 @@ The server reads a body only after it has authenticated the client.
 from __future__ import annotations
 
 import asyncio
+from typing import Final
 
 from aiohttp import web
 
 from raftchaos.common import limits
 from raftchaos.common.errors import TooLarge, UsageError
+
+HTTP_BODY_TIMEOUT: Final = 20.0
+"""The body of a request must arrive within this time."""
 
 
 async def read_body(request: web.Request, max_bytes: int = limits.MAX_HTTP_BODY_BYTES) -> bytes:
@@ -28,7 +32,7 @@ async def read_body(request: web.Request, max_bytes: int = limits.MAX_HTTP_BODY_
     data = content.read_nowait() if content.is_eof() else b""
     try:
         if not content.at_eof():
-            async with asyncio.timeout(limits.HTTP_BODY_TIMEOUT):
+            async with asyncio.timeout(HTTP_BODY_TIMEOUT):
                 while len(data) <= max_bytes and (chunk := await content.readany()):
                     data += chunk
     except TimeoutError:

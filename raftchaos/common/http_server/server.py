@@ -14,11 +14,12 @@ from aiohttp import web
 from aiohttp.http import HttpProcessingError
 from aiohttp.typedefs import Middleware
 
-from raftchaos.common import limits
 from raftchaos.common.http_server.fair_queue import eviction_order
 from raftchaos.common.identity.tls_listener import TlsListener
 from raftchaos.common.system import portability
 
+MAX_HTTP_CONNECTIONS: Final = 512
+"""The maximum number of connections to each HTTP port. Beyond it, unauthenticated ones are closed first."""
 _KEEPALIVE_TIMEOUT_SECONDS: Final = 75.0
 # After rejecting a request, the server reads and discards the rest of its body for this long, so that the client can
 # read the response.
@@ -151,7 +152,7 @@ class HttpServer:
 def _max_connections() -> int:
     """Return the connection limit of one server."""
     descriptor_limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return min(limits.MAX_HTTP_CONNECTIONS, descriptor_limit // _FD_SHARE_DIVISOR)
+    return min(MAX_HTTP_CONNECTIONS, descriptor_limit // _FD_SHARE_DIVISOR)
 
 
 class _ClientErrorFilter(logging.Filter):

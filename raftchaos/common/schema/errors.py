@@ -19,6 +19,9 @@ from raftchaos.common.hints import DidYouMean, RunCommand, ValidChoices
 from raftchaos.common.schema.error_text import format_expectation, format_problem
 from raftchaos.common.schema.violations import ChoiceViolation, MissingField, UnsupportedFormat, Violation
 
+MAX_PROBLEMS_SHOWN: Final = 50
+"""An error message lists at most this many problems of a document, followed by the number of remaining ones."""
+
 Path = tuple[str | int, ...]
 """The field names and list indexes that lead from the root of a document to a value."""
 
@@ -153,7 +156,7 @@ class Problems(Struct):
             return
         origin, path = origin.locate(path)
         # Finding a suggestion is slow, so it is skipped once far more problems are recorded than can be shown.
-        worth_suggesting = word and len(self.recorded) < 4 * limits.MAX_PROBLEMS_SHOWN
+        worth_suggesting = word and len(self.recorded) < 4 * MAX_PROBLEMS_SHOWN
         suggestion = _suggest_correction(word, violation) if worth_suggesting else None
         problem = Problem(
             _escape_unprintable(origin.file),
@@ -184,7 +187,7 @@ def invalid_document_error(problems: Sequence[Problem]) -> InvalidDocument:
     """
     files = list(dict.fromkeys(problem.file for problem in problems))
     sorted_problems = sorted(problems, key=lambda problem: (files.index(problem.file), problem.line or 0))
-    lines = [f"  {problem}" for problem in sorted_problems[: limits.MAX_PROBLEMS_SHOWN]]
+    lines = [f"  {problem}" for problem in sorted_problems[:MAX_PROBLEMS_SHOWN]]
     if len(sorted_problems) > len(lines):
         lines.append(f"  … and {len(sorted_problems) - len(lines)} more")
     heading = f"{len(sorted_problems)} problems in {', '.join(files)}"
@@ -195,7 +198,7 @@ def invalid_document_error(problems: Sequence[Problem]) -> InvalidDocument:
         message,
         hint=RunCommand("to write an experiment instead", "raftchaos init") if is_for_another_tool else None,
         details={
-            "problems": [problem.to_dict() for problem in sorted_problems[: limits.MAX_PROBLEMS_SHOWN]],
+            "problems": [problem.to_dict() for problem in sorted_problems[:MAX_PROBLEMS_SHOWN]],
             "count": len(sorted_problems),
         },
     )

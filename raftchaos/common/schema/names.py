@@ -10,11 +10,13 @@ from typing import Final
 
 from raftchaos.common import limits
 
+MAX_LABEL_LENGTH: Final = 128
+"""The maximum length of the key or the value of a label."""
 NAME_RULE: Final = f"a name of at most {limits.MAX_NAME_LENGTH} lower-case letters, digits and inner hyphens"
 PROXY_NAME_RULE: Final = f"a name of at most {limits.MAX_PROXY_NAME_LENGTH} letters, digits, and inner . _ : -"
 POD_NAME_RULE: Final = f"a name of at most {limits.MAX_POD_NAME_LENGTH} lower-case letters, digits, and inner . and -"
 STEP_NAME_RULE: Final = f"a name of at most {limits.MAX_NAME_LENGTH} printable characters, without / and outer spaces"
-LABEL_RULE: Final = f"at most {limits.MAX_LABEL_LENGTH} letters, digits, and inner . _ - /"
+LABEL_RULE: Final = f"at most {MAX_LABEL_LENGTH} letters, digits, and inner . _ - /"
 COMMAND_RULE: Final = (
     "the name of a file in the peer's plug-in folder, followed by its arguments, without NUL characters"
 )
@@ -65,7 +67,7 @@ def is_step_name(text: str) -> bool:
 
 def is_label(text: str) -> bool:
     """Return whether a string is a valid label key or value."""
-    return len(text) <= limits.MAX_LABEL_LENGTH and _LABEL.fullmatch(text) is not None
+    return len(text) <= MAX_LABEL_LENGTH and _LABEL.fullmatch(text) is not None
 
 
 def is_command(argv: list[str]) -> bool:

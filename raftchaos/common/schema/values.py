@@ -14,6 +14,8 @@ from raftchaos.common.schema import names
 from raftchaos.common.schema.base import ONE_OR_MORE, TEXT_OR_JSON, Constraint, ErrorMessage, SchemaOverride
 from raftchaos.common.schema.secrets import SECRET
 
+MAX_MATCH_LENGTH: Final = 256
+"""The maximum length of one pattern in a matcher, which selects the requests that a fault affects."""
 _MAX_DESCRIPTION_CHARS: Final = 4 * 1024
 _MAX_BODY_CHARS: Final = 4 * 1024
 _MAX_HOST_NAME_CHARS: Final = 200  # Limited because host names become part of file names.
@@ -143,7 +145,7 @@ Network = Annotated[
 HttpToken = Annotated[str, Constraint(_TOKEN.fullmatch, "a name of letters, digits and hyphens")]
 """An HTTP method or header name (RFC 9110, 5.6.2)."""
 
-Glob = Annotated[str, Meta(min_length=1, max_length=limits.MAX_MATCH_LENGTH)]
+Glob = Annotated[str, Meta(min_length=1, max_length=MAX_MATCH_LENGTH)]
 """A pattern in which `*` matches any sequence of characters, including the empty one."""
 
 PathGlob = Annotated[Glob, Constraint(_is_path_glob, "a path that begins with / or *, without its query")]

@@ -29,6 +29,10 @@ from typing import Any, Final
 
 from raftchaos.common import limits
 
+MAX_BUFFERED_LOG_LINES: Final = 100
+"""The maximum number of log lines of the proxy process that the main process has not yet collected."""
+MAX_QUEUED_LOG_LINES: Final = 10_000
+"""The maximum number of log lines queued for writing to a stalled disk. Further lines are dropped and counted."""
 _TASK_LINE_BURST: Final = 1_000
 """The number of lines about tasks that a process may write in a burst."""
 _TASK_LINES_PER_SECOND: Final = 0.1
@@ -121,7 +125,7 @@ class NonBlockingStderrHandler(logging.Handler):
         with contextlib.suppress(OSError, AttributeError):  # The process may have no standard error.
             self._fd = _reopen_nonblocking(sys.stderr.fileno())
             if stat.S_ISREG(os.fstat(self._fd).st_mode):
-                self._file_queue = queue.Queue(limits.MAX_QUEUED_LOG_LINES)
+                self._file_queue = queue.Queue(MAX_QUEUED_LOG_LINES)
                 threading.Thread(
                     target=self._run_file_writer, args=(self._file_queue,), name="log", daemon=True
                 ).start()
@@ -293,7 +297,7 @@ class RingBufferHandler(logging.Handler):
 
     def __init__(self) -> None:
         super().__init__()
-        self._lines: deque[tuple[int, str]] = deque(maxlen=limits.MAX_BUFFERED_LOG_LINES)
+        self._lines: deque[tuple[int, str]] = deque(maxlen=MAX_BUFFERED_LOG_LINES)
         self._line_formatter = logging.Formatter()
 
     def emit(self, record: logging.LogRecord) -> None:

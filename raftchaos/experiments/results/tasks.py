@@ -22,6 +22,8 @@ from raftchaos.experiments.state.statuses import CoordinationMode, ReasonCategor
 from raftchaos.faults.spec.common_parameters import CommonParameters
 from raftchaos.proxy.results.coverage import Coverage
 
+MAX_CHECKED_YAML_LENGTH: Final = 64 * 1024
+"""The longest YAML text that a peer parses. A longer one could occupy its CPU for seconds."""
 _SCHEMA_REF_PREFIX: Final = "#/components/schemas/"
 _REFERENCED_DOCUMENT_SCHEMA: Final = {
     "anyOf": [{"$ref": _SCHEMA_REF_PREFIX + kind} for kind in ("ChaosScenario", "ChaosOrchestration")]
@@ -54,8 +56,8 @@ class CheckBody(ApiRequestBody, frozen=True):
     text: Annotated[
         str,
         Meta(
-            max_length=limits.MAX_CHECKED_YAML_LENGTH,
-            description=f"YAML, at most {limits.MAX_CHECKED_YAML_LENGTH:,} characters",
+            max_length=MAX_CHECKED_YAML_LENGTH,
+            description=f"YAML, at most {MAX_CHECKED_YAML_LENGTH:,} characters",
         ),
     ]
 

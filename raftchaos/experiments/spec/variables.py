@@ -25,6 +25,8 @@ from raftchaos.common.schema.violations import (
     Violation,
 )
 
+MAX_EXPRESSIONS: Final = 100
+"""The maximum number of distinct expressions in one document. Each takes about a millisecond to compile."""
 FROM_ENVIRONMENT_KEY: Final = "fromEnvironment"
 """The key that makes a variable take its value from the user's environment.
 
@@ -197,9 +199,9 @@ class _Renderer(Struct):
         from raftchaos.common.schema.expressions import evaluate
 
         if expression not in self._results:
-            if len(self._results) >= limits.MAX_EXPRESSIONS:
+            if len(self._results) >= MAX_EXPRESSIONS:
                 raise ExpressionError(
-                    f"more than {limits.MAX_EXPRESSIONS} different expressions",
+                    f"more than {MAX_EXPRESSIONS} different expressions",
                     SizeLimitExceeded("fewer expressions in one document"),
                 )
             try:

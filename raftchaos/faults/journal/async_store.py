@@ -21,13 +21,14 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos.common import limits
 from raftchaos.common.errors import DataCorrupt, HostEnvironmentError, RaftchaosError, Refused
 from raftchaos.common.system.clock import Clock
 from raftchaos.common.system.threads import shielded
 from raftchaos.faults.journal.records import Effects, JournalContents, UndoStep
 from raftchaos.faults.journal.store import UndoJournal
 
+UNDO_WRITE_TIMEOUT: Final = 1.0
+"""A revert that cannot be written to the undo journal within this time counts as not done."""
 _LOCK_TIMEOUT_SECONDS: Final = 5.0
 """How long the main process waits for the journal's lock, which the reaper holds while it reverts."""
 _REFRESH_INTERVAL_SECONDS: Final = 0.1
@@ -148,14 +149,14 @@ class AsyncUndoJournal:
         marked the run first.
 
         Raises:
-            RaftchaosError: If the write takes longer than `limits.UNDO_WRITE_TIMEOUT`. The mark is then written later,
+            RaftchaosError: If the write takes longer than `UNDO_WRITE_TIMEOUT`. The mark is then written later,
                 at the latest before the next record is opened.
         """
         self._pending_marks[run] = effects
         if self._stalled_write is not None and not self._stalled_write.done():
             raise self._disk_timeout_error()
         try:
-            async with asyncio.timeout(limits.UNDO_WRITE_TIMEOUT), self.exclusive_writer():
+            async with asyncio.timeout(UNDO_WRITE_TIMEOUT), self.exclusive_writer():
                 if run in self._pending_marks:
                     marks = dict(self._pending_marks)
                     await self._write_under_lock(lambda: self._file.mark_all_done(marks, "main"))
@@ -198,9 +199,7 @@ class AsyncUndoJournal:
     # ---- helpers
 
     def _disk_timeout_error(self) -> HostEnvironmentError:
-        return HostEnvironmentError(
-            f"the disk of the undo journal has not responded for {limits.UNDO_WRITE_TIMEOUT:g} s"
-        )
+        return HostEnvironmentError(f"the disk of the undo journal has not responded for {UNDO_WRITE_TIMEOUT:g} s")
 
     def _release(self) -> None:
         if self._file.is_locked:

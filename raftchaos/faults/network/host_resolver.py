@@ -15,6 +15,8 @@ from raftchaos.common.errors import NotFound, RaftchaosError
 from raftchaos.faults.network.ruleset import Network
 from raftchaos.faults.spec.network_parameters import parse_network
 
+HOST_LOOKUP_TIMEOUT: Final = 1.0
+"""The time to resolve one host name. INJECT_TIMEOUT bounds the whole injection."""
 _MAX_ADDRESSES: Final = 1_000  # The most addresses that a `HostWatcher` accumulates for one fault.
 _REFRESH_INTERVAL_SECONDS: Final = 5.0
 
@@ -39,7 +41,7 @@ async def resolve_name(name: str) -> list[Network]:
     """Return all current addresses of a host name. Raises `NotFound` if it has none or the lookup times out."""
     loop = asyncio.get_running_loop()
     try:
-        async with asyncio.timeout(limits.HOST_LOOKUP_TIMEOUT):
+        async with asyncio.timeout(HOST_LOOKUP_TIMEOUT):
             address_infos = await loop.getaddrinfo(name, None, type=socket.SOCK_STREAM)
     except (OSError, TimeoutError) as error:
         raise _resolution_error(name, error) from None
@@ -57,7 +59,7 @@ def resolve_names_blocking(names: Iterable[str]) -> list[Network]:
     try:
         for name, lookup in lookups:
             try:
-                networks += _to_networks(lookup.result(limits.HOST_LOOKUP_TIMEOUT))
+                networks += _to_networks(lookup.result(HOST_LOOKUP_TIMEOUT))
             except (OSError, TimeoutError) as error:
                 raise _resolution_error(name, error) from None
     finally:  # Cancel the lookups that are still queued, so that they do not delay other callers.

@@ -26,7 +26,6 @@ from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos.common import limits
 from raftchaos.common.errors import DataCorrupt, HostEnvironmentError, RaftchaosError, UnsupportedFormat
 from raftchaos.common.system import logs, portability
 from raftchaos.common.system.clock import Backoff
@@ -39,6 +38,8 @@ from raftchaos.faults.reaper.protocol import ControlSocket, ReaperMessage
 
 log = logging.getLogger("raftchaos.reaper")
 
+REAPER_LOCK_TIMEOUT: Final = 0.3
+"""The reaper kills the main process if it cannot lock the undo journal within this time."""
 LOCK_POLL_SECONDS: Final = 0.01
 DISK_TIMEOUT_SECONDS: Final = 0.25
 """After this time the disk counts as hung, and the reaper carries on without waiting for the disk."""
@@ -302,20 +303,20 @@ class Reaper:
         killed. A killed process that is blocked on disk I/O keeps the lock, but runs no more code. In that case,
         reverting begins without the lock and is repeated once the lock is free.
         """
-        if self._journal_io.is_writing or self._journal.try_lock_for(limits.REAPER_LOCK_TIMEOUT):
+        if self._journal_io.is_writing or self._journal.try_lock_for(REAPER_LOCK_TIMEOUT):
             return True
         if self._main.alive() and not self._lease_end:
             # Without a lease, the main process cannot be injecting, so another process has the lock.
             return False
         if not self._killed_main:
-            waited_seconds = limits.REAPER_LOCK_TIMEOUT
+            waited_seconds = REAPER_LOCK_TIMEOUT
             log.error(
                 "the undo journal's lock was held for %s s at the end of the lease: killing the main process",
                 waited_seconds,
             )
             self._main.kill()
             self._killed_main = True
-            self._journal.try_lock_for(limits.REAPER_LOCK_TIMEOUT)
+            self._journal.try_lock_for(REAPER_LOCK_TIMEOUT)
         return True
 
     # ---- messages

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, Refused
@@ -22,6 +22,8 @@ from raftchaos.faults.runtime.injection import TargetReporter
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.proxy.control.interface import ProxyControl
 
+TARGET_LOOKUP_TIMEOUT: Final = 10.0
+"""A slower lookup counts as hung, for example on a file system whose server is gone."""
 T = TypeVar("T")
 
 Authorizer = Callable[[str, Parameters, NodeContext, ResolvedStep], None]
@@ -105,11 +107,11 @@ class TargetResolver:
 
     async def _run_in_thread(self, work: Callable[[], T], step: ResolvedStep) -> T:
         try:
-            async with asyncio.timeout(limits.TARGET_LOOKUP_TIMEOUT):
+            async with asyncio.timeout(TARGET_LOOKUP_TIMEOUT):
                 return await asyncio.get_running_loop().run_in_executor(self._threads, work)
         except TimeoutError:
             raise Refused(
-                f"resolving the targets of the step {step.name!r} took longer than {limits.TARGET_LOOKUP_TIMEOUT:g} s",
+                f"resolving the targets of the step {step.name!r} took longer than {TARGET_LOOKUP_TIMEOUT:g} s",
                 hint="check whether a file system or a container runtime on that node is hanging",
             ) from None
 

@@ -22,10 +22,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from raftchaos.common import limits
 from raftchaos.common.errors import Refused
 from raftchaos.faults.stress import cgroups
 
+MIN_FREE_MEMORY_BYTES: Final = 256 * 1024 * 1024
+"""Faults leave this much memory available, or 5% of the total if that is more."""
+RESERVED_PROCESSES: Final = 64
+"""The number of processes and threads that a stress fault leaves available for the peer and other programs."""
 _MEMORY_FLOOR_DIVISOR: Final = 20
 """A stressor leaves at least a twentieth of the memory available."""
 _OVERCOMMIT_NEVER: Final = 2
@@ -57,7 +60,7 @@ def available_memory() -> int:
 
     If the target is a pod, a reserve for the host is first subtracted from the machine's available memory.
     """
-    node_reserve = limits.MIN_FREE_MEMORY_BYTES if cgroups.uses_other_process() else 0
+    node_reserve = MIN_FREE_MEMORY_BYTES if cgroups.uses_other_process() else 0
     machine_bytes = _machine_available_memory() - node_reserve
     cgroup_bytes = [limit - used for limit, used in _cgroup_memory_limits()]
     return max(min([machine_bytes, *cgroup_bytes]), 0)
@@ -69,9 +72,7 @@ def memory_floor() -> int:
     This is a fraction of the total memory, with a fixed minimum that protects the peer. The minimum does not apply if
     the target is a pod, because the peer runs outside that pod.
     """
-    return max(
-        0 if cgroups.uses_other_process() else limits.MIN_FREE_MEMORY_BYTES, total_memory() // _MEMORY_FLOOR_DIVISOR
-    )
+    return max(0 if cgroups.uses_other_process() else MIN_FREE_MEMORY_BYTES, total_memory() // _MEMORY_FLOOR_DIVISOR)
 
 
 def memory_headroom() -> int:
@@ -139,10 +140,10 @@ def process_headroom() -> int:
 def check_process_headroom(workers: int) -> None:
     """Raise `Refused` if starting `workers` processes would leave too little headroom for the peer and the machine."""
     headroom = process_headroom()
-    if workers + _OVERHEAD_PROCESSES + limits.RESERVED_PROCESSES > headroom:
+    if workers + _OVERHEAD_PROCESSES + RESERVED_PROCESSES > headroom:
         raise Refused(
             f"{workers} workers are too many: only {headroom} more processes and threads can be started here, "
-            f"of which {limits.RESERVED_PROCESSES} are reserved",
+            f"of which {RESERVED_PROCESSES} are reserved",
             hint="use fewer workers, or raise the limit (pids.max of the control group, TasksMax= of the unit)",
         )
 

@@ -25,6 +25,8 @@ from raftchaos.common.counters.interface import Meter
 from raftchaos.common.system.clock import Backoff, Clock
 from raftchaos.monitoring.notifiers.notifier import DeliveryError, Notifier
 
+NOTICE_RETRY_DELAY: Final = 1.0
+"""The first delay before a notice is sent again. It doubles after each failed attempt."""
 _MAX_RETRY_DELAY_SECONDS: Final = 60.0
 
 log = logging.getLogger(__name__)
@@ -64,7 +66,7 @@ class NoticeDispatcher:
         # The `position` of the notice that was tried last: its log index, and its number among the events at that
         # index.
         self._last_attempted_position = (0, 0)
-        self._backoff = Backoff(limits.NOTICE_RETRY_DELAY, _MAX_RETRY_DELAY_SECONDS)
+        self._backoff = Backoff(NOTICE_RETRY_DELAY, _MAX_RETRY_DELAY_SECONDS)
         replicated.on_applied(self._wake.set)
         replicated.on_change(self._wake.set)
 

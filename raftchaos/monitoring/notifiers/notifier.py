@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from raftchaos._version import VERSION
 from raftchaos.cluster.state_machine.notices import Notice
-from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.identity.private_files import check_private_file
 from raftchaos.common.system.clock import Clock
@@ -35,6 +34,8 @@ from raftchaos.probes.results.probe_failure_text import describe_failure
 from raftchaos.probes.results.probe_failures import ProbeFailure, UnexpectedStatus
 from raftchaos.probes.spec.resolved import ResolvedProbe
 
+NOTICE_TIMEOUT: Final = 10.0
+"""The time for one attempt to deliver a notice."""
 _MIN_SECRET_BYTES: Final = 16
 _MAX_SECRET_BYTES: Final = 4 * 1024
 
@@ -94,7 +95,7 @@ class Notifier:
         if proxy := _proxy_for(self._url):
             request["proxyUrl"] = proxy
         failure = await self._run_probe(
-            ResolvedProbe(self.name, "http", request, {"status": ["2xx"]}, timeout_seconds=limits.NOTICE_TIMEOUT)
+            ResolvedProbe(self.name, "http", request, {"status": ["2xx"]}, timeout_seconds=NOTICE_TIMEOUT)
         )
         if isinstance(failure, UnexpectedStatus) and failure.redirect is not None:
             failure = replace(failure, redirect=None)  # The redirect may reveal the receiver's secret URL.

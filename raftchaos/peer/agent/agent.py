@@ -38,6 +38,11 @@ from raftchaos.peer.agent.start_throttle import StartThrottle
 from raftchaos.peer.agent.wakeups import wait_for_event
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER
 
+REVERT_SLACK: Final = 0.5
+"""The allowance for a revert that starts late."""
+REVERT_HANG_TIMEOUT: Final = 2 * limits.REVERT_BUDGET
+"""A revert that has not returned after this time counts as hung."""
+MAX_REVERT_RETRY_DELAY: Final = 5.0
 _TICK_SECONDS: Final = 0.25  # The longest pause between two iterations while there are runs.
 _REQUEST_RETRY_SECONDS: Final = 1.0  # The delay before a refused run is requested again.
 # The delay before a report is sent again if the replicated state does not reflect it yet.
@@ -151,7 +156,7 @@ class Agent:
             if local.problem and local.phase is LocalRunPhase.REVERTING
         )
 
-    async def stop(self, timeout: float = limits.REVERT_BUDGET + limits.REVERT_SLACK) -> bool:
+    async def stop(self, timeout: float = limits.REVERT_BUDGET + REVERT_SLACK) -> bool:
         """Revert all faults and start no new ones. If there is a quorum, report the end of the runs to the cluster.
 
         The coroutine `Agent.run` must keep running until this method returns.
@@ -367,7 +372,7 @@ class Agent:
     async def _revert_until_done(self, local: LocalRun) -> None:
         """Retry the revert until it succeeds. After `limits.REVERT_FAILURE_TIMEOUT`, the run is reported as stuck."""
         started_at = self._peer.clock.boot()
-        backoff = Backoff(_INITIAL_REVERT_BACKOFF_SECONDS, limits.MAX_REVERT_RETRY_DELAY)
+        backoff = Backoff(_INITIAL_REVERT_BACKOFF_SECONDS, MAX_REVERT_RETRY_DELAY)
         while True:
             revert_result = await self._try_to_revert(local, started_at)
             local.effects = revert_result.effects or local.effects
@@ -393,7 +398,7 @@ class Agent:
         """
         assert self._group is not None
         attempt = self._group.create_task(self._executor.revert(str(local.id)))
-        while not (await asyncio.wait([attempt], timeout=limits.REVERT_HANG_TIMEOUT))[0]:
+        while not (await asyncio.wait([attempt], timeout=REVERT_HANG_TIMEOUT))[0]:
             self._record_revert_failure(local, "the revert is hanging", started_at)
         return attempt.result()
 

@@ -28,6 +28,18 @@ from raftchaos.faults.runtime.interface import DryRunDetails, RunExecutor
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.peer.agent.context import PeerContext
 
+CAPABILITY_TIMEOUT: Final = 2.5
+"""The time for the target nodes to report whether they can run a task.
+
+The task is written to the Raft log afterward, so the submitting client may wait this long plus WRITE_TIMEOUT.
+"""
+NODE_RECOVERY_TIMEOUT: Final = 3.0
+"""The time for degraded nodes to recover when a submitted task targets them by name.
+
+The task is written to the Raft log afterward, so the submitting client may wait this long plus WRITE_TIMEOUT.
+"""
+CAPABILITY_POLL_INTERVAL: Final = 0.25
+"""During a capability check, the peer polls this often whether a target node is reachable or down."""
 _MAX_PENDING_REQUESTS: Final = 64  # The maximum number of incoming requests that can be queued.
 
 
@@ -91,15 +103,15 @@ class CapabilityChecker:
         peer.bus.register(CapabilityResponse, self._on_response)
 
     async def wait_until_healthy(self, names: Sequence[str]) -> None:
-        """Wait until none of these nodes is degraded, for at most `limits.NODE_RECOVERY_TIMEOUT` seconds.
+        """Wait until none of these nodes is degraded, for at most `NODE_RECOVERY_TIMEOUT` seconds.
 
         Nodes usually recover quickly, so waiting saves the user from submitting the task again. If a node stays
         degraded, this method returns normally, and the cluster then refuses the task.
         """
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(limits.NODE_RECOVERY_TIMEOUT):
+            async with asyncio.timeout(NODE_RECOVERY_TIMEOUT):
                 while any(self._is_expected_to_respond(name, NodeStatus.DEGRADED) for name in names):  # noqa: ASYNC110 - the wait is short and bounded
-                    await asyncio.sleep(limits.CAPABILITY_POLL_INTERVAL)
+                    await asyncio.sleep(CAPABILITY_POLL_INTERVAL)
 
     async def check(self, orchestration: ResolvedOrchestration, nodes: Sequence[str]) -> DryRunDetails:
         """Check that the nodes can run the steps, and return the actions that each step would take on each node.
@@ -128,7 +140,7 @@ class CapabilityChecker:
         )
 
     async def query(self, steps: Sequence[ResolvedStep], nodes: Sequence[str]) -> dict[str, tuple[StepCapability, ...]]:
-        """Return each node's capability for each step, waiting at most `limits.CAPABILITY_TIMEOUT` seconds.
+        """Return each node's capability for each step, waiting at most `CAPABILITY_TIMEOUT` seconds.
 
         A node that does not answer is reported as incapable if the registry lists it as active and the cluster has a
         quorum and a leader. Otherwise that node is omitted from the result.
@@ -138,7 +150,7 @@ class CapabilityChecker:
         recipients = {self._peer.request_ids.next(): node for node in nodes if node != self._peer.name}
         self._responses |= {request_id: asyncio.get_running_loop().create_future() for request_id in recipients}
         try:
-            async with asyncio.timeout(limits.CAPABILITY_TIMEOUT):
+            async with asyncio.timeout(CAPABILITY_TIMEOUT):
                 await asyncio.gather(
                     *(self._query_node(request_id, node, packed_steps) for request_id, node in recipients.items())
                 )
@@ -151,7 +163,7 @@ class CapabilityChecker:
                 capabilities[node] = response.result()
             elif self._is_expected_to_respond(node):
                 timeout_result = StepCapability(
-                    f"the node is listed as active, but did not respond within {limits.CAPABILITY_TIMEOUT:g} s"
+                    f"the node is listed as active, but did not respond within {CAPABILITY_TIMEOUT:g} s"
                 )
                 capabilities[node] = (timeout_result,) * len(steps)
         return capabilities
@@ -163,7 +175,7 @@ class CapabilityChecker:
         was_sent = False
         while not response.done() and self._is_expected_to_respond(node):
             was_sent = was_sent or self._peer.bus.send_or_relay(node, message)
-            await asyncio.wait([response], timeout=limits.CAPABILITY_POLL_INTERVAL)
+            await asyncio.wait([response], timeout=CAPABILITY_POLL_INTERVAL)
 
     def _is_expected_to_respond(self, node: str, node_status: NodeStatus = NodeStatus.ACTIVE) -> bool:
         """Return whether the registry lists the node with `node_status`, and the cluster has a quorum and a leader.

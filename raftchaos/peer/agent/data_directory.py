@@ -24,6 +24,8 @@ from raftchaos.common.records.record import Count, Record
 from raftchaos.common.system.clock import Clock
 from raftchaos.common.system.files import open_lock
 
+MIN_FREE_INODES: Final = 32
+"""A node with fewer free inodes is degraded."""
 _MAX_INCARNATION_STEP: Final = 2**20
 """The upper bound of a random increment to the incarnation.
 
@@ -185,6 +187,6 @@ def disk_space_problems(folder: Path) -> list[str]:
         return ["the data directory's disk is read-only"]
     if stats.f_bavail * stats.f_frsize < limits.MIN_FREE_DISK_BYTES:
         return [f"less than {limits.MIN_FREE_DISK_BYTES // 2**20} MiB are free on the disk of the data directory"]
-    if stats.f_files and stats.f_favail < limits.MIN_FREE_INODES:
-        return [f"fewer than {limits.MIN_FREE_INODES} inodes are free on the disk of the data directory"]
+    if stats.f_files and stats.f_favail < MIN_FREE_INODES:
+        return [f"fewer than {MIN_FREE_INODES} inodes are free on the disk of the data directory"]
     return []

@@ -31,6 +31,8 @@ from raftchaos.common.system.threads import shielded
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.agent.wakeups import wait_for_event
 
+MAX_LOCAL_HALTS: Final = 64
+"""The maximum number of halts that a peer keeps on disk until they reach the Raft log."""
 _RETRY_INTERVAL_SECONDS: Final = 0.5  # How often an uncommitted halt is broadcast and proposed again.
 _DURABILITY_TIMEOUT_SECONDS: Final = 1.0  # How long a request waits for its halt to be committed or stored.
 
@@ -126,7 +128,7 @@ class LocalHalts:
     def _obey(self, halt: HaltRecord, caller: Caller | None) -> None:
         if halt.id in self._halts or halt.id in self._peer.state.lifted_halts:
             return
-        if len(self._halts) >= limits.MAX_LOCAL_HALTS:
+        if len(self._halts) >= MAX_LOCAL_HALTS:
             log.warning("ignored the halt %s: this peer already has %d halts", halt.id, len(self._halts))
             return
         log.warning("halted: %s (%s, from %s)", halt.reason or "no reason given", halt.id, halt.origin)

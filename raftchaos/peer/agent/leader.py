@@ -28,6 +28,8 @@ from raftchaos.experiments.state.nodes import NodeStatus
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.agent.wakeups import wait_for_event
 
+LEADER_TICK_INTERVAL: Final = 0.1
+"""The leader checks the nodes and plans new runs at least this often."""
 _ROUND_TIMEOUT_SECONDS: Final = 1.0  # After this, the round is abandoned in favor of newer pings.
 # The pause between two rounds, which lets many pings share one round. It applies only to large clusters.
 _MIN_ROUND_INTERVAL_SECONDS: Final = 0.1
@@ -197,7 +199,7 @@ class Leader:
             elif self._is_idle:
                 timeout = _IDLE_TICK_SECONDS
             else:
-                timeout = limits.LEADER_TICK_INTERVAL
+                timeout = LEADER_TICK_INTERVAL
             await wait_for_event(self._wake, timeout)
             self._wake.clear()
 

@@ -19,6 +19,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from typing import Final
 
 from raftchaos.cluster.planning.blast_radius import fault_keys, faults_conflict
 from raftchaos.cluster.state_machine.state import ClusterState
@@ -30,6 +31,9 @@ from raftchaos.experiments.state.runs import ANY_NODE, Effect, Run
 from raftchaos.experiments.state.statuses import InterruptReason, TaskStatus
 from raftchaos.faults.results import early_end_reasons
 from raftchaos.peer.agent.run_status import EXPIRED_EPOCH, LocalRun, LocalRunPhase
+
+MAX_OFFER_JITTER: Final = 0.5
+"""The longest delay before a node asks to start a planned run. The actual delay depends on the node and the run."""
 
 Effects = tuple[Effect, ...]
 
@@ -168,7 +172,7 @@ def offer_delay(node: str, run: RunId) -> float:
     asks first varies from run to run.
     """
     digest = hashlib.sha256(f"{node}|{run}".encode()).digest()
-    return int.from_bytes(digest[:4], "big") / 2**32 * limits.MAX_OFFER_JITTER
+    return int.from_bytes(digest[:4], "big") / 2**32 * MAX_OFFER_JITTER
 
 
 # ---- Runs that exist on this node

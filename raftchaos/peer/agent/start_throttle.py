@@ -9,12 +9,18 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from raftchaos.cluster.planning.blast_radius import BlastRadius
 from raftchaos.cluster.state_machine.state import ClusterState
-from raftchaos.common import limits
 from raftchaos.common.runs import RunId
 from raftchaos.common.system.clock import Clock
+
+START_REQUEST_INTERVAL: Final = 2.0
+"""The interval at which a node repeats its request to start a run.
+
+It is short enough that a node can retry a lost request within OFFER_TIMEOUT.
+"""
 
 
 @dataclass(slots=True)
@@ -60,7 +66,7 @@ class StartThrottle:
         if request.refused_ms != desired_run.deferred_ms:
             request.refused_ms = desired_run.deferred_ms
             request.noticed_at = self._clock.boot()
-        if self._clock.boot() - request.noticed_at >= limits.START_REQUEST_INTERVAL:
+        if self._clock.boot() - request.noticed_at >= START_REQUEST_INTERVAL:
             return False
         if self._blast_radius.state is not state:
             self._blast_radius = BlastRadius(state)

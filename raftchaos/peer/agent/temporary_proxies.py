@@ -43,6 +43,8 @@ from raftchaos.proxy.spec.proxy_spec import AUTO_CERTIFICATE, ProxySpec
 from raftchaos.proxy.tls.database_tls import can_terminate_tls
 from raftchaos.proxy.tls.mitm_ca import ensure_host_certificates
 
+MAX_TEMPORARY_PROXIES: Final = 128
+"""The part of MAX_PROXIES that captured programs may use, so that configured proxies can always be added."""
 _EXPIRY_CHECK_SECONDS: Final = 1.0
 _MAX_NAME_STEM_LENGTH: Final = limits.MAX_PROXY_NAME_LENGTH - len(f"-{limits.MAX_PROXIES}")
 _DATABASE_CERTIFICATE_HOST: Final = "database.invalid"
@@ -269,7 +271,7 @@ class TemporaryProxyManager:
         self, request: TemporaryProxyBody, spec: ProxySpec, trusted_certificates: str | None
     ) -> _TemporaryProxy:
         names = self._peer.all_names()
-        if len(self._proxies) >= limits.MAX_TEMPORARY_PROXIES or len(names) >= limits.MAX_PROXIES:
+        if len(self._proxies) >= MAX_TEMPORARY_PROXIES or len(names) >= limits.MAX_PROXIES:
             raise Refused(f"this node already has {len(names)} proxies, of which {len(self._proxies)} are temporary")
         sockets = [self._listen_privately()] if unix_socket_name(request.upstream) else _listen_on_loopback()
         spec = replace(spec, name=_unique_name(request.name, names), listen=_listen_address(sockets[0]))

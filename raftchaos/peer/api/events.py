@@ -15,7 +15,7 @@ import json
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from aiohttp import web
 
@@ -28,6 +28,8 @@ from raftchaos.peer.api.auth import has_valid_credentials
 from raftchaos.peer.api.context import Context
 from raftchaos.peer.api.interface import LAST_EVENT_NUMBER, EventGap, EventId
 
+MAX_EVENT_STREAMS: Final = 64
+"""The maximum number of open server-sent event streams of one peer."""
 IDLE_CHECK_INTERVAL_SECONDS = 1.0
 """The interval at which an idle stream checks that its client is still connected and authorized."""
 
@@ -90,9 +92,7 @@ async def events(context: Context, request: web.Request) -> web.StreamResponse:
     after = (
         EventId.parse(last_event_id) if last_event_id else EventId(context.services.applied_index, LAST_EVENT_NUMBER)
     )
-    with context.stream_slots.acquire(
-        limits.MAX_EVENT_STREAMS, caller_queue_class(), partial(_abort_connection, request)
-    ):
+    with context.stream_slots.acquire(MAX_EVENT_STREAMS, caller_queue_class(), partial(_abort_connection, request)):
         return await _serve_stream(context, request, after)
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Mapping
+from typing import Final
 
 from raftchaos.cluster.client import Client, Credentials
 from raftchaos.common import limits
@@ -18,6 +19,14 @@ from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.api.interface import FanoutResult
 from raftchaos.peer.security.identity import PeerIdentity
 
+MAX_PEER_RESPONSE_BYTES: Final = 1536 * 1024
+"""The maximum size of one peer's response. Two days of per-minute histograms take a third of this."""
+MAX_FANOUT_BYTES: Final = 12 * 1024 * 1024
+"""The maximum total size of all peers' responses to one query."""
+FANOUT_CONCURRENCY: Final = 32
+"""The maximum number of peers that are queried at the same time."""
+MAX_FANOUT_QUERIES: Final = 3
+"""The maximum number of queries to all peers that one peer runs at the same time."""
 # A failure reason is truncated to this length, because its text may come from another peer.
 MAX_REASON_LENGTH = 200
 
@@ -41,7 +50,7 @@ class PeerFanout:
             The body of each response and, for each node without a response, the reason.
         """
         query_nodes = self._query(path, query, nodes, limits.FANOUT_TIMEOUT)
-        return await self._query_slots.run(limits.MAX_FANOUT_QUERIES, caller_queue_class(), query_nodes)
+        return await self._query_slots.run(MAX_FANOUT_QUERIES, caller_queue_class(), query_nodes)
 
     async def poll(self, path: str, nodes: Collection[str]) -> FanoutResult:
         """Send a cheap analytics query to the named nodes, with a short timeout. Concurrent callers share one round."""
@@ -84,7 +93,7 @@ class PeerFanout:
             return FanoutResult({}, {})
         answers: dict[str, bytes] = {}
         failure_reasons = dict.fromkeys(recipients, f"the node was not contacted within {timeout:g} s")
-        concurrency_limit = asyncio.Semaphore(limits.FANOUT_CONCURRENCY)
+        concurrency_limit = asyncio.Semaphore(FANOUT_CONCURRENCY)
 
         async def query_node(client: Client, name: str, address: str) -> None:
             async with concurrency_limit:
@@ -94,15 +103,15 @@ class PeerFanout:
                         path,
                         query,
                         peer=address,
-                        max_bytes=limits.MAX_PEER_RESPONSE_BYTES,
+                        max_bytes=MAX_PEER_RESPONSE_BYTES,
                         timeout=timeout,
                     )
                 except RaftchaosError as error:
                     failure_reasons[name] = _printable_reason(error)
                     return
-            if sum(map(len, answers.values())) + len(body) > limits.MAX_FANOUT_BYTES:
+            if sum(map(len, answers.values())) + len(body) > MAX_FANOUT_BYTES:
                 failure_reasons[name] = (
-                    f"the peers returned more than {limits.MAX_FANOUT_BYTES} bytes: request a shorter time range"
+                    f"the peers returned more than {MAX_FANOUT_BYTES} bytes: request a shorter time range"
                 )
                 return
             answers[name] = body

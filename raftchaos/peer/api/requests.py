@@ -15,6 +15,8 @@ from raftchaos.common.identity.callers import CALLER
 from raftchaos.common.schema.api_body import ApiRequestBody
 from raftchaos.common.schema.errors import format_value, spelling_hint
 
+MAX_ANONYMOUS_BODY_BYTES: Final = 16 * 1024
+"""The maximum size of the body of an unauthenticated request, which is a sign-in or a join."""
 B = TypeVar("B", bound=ApiRequestBody)
 
 JSON_MEDIA_TYPE: Final = "application/json"
@@ -33,7 +35,7 @@ async def parse_body(request: web.Request, body_type: type[B], max_bytes: int = 
 
 async def read_json_body(request: web.Request, max_bytes: int = limits.MAX_HTTP_BODY_BYTES) -> bytes:
     """Return the bytes of a body that is declared as JSON, or `{}` if it is empty. Raises as `parse_body`."""
-    data = await read_body(request, limits.MAX_ANONYMOUS_BODY_BYTES if CALLER.get() is None else max_bytes)
+    data = await read_body(request, MAX_ANONYMOUS_BODY_BYTES if CALLER.get() is None else max_bytes)
     # `request.content_type` parses the header, which is slow, so try an exact match of the raw header first.
     if data and request.headers.get("Content-Type") != JSON_MEDIA_TYPE and request.content_type != JSON_MEDIA_TYPE:
         raise UsageError(

@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.cluster.consensus.replica import Replica
-from raftchaos.common import limits
 from raftchaos.common.system import portability
 from raftchaos.faults.reaper.supervisor import ReaperSupervisor
 from raftchaos.monitoring.peer_health import PeerHealth
@@ -28,6 +27,13 @@ from raftchaos.peer.agent.proxy_manager import ProxyManager
 from raftchaos.peer.agent.registration import Registration
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 
+MAX_LOOP_LAG: Final = 1.0
+"""A node is degraded if its event loop lags by more than this on average."""
+MAX_DISK_SYNC_SECONDS: Final = 0.5
+"""A node is degraded if its fsync takes longer than this.
+
+A Raft vote needs two synced writes, and would risk missing the 1.2 s for which peers wait for each other.
+"""
 _LAG_PROBE_INTERVAL_SECONDS: Final = 0.25
 _LAG_SMOOTHING: Final = 0.4  # The weight of the newest measurement in the moving average.
 _DISK_CHECK_INTERVAL_SECONDS: Final = 2.0
@@ -87,9 +93,9 @@ class DiskHealth:
             if error.errno in (errno.EOPNOTSUPP, errno.EINVAL, errno.EISDIR):
                 return []
             return [f"cannot write to the data directory: {error.strerror}"]
-        if len(self._sync_seconds) == _SLOW_SYNC_STREAK and min(self._sync_seconds) > limits.MAX_DISK_SYNC_SECONDS:
+        if len(self._sync_seconds) == _SLOW_SYNC_STREAK and min(self._sync_seconds) > MAX_DISK_SYNC_SECONDS:
             return [
-                f"a synced write to disk takes more than {limits.MAX_DISK_SYNC_SECONDS:g} s, "
+                f"a synced write to disk takes more than {MAX_DISK_SYNC_SECONDS:g} s, "
                 "so the peer's Raft votes may arrive too late"
             ]
         return []
@@ -116,7 +122,7 @@ class EventLoopLag:
 
     def add(self, lag: float) -> None:
         """Add a measurement, in seconds."""
-        self.average += _LAG_SMOOTHING * (min(lag, 2 * limits.MAX_LOOP_LAG) - self.average)
+        self.average += _LAG_SMOOTHING * (min(lag, 2 * MAX_LOOP_LAG) - self.average)
 
 
 class ReadinessMonitor:
@@ -159,8 +165,8 @@ class ReadinessMonitor:
             reasons.append("the proxy process is restarting")
         if not self._reaper.running:
             reasons.append("the reaper process is restarting")
-        if self._loop_lag.average > limits.MAX_LOOP_LAG:
-            reasons.append(f"the event loop lags by more than {limits.MAX_LOOP_LAG:g} s")
+        if self._loop_lag.average > MAX_LOOP_LAG:
+            reasons.append(f"the event loop lags by more than {MAX_LOOP_LAG:g} s")
         if self._peer.clock.boot() - self._disk_check_started_at > _DISK_TIMEOUT_SECONDS:
             reasons.append(f"the data directory's disk has not responded for more than {_DISK_TIMEOUT_SECONDS:g} s")
         if self._replica.recovering:

@@ -8,13 +8,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from typing import Final
 
 from msgspec.structs import replace
 
 from raftchaos.analytics.analyst.protocol import ClusterEvent, FaultUpdate, TrafficUpdate
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.analytics.recording.faults import KnownFault
-from raftchaos.common import limits
 from raftchaos.common.errors import UsageError
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.runs import RunStatus
@@ -23,6 +23,8 @@ from raftchaos.peer.health.score import NodeHealth
 from raftchaos.probes.traffic.traffic_bucket import decode_totals
 from raftchaos.proxy.control.interface import ProxyControl
 
+BUCKET_INTERVAL: Final = 1.0
+"""Traffic buckets are passed to the analyst this often."""
 LOGGER = logging.getLogger(__name__)
 _ENDED_STATUSES = frozenset(map(str, ENDED_RUN_STATUSES))
 
@@ -58,7 +60,7 @@ class AnalyticsFeed:
         """
         last_pid_and_drop_count: tuple[int | None, int] = None, 0
         while True:
-            await asyncio.sleep(limits.BUCKET_INTERVAL)
+            await asyncio.sleep(BUCKET_INTERVAL)
             if (self._analyst.pid, self._analyst.dropped) != last_pid_and_drop_count:
                 last_pid_and_drop_count = self._analyst.pid, self._analyst.dropped
                 self._analyst.send(FaultUpdate(tuple(self._active_faults.values()), complete=True), start=False)

@@ -17,7 +17,7 @@ import asyncio
 import errno
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, Refused
@@ -45,6 +45,11 @@ from raftchaos.peer.toxiproxy.interface import ToxiproxyBackend, UnmanagedFaultB
 from raftchaos.peer.toxiproxy.proxy_faults import ProxyFaults
 from raftchaos.peer.toxiproxy.toxics import Toxic, parse_toxic, with_attributes
 
+MAX_TOXICS: Final = 500
+"""The maximum number of toxics (toxiproxy's word for faults) that the toxiproxy API may set on one peer.
+
+The limit exists because all faults of a proxy process must fit into MAX_CONTROL_FRAME_BYTES.
+"""
 T = TypeVar("T")
 
 
@@ -202,8 +207,8 @@ class ProxyCollection:
             if toxic.name in self._faults.toxics(proxy):
                 raise toxic_exists()
             toxic = with_attributes(toxic, body)
-            if self._faults.count() >= limits.MAX_TOXICS:
-                raise Refused(f"this peer has {limits.MAX_TOXICS} toxics, which is the maximum")
+            if self._faults.count() >= MAX_TOXICS:
+                raise Refused(f"this peer has {MAX_TOXICS} toxics, which is the maximum")
             self._last_toxic_order += 1
             return await self._apply_toxic(proxy, replace(toxic, order=self._last_toxic_order))
 

@@ -31,6 +31,7 @@ from raftchaos.peer.toxiproxy.errors import (
 from raftchaos.peer.toxiproxy.interface import RequestedFault
 from raftchaos.proxy.catalog import PROXY_FAULTS
 
+MAX_TOXIC_NAME_LENGTH: Final = 128
 # The slicer toxic splits data into slices. It rarely receives more bytes than this at once, so larger slices are
 # pointless.
 _MAX_SLICE_BYTES: Final = 64 * 1024
@@ -141,10 +142,8 @@ def parse_toxic(body: Any) -> Toxic:
     name = string_field(fields, "name") or f"{toxic_type}_{stream}"
     if toxic_type not in STANDARD_ATTRIBUTES and toxic_type not in EXTENSION_TYPES:
         raise invalid_type()
-    if len(name) > limits.MAX_TOXIC_NAME_LENGTH or not name.isprintable():
-        raise bad_body(
-            f"name is {format_value(name)}, expected at most {limits.MAX_TOXIC_NAME_LENGTH} printable characters"
-        )
+    if len(name) > MAX_TOXIC_NAME_LENGTH or not name.isprintable():
+        raise bad_body(f"name is {format_value(name)}, expected at most {MAX_TOXIC_NAME_LENGTH} printable characters")
     return Toxic(name, toxic_type, stream, 1, dict.fromkeys(STANDARD_ATTRIBUTES.get(toxic_type, ()), 0))
 
 

@@ -42,6 +42,8 @@ from raftchaos.proxy.control.interface import ProxyControl
 from raftchaos.proxy.results.effects import PROXY_TARGET_PREFIX
 from raftchaos.proxy.spec.proxy_spec import MAIN_LEASE, FaultSpec, encode_for_proxy
 
+TOXIPROXY_LEASE: Final = 3.0
+"""The lease on faults set through the toxiproxy API. They end this long after the main process hangs or is killed."""
 _RENEWAL_INTERVAL_SECONDS: Final = 0.5
 """How often the main process renews `MAIN_LEASE`."""
 
@@ -241,7 +243,7 @@ class UnmanagedFaults:
         if not self._active:
             return
         if self._clock.boot() >= self._lease_end:
-            self._schedule_revert_all(f"the main process stalled for more than {limits.TOXIPROXY_LEASE:g} s")
+            self._schedule_revert_all(f"the main process stalled for more than {TOXIPROXY_LEASE:g} s")
             return
         try:
             self._check_allowed()
@@ -287,7 +289,7 @@ class UnmanagedFaults:
         notice and report that.
         """
         now = self._clock.boot()
-        end = now + limits.TOXIPROXY_LEASE
+        end = now + TOXIPROXY_LEASE
         is_due = end - self._lease_end >= _RENEWAL_INTERVAL_SECONDS / 2
         if is_due and (now < self._lease_end or not self._active):
             self._lease_end = end

@@ -55,6 +55,9 @@ from raftchaos.probes.spec.http_requests import RequestPlan, ResponseExpected, S
 
 log = logging.getLogger(__name__)
 
+MAX_LOAD_BODY_BYTES: Final = 256 * 1024
+"""A load keeps this much of a response to check that it is complete. Thousands of responses may be in progress."""
+
 SecretReader = Callable[[], Awaitable[Mapping[str, str]]]
 """A function that returns the secrets of a plan by name. It raises ProbeUnavailableError."""
 
@@ -262,7 +265,7 @@ class HttpSession:
         read: ResponseReader = read_response
         if self._reuse == "pool":
             needs_body = declaration.capture or (declaration.expect is not None and declaration.expect.body is not None)
-            max_bytes = limits.MAX_PROBE_BODY_BYTES if needs_body else limits.MAX_LOAD_BODY_BYTES
+            max_bytes = limits.MAX_PROBE_BODY_BYTES if needs_body else MAX_LOAD_BODY_BYTES
             read = partial(read_and_drain_response, max_bytes=max_bytes)
             if needs_body:
                 request.headers.setdefault("Accept-Encoding", "identity")

@@ -16,7 +16,6 @@ from typing import Final, NamedTuple, Protocol
 
 from aiohappyeyeballs import AddrInfoType
 
-from raftchaos.common import limits
 from raftchaos.common.network.address import parse_address
 from raftchaos.common.system.threads import shielded
 from raftchaos.probes.http.response_checks import ResponseChecker, check_latency
@@ -41,6 +40,8 @@ from raftchaos.probes.results.probe_failures import (
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.load_schedule import request_due_seconds
 
+MAX_OPEN_LOAD_REQUESTS: Final = 2_000
+"""The maximum number of unanswered requests of one load. Further requests are not sent and count as failed."""
 _MAX_SEND_DELAY_SECONDS: Final = 0.1
 """The longest delay with which a request is still sent.
 
@@ -171,13 +172,11 @@ class LoadGenerator:
                 continue
             if self._setup_failure or not self._has_lease():
                 self.unsent_counts[self._setup_failure or SenderWithoutLease()] += 1
-            elif len(self._open_requests) < limits.MAX_OPEN_LOAD_REQUESTS:
+            elif len(self._open_requests) < MAX_OPEN_LOAD_REQUESTS:
                 self._open_requests[request_number] = None
                 group.create_task(self._send(request_number, scheduled_at))
             else:
-                self._on_result(
-                    RequestResult(scheduled_at, delay, 0, TooManyOpenRequests(limits.MAX_OPEN_LOAD_REQUESTS))
-                )
+                self._on_result(RequestResult(scheduled_at, delay, 0, TooManyOpenRequests(MAX_OPEN_LOAD_REQUESTS)))
             request_number += 1
 
     def take_unsent_reason(self) -> ProbeFailure | None:

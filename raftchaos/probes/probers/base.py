@@ -12,9 +12,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from pathlib import Path
 from types import FrameType
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
-from raftchaos.common import limits
 from raftchaos.common.schema.safe_regex import TextTooLongError, search
 from raftchaos.common.system.threads import DedicatedThread
 from raftchaos.probes.catalog.base import TextExpected
@@ -29,6 +28,8 @@ from raftchaos.probes.results.probe_failures import (
     excerpt,
 )
 
+PROBE_CHECK_CPU_SECONDS: Final = 0.05
+"""The CPU time for checking one response. It is limited because a regular expression might never finish."""
 T = TypeVar("T")
 
 
@@ -123,7 +124,7 @@ class _CpuLimitInterrupt(BaseException):
 
 
 def call_with_cpu_limit(function: Callable[..., T], *arguments: object) -> T:
-    """Call a function, and interrupt it after `limits.PROBE_CHECK_CPU_SECONDS` seconds of CPU time.
+    """Call a function, and interrupt it after `PROBE_CHECK_CPU_SECONDS` seconds of CPU time.
 
     The limit is needed because a JSONPath query can take very long on an untrusted response. It is implemented with a
     signal, so it works only in the main thread.
@@ -134,12 +135,12 @@ def call_with_cpu_limit(function: Callable[..., T], *arguments: object) -> T:
     previous_handler = signal.signal(signal.SIGVTALRM, _on_cpu_timer)
     try:
         try:
-            signal.setitimer(signal.ITIMER_VIRTUAL, limits.PROBE_CHECK_CPU_SECONDS)
+            signal.setitimer(signal.ITIMER_VIRTUAL, PROBE_CHECK_CPU_SECONDS)
             return function(*arguments)
         finally:
             signal.setitimer(signal.ITIMER_VIRTUAL, 0)
     except _CpuLimitInterrupt:
-        raise ProbeUnavailableError(EvaluationTimeout(1000 * limits.PROBE_CHECK_CPU_SECONDS)) from None
+        raise ProbeUnavailableError(EvaluationTimeout(1000 * PROBE_CHECK_CPU_SECONDS)) from None
     except TextTooLongError as error:
         raise ProbeUnavailableError(PatternTooExpensive(str(error))) from None
     finally:

@@ -14,16 +14,19 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from pathlib import Path
+from typing import Final
 
 from yarl import URL
 
-from raftchaos.common import limits
 from raftchaos.common.schema.error_text import format_expectation
 from raftchaos.common.system.files import read_regular_file
 from raftchaos.probes.catalog.base import WebParameters
 from raftchaos.probes.probers.base import ProbeUnavailableError
 from raftchaos.probes.results.probe_failures import HelperFailed, SecretUnavailable
 from raftchaos.probes.spec.load_parameters import LoadParameters
+
+MAX_SECRET_LENGTH: Final = 8 * 1024
+"""The maximum length of a secret. Cookies and signed tokens can be as long as web servers allow a header to be."""
 
 
 def secret_folder_name(url: str) -> str:
@@ -67,11 +70,11 @@ def _read_secret(secret_dir: Path | None, host: str, name: str) -> str:
     if not host.strip(".") or "/" in host:
         raise ProbeUnavailableError(SecretUnavailable(host, name, "invalidHost"))
     try:
-        secret = read_regular_file(secret_dir / host / name, limits.MAX_SECRET_LENGTH + 1).decode().strip()
+        secret = read_regular_file(secret_dir / host / name, MAX_SECRET_LENGTH + 1).decode().strip()
     except OSError as error:
         raise ProbeUnavailableError(SecretUnavailable(host, name, "unreadable", str(error.strerror))) from None
     except UnicodeDecodeError:
         secret = ""
-    if not (0 < len(secret) <= limits.MAX_SECRET_LENGTH and secret.isascii() and secret.isprintable()):
+    if not (0 < len(secret) <= MAX_SECRET_LENGTH and secret.isascii() and secret.isprintable()):
         raise ProbeUnavailableError(SecretUnavailable(host, name, "malformed"))
     return secret

@@ -32,6 +32,8 @@ from raftchaos.probes.runtime.ipc import (
 )
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
 
+PROBES_IDLE_TIMEOUT: Final = 60
+"""The probe process exits after this long without any probe to run."""
 # When it is stopped, a child process has this long to exit before it is killed.
 _EXIT_GRACE_SECONDS: Final = 1.0
 
@@ -78,7 +80,7 @@ class _OnDemandProcess(ChildProcess):
         now = self._clock.boot()
         if self._current_assignment() is not None:
             self._last_needed_at = now
-        if now - self._last_needed_at > limits.PROBES_IDLE_TIMEOUT:
+        if now - self._last_needed_at > PROBES_IDLE_TIMEOUT:
             self._should_run.clear()
 
     def _on_process_lost(self, reason: str) -> None:

@@ -6,7 +6,6 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from raftchaos.common import limits
 from raftchaos.common.schema.base import SpecModel
 from raftchaos.common.schema.values import HttpToken, RequestBody
 from raftchaos.common.schema.violations import FieldConflict, Violation
@@ -24,6 +23,8 @@ from raftchaos.probes.spec.http_requests import (
 )
 from raftchaos.probes.spec.write_audit import JOB_LOAD_REPLACEMENT, LoadUrl, WriteAuditSpec
 
+MAX_LOAD_RATE: Final = 1_000.0
+"""The maximum number of requests per second of one load. One core can send about twice as many."""
 _MAX_REQUEST_TIMEOUT_SECONDS: Final = 60.0
 
 
@@ -41,7 +42,7 @@ class LoadParameters(SpecModel):
     ] = None
     requests_per_second: Annotated[
         float,
-        Meta(gt=0, le=limits.MAX_LOAD_RATE),
+        Meta(gt=0, le=MAX_LOAD_RATE),
         "Requests per second, in total over all sending nodes, above 0, at most 1000.",
     ]
     method: Annotated[HttpToken, "Method of the requests; default GET."] = "GET"

@@ -24,13 +24,15 @@ from raftchaos.probes.traffic.call_units import CallUnit
 from raftchaos.probes.traffic.failure_counts import FailureCounts
 from raftchaos.probes.traffic.operations import Operation, Operations
 
+MAX_EVENT_TYPES: Final = 31
+"""The maximum number of event types that are counted separately. The rest share one counter."""
 _MAX_FAULT_NAMES: Final = 63
 _MAX_PROTOCOL_NAMES: Final = 15
 _MAX_NODE_NAMES: Final = 63
 _MAX_STEP_SECONDS: Final = 86_400
 
 DIMENSIONS: Final = {
-    "type": limits.MAX_EVENT_TYPES,
+    "type": MAX_EVENT_TYPES,
     "fault": _MAX_FAULT_NAMES,
     "endpoint": limits.MAX_EVENT_ENDPOINTS,
     "protocol": _MAX_PROTOCOL_NAMES,

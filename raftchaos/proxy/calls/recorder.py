@@ -6,13 +6,14 @@ import hmac
 import itertools
 from typing import Final
 
-from raftchaos.common import limits
 from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.calls.sql_literals import without_literals
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, ProxyClient, RecordedCalls
 from raftchaos.proxy.spec.fault_parameters import ProxyParameters
 
+MAX_RECORDED_CALLS: Final = 20_000
+"""The number of calls that a proxy keeps during a scan until they are fetched. Each takes about 1 KiB."""
 _DIGEST_BYTES: Final = 8  # This is enough to tell the requests of one scan apart.
 _MAX_LIBRARY_BYTES: Final = 100
 _UNPARSED_PROTOCOLS: Final = (CallProtocol.TCP, CallProtocol.TLS)
@@ -70,7 +71,7 @@ class CallRecorder(TrafficFault):
         if description.kind is not CallKind.CONNECT and self._protocol in (None, *_UNPARSED_PROTOCOLS):
             self._protocol = description.protocol
         self._client_library = call.client_library or self._client_library
-        if call in self._changed_calls or len(self._changed_calls) < limits.MAX_RECORDED_CALLS:
+        if call in self._changed_calls or len(self._changed_calls) < MAX_RECORDED_CALLS:
             self._changed_calls[call] = None
         else:
             self._dropped_count += 1
@@ -83,7 +84,7 @@ class CallRecorder(TrafficFault):
         """Whether `take` would return any calls."""
         return bool(self._changed_calls)
 
-    def take(self, max_calls: int = limits.MAX_RECORDED_CALLS) -> RecordedCalls:
+    def take(self, max_calls: int = MAX_RECORDED_CALLS) -> RecordedCalls:
         """Return the calls that have started or changed since they were last taken, and at most `max_calls` of them."""
         calls = list(itertools.islice(self._changed_calls, max_calls))
         for call in calls:

@@ -12,11 +12,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from raftchaos.common import limits
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.system.files import is_locked
 from raftchaos.proxy.runtime.fault_table import FaultTable
 
+REAPER_POLL_INTERVAL: Final = 0.5
+"""A proxy process with active faults checks this often whether a reaper is running."""
 _RESTART_INTERVAL_SECONDS: Final = 2.0  # This is the minimum time between two attempts to start a reaper.
 
 log = logging.getLogger("raftchaos.proxy")
@@ -40,10 +41,10 @@ async def keep_reaper_running(table: FaultTable, command: Sequence[str], lock: P
     Starting a reaper is always safe, because a new reaper exits immediately if another is already running.
     """
     reaper: spawn.Process | None = None
-    delay = limits.REAPER_POLL_INTERVAL
+    delay = REAPER_POLL_INTERVAL
     while reaper is not None or await has_faults.wait():
         await asyncio.sleep(delay)
-        delay = limits.REAPER_POLL_INTERVAL
+        delay = REAPER_POLL_INTERVAL
         if reaper is not None and reaper.poll() is not None:
             reaper = None
         # The lock is checked in a thread, because relayed traffic must not wait for the disk.

@@ -38,6 +38,10 @@ from raftchaos.proxy.measurement.effects import Effects, merge_effects
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.spec.proxy_spec import LEASES, NODE_LEASE, FaultSpec, ProxySpec
 
+CONTROL_PING_INTERVAL: Final = 1.0
+"""The main process checks this often whether the proxy process responds."""
+CONTROL_BUSY_TIMEOUT: Final = 30.0
+"""Even a busy proxy process counts as hung after this long without a response."""
 _START_TIMEOUT_SECONDS: Final = 30.0  # This is long enough even for an overloaded machine.
 _MAX_RESTART_BACKOFF_SECONDS: Final = 2.0  # This caps the pause between restarts of a process that keeps failing.
 
@@ -281,7 +285,7 @@ class ProxySupervisor:
         answered_at = self._clock.boot()
         while True:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(limits.CONTROL_PING_INTERVAL):
+                async with asyncio.timeout(CONTROL_PING_INTERVAL):
                     await child.wait()
                 return "the process has exited"
             try:
@@ -298,7 +302,7 @@ class ProxySupervisor:
                 answered_at = self._clock.boot()
             except RaftchaosError as error:
                 silent_seconds = self._clock.boot() - answered_at
-                if child.is_alive and (child.is_hung(cpu_ticks) or silent_seconds > limits.CONTROL_BUSY_TIMEOUT):
+                if child.is_alive and (child.is_hung(cpu_ticks) or silent_seconds > CONTROL_BUSY_TIMEOUT):
                     return str(error)
                 log.warning("the proxy process is busy: it has not responded for %.0f s", silent_seconds)
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import itertools
 import math
-from typing import ClassVar
+from typing import ClassVar, Final
 
 from raftchaos.common import limits
 from raftchaos.probes.traffic.traffic_bucket import SHAPED
@@ -28,6 +28,8 @@ from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.rewrite import DecodingEdit, Edit, MutableHead, content_codings
 from raftchaos.proxy.results.coverage import MissCause
 
+MAX_DELAYED_EVENTS: Final = 10_000
+"""The most server-sent events of one read that are delayed separately. Any further ones arrive with the last."""
 _PARETO_SHAPE = 3.0  # The smallest integer shape with a finite standard deviation.
 _PARETO_MEAN = _PARETO_SHAPE / (_PARETO_SHAPE - 1)
 _PARETO_DEVIATION = math.sqrt(_PARETO_SHAPE / (_PARETO_SHAPE - 2)) / (_PARETO_SHAPE - 1)
@@ -115,7 +117,7 @@ class LatencyToxic(HttpToxic["Latency"]):
         """Send each event `delay` seconds after the previous one. The response head is not delayed."""
         chunks: TimedChunks = []
         self._event_due_at = max(self._event_due_at, at)
-        ends = list(itertools.islice(scanner.event_ends(data), limits.MAX_DELAYED_EVENTS))
+        ends = list(itertools.islice(scanner.event_ends(data), MAX_DELAYED_EVENTS))
         for index, (start, end) in enumerate(itertools.pairwise([0, *ends, len(data)])):
             piece = data[start:end]
             if self._has_event_ended:

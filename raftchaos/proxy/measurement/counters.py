@@ -31,6 +31,8 @@ from raftchaos.proxy.measurement.calls import CallCounter
 from raftchaos.proxy.protocols.http1.parser import RequestHead
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 
+MAX_ENDPOINT_LENGTH: Final = 128
+"""The maximum length of the name that the proxy process gives to an endpoint."""
 STATUS_STRIDE: Final = 2048
 """The factor that packs a status and a latency bucket into one key: `status * STATUS_STRIDE + bucket`.
 
@@ -229,7 +231,7 @@ def _endpoint_name(method: str, path: str) -> str:
     text = f"{method} {'/'.join(segments)}".replace('"', "'")  # Metric labels put the name in double quotes.
     if not text.isprintable():
         text = "".join(character if character.isprintable() else "?" for character in text)
-    return text[: limits.MAX_ENDPOINT_LENGTH]
+    return text[:MAX_ENDPOINT_LENGTH]
 
 
 _cached_endpoint_name = lru_cache(maxsize=4096)(_endpoint_name)

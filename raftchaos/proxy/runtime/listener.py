@@ -25,6 +25,13 @@ from raftchaos.common.system import portability
 from raftchaos.proxy.runtime.endpoints import LINGER_RESET
 from raftchaos.proxy.tls.termination import TlsTermination
 
+PROXY_ACCEPT_BATCH: Final = 16
+"""The maximum number of connections accepted per iteration of the event loop.
+
+Busy connections make each iteration slow. At one accept per iteration, accepting 1000 connections would take 10 s.
+"""
+TLS_SHUTDOWN_TIMEOUT: Final = 60.0
+"""A TLS client has this long to read the remaining data and to confirm the shutdown."""
 _ERRNOS_WITH_CLIENT: Final = (errno.ECONNABORTED, errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 """The accept(2) errors that mean that a client has arrived but could not be accepted."""
 _LISTEN_RETRY_SECONDS: Final = 0.5
@@ -50,7 +57,7 @@ def _tls_options(tls: TlsTermination | None) -> dict[str, Any]:
         return {}
     timeouts = {
         "ssl_handshake_timeout": limits.PROXY_CONNECT_TIMEOUT,
-        "ssl_shutdown_timeout": limits.TLS_SHUTDOWN_TIMEOUT,
+        "ssl_shutdown_timeout": TLS_SHUTDOWN_TIMEOUT,
     }
     return {"ssl": tls.context, **timeouts}
 
@@ -112,7 +119,7 @@ class ProxyListener:
         try:
             # uvloop accepts only one connection per server and loop iteration, and iterations are slow under load.
             # Several servers on the same socket accept several connections at a time.
-            while self._should_listen and len(self._servers) < limits.PROXY_ACCEPT_BATCH:
+            while self._should_listen and len(self._servers) < PROXY_ACCEPT_BATCH:
                 server = await loop.create_server(
                     self._create_protocol,
                     sock=self._sock.dup(),

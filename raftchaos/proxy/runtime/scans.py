@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
-from raftchaos.common import limits
 from raftchaos.common.errors import FaultRefused, UsageError
 from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
 from raftchaos.proxy.faults.scan import Scan
 from raftchaos.proxy.spec.trials import merge_traces
+
+MAX_SCAN_CALLS_PER_EXCHANGE: Final = 1_000
+"""The maximum number of calls in one response. A call takes about 300 bytes, so they fit into a control frame."""
 
 
 class ScanTarget(NamedTuple):
@@ -51,7 +53,7 @@ def execute_scan_command(
     if command.sequence > latest_sequence:
         _replace_faults(targets, command)
         update_proxies()  # This comes first, so that the trace shows the calls that reverted faults have released.
-        remaining_calls = limits.MAX_SCAN_CALLS_PER_EXCHANGE
+        remaining_calls = MAX_SCAN_CALLS_PER_EXCHANGE
         for scan, proxies in targets:
             scan.complete_exchange(command.sequence, remaining_calls, proxies)
             remaining_calls -= len(scan.reply.trace.calls)

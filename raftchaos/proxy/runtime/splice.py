@@ -26,6 +26,8 @@ from raftchaos.proxy.engine.engine import Engine
 from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.runtime.endpoints import PAUSED_FOR_FAIRNESS, SocketEndpoint, is_raw_transport
 
+MIN_SPLICE_BYTES: Final = 1024 * 1024
+"""splice(2) is worth using only if at least this many bytes remain to be relayed."""
 _PIPE_BYTES: Final = 512 * 1024  # This much data of one direction can wait in the kernel.
 _MAX_SPLICES: Final = 64  # This many pipes use half of the pipe memory that the kernel allows one user.
 
@@ -224,7 +226,7 @@ class ConnectionSplicer:
             return False
         if endpoint.backlog or endpoint.pause_reasons & ~PAUSED_FOR_FAIRNESS or sink.get_write_buffer_size():
             return False
-        if self.spliceable_bytes(direction) < limits.MIN_SPLICE_BYTES or not (
+        if self.spliceable_bytes(direction) < MIN_SPLICE_BYTES or not (
             is_raw_transport(source) and is_raw_transport(sink)
         ):
             return False

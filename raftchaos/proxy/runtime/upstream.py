@@ -28,6 +28,8 @@ from raftchaos.common.network.redirect import destination_before_nat
 from raftchaos.common.system.portability import nonblocking_unix_socket, short_socket_path
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
 
+HAPPY_EYEBALLS_DELAY: Final = 0.25
+"""If an address does not respond within this time, the next one is tried in parallel (RFC 8305)."""
 _SIOCGSKNS: Final = 0x894C
 """The ioctl that returns a descriptor for the network namespace of a socket (linux/sockios.h)."""
 _CLONE_NEWNET: Final = 0x4000_0000
@@ -114,7 +116,7 @@ async def open_socket(
                 await forward_proxy.request_tunnel(sock, host, port)
             return sock
         addresses = await _resolve(host, port, check)
-        return await start_connection(addresses, happy_eyeballs_delay=limits.HAPPY_EYEBALLS_DELAY)
+        return await start_connection(addresses, happy_eyeballs_delay=HAPPY_EYEBALLS_DELAY)
 
 
 async def connect_transparently(
@@ -187,7 +189,7 @@ async def connect(
 ) -> None:
     """Connect to the first address that answers, or raise OSError.
 
-    The next address is tried when one refuses, or after `limits.HAPPY_EYEBALLS_DELAY` without an answer (RFC 8305).
+    The next address is tried when one refuses, or after `HAPPY_EYEBALLS_DELAY` without an answer (RFC 8305).
     `tls` holds keyword arguments for `loop.create_connection`.
     """
     loop = asyncio.get_running_loop()
@@ -195,7 +197,7 @@ async def connect(
         *_, socket_address = addresses[0]
         await loop.create_connection(protocol_factory, *socket_address[:2], **tls)
         return
-    sock = await start_connection(addresses, happy_eyeballs_delay=limits.HAPPY_EYEBALLS_DELAY)
+    sock = await start_connection(addresses, happy_eyeballs_delay=HAPPY_EYEBALLS_DELAY)
     await _attach_to_loop(protocol_factory, sock, **tls)
 
 

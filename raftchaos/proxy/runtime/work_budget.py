@@ -13,13 +13,13 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from raftchaos.common import limits
-
+PROXY_WORK_BUDGET_SECONDS: Final = 0.001
+"""After the data of one socket has taken this long to process, all other connections get a turn."""
 MIN_SLICE_BYTES: Final = 4 * 1024
 """Reads up to this size are never divided. Even as 150 short commands, they take only about a millisecond."""
 MAX_SLICE_BYTES: Final = 32 * 1024
 """Slices of cheap data grow to this size, at which their overhead is small compared with that of the sockets."""
-_CHEAP_SLICE_SECONDS: Final = limits.PROXY_WORK_BUDGET_SECONDS / 8
+_CHEAP_SLICE_SECONDS: Final = PROXY_WORK_BUDGET_SECONDS / 8
 
 SocketEvent = bytes | Callable[[], None]
 """Received data, or the function that handles another event of the socket, such as the end of the stream."""
@@ -67,7 +67,7 @@ class WorkBudget:
             is_cheap = now - started_at < _CHEAP_SLICE_SECONDS
             self._slice_bytes = min(2 * self._slice_bytes, MAX_SLICE_BYTES) if is_cheap else MIN_SLICE_BYTES
             self._spent_seconds += now - started_at
-            if self._spent_seconds >= limits.PROXY_WORK_BUDGET_SECONDS:
+            if self._spent_seconds >= PROXY_WORK_BUDGET_SECONDS:
                 self._spent_seconds = 0.0
                 return False
         return True

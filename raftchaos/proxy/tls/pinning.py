@@ -1,13 +1,19 @@
 """Detection of clients that reject the proxy's certificate, typically because they pin the real server's certificate.
 
-The connections of such a client are passed through without decryption for `limits.TLS_PASSTHROUGH_SECONDS` seconds.
+The connections of such a client are passed through without decryption for `TLS_PASSTHROUGH_SECONDS` seconds.
 """
 
 from __future__ import annotations
 
 from typing import Final, TypeVar
 
-from raftchaos.common import limits
+TLS_PASSTHROUGH_SECONDS: Final = 60.0
+"""After a client rejects a proxy's certificate, its traffic is relayed undecrypted for this long."""
+MAX_TLS_CLIENT_KINDS: Final = 256
+"""The maximum number of client kinds that a proxy remembers as accepting, or as rejecting, its certificate.
+
+A client kind is the combination of an IP address and a TLS fingerprint.
+"""
 
 TlsClientKey = tuple[str, int]
 """The identity of a client: its IP address and its `ClientHello.fingerprint` (a hash of its TLS settings).
@@ -28,7 +34,7 @@ T = TypeVar("T")
 class PinningDetector:
     """Remembers which clients accepted the certificate and which rejected it.
 
-    It remembers up to `limits.MAX_TLS_CLIENT_KINDS` accepting clients, and the same number of rejecting clients. Each
+    It remembers up to `MAX_TLS_CLIENT_KINDS` accepting clients, and the same number of rejecting clients. Each
     `now` argument is a time in seconds. The caller may use any clock, but must always use the same one.
     """
 
@@ -45,7 +51,7 @@ class PinningDetector:
         if tolerance := self._remaining_tolerance.get(client):
             self._remaining_tolerance[client] = tolerance - 1
         else:
-            _store_bounded(self._passthrough_until, client, now + limits.TLS_PASSTHROUGH_SECONDS)
+            _store_bounded(self._passthrough_until, client, now + TLS_PASSTHROUGH_SECONDS)
         return not tolerance
 
     def should_pass_through(self, client: TlsClientKey, now: float, fault_active: bool) -> bool:
@@ -63,5 +69,5 @@ def _store_bounded(entries: dict[TlsClientKey, T], client: TlsClientKey, value: 
     """Store a value as the newest entry, and evict the oldest one if there are too many."""
     entries.pop(client, None)
     entries[client] = value
-    if len(entries) > limits.MAX_TLS_CLIENT_KINDS:
+    if len(entries) > MAX_TLS_CLIENT_KINDS:
         del entries[next(iter(entries))]

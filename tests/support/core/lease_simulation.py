@@ -22,6 +22,7 @@ from raftchaos.cluster.state_machine.commands import Command, LeaderStarted, Nod
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common import limits
 from raftchaos.experiments.state.nodes import NodeStatus
+from raftchaos.peer.agent.leader import LEADER_TICK_INTERVAL
 
 NODE = "n1"
 TOLERANCE_SECONDS = 0.05  # A check may be late by this much.
@@ -250,7 +251,7 @@ class LeaseSimulation:
             peer.leases.on_ping(self.clock(peer), ping, peer.state.nodes.get(NODE))
 
     def tick_leader(self, peer: LeadingPeer) -> None:
-        self.on(peer, limits.LEADER_TICK_INTERVAL, lambda: self.tick_leader(peer))
+        self.on(peer, LEADER_TICK_INTERVAL, lambda: self.tick_leader(peer))
         if peer.leases is None or peer.state.term != peer.term:
             return
         peer.proposed = {command for command in peer.proposed if isinstance(command, LeaderStarted)}

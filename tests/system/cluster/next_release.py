@@ -11,19 +11,17 @@ Run it like `raftchaos`, with an extra first argument that selects a variant:
 from __future__ import annotations
 
 import sys
+from functools import partial
 from typing import ClassVar
 
 from msgspec.structs import replace
 
 from raftchaos import _version
-from raftchaos.common import limits
 from raftchaos.common.records import formats
 
 VERSION = "0.2.0"
 _version.VERSION = VERSION
 VARIANT = sys.argv[1]
-if VARIANT == "snapshot":
-    limits.LOG_ENTRIES_BEFORE_SNAPSHOT = 4  # type: ignore[misc]
 if VARIANT == "protocol":
     formats.PEER_PROTOCOL += 1  # type: ignore[misc]
 
@@ -33,7 +31,11 @@ from raftchaos.cluster.state_machine import commands, results, snapshot, version
 from raftchaos.cluster.state_machine.apply import dispatch as apply_dispatch  # noqa: E402
 from raftchaos.cluster.state_machine.apply.transaction import Transaction  # noqa: E402
 from raftchaos.cluster.state_machine.results import CommandResult  # noqa: E402
-from raftchaos.peer.agent.context import PeerContext  # noqa: E402 - after the version and the limits
+from raftchaos.peer.agent.context import PeerContext  # noqa: E402 - after the version and the protocol
+from raftchaos.peer.lifecycle import membership  # noqa: E402
+
+if VARIANT == "snapshot":
+    membership.ReplicaConfig = partial(membership.ReplicaConfig, entries_before_snapshot=4)
 
 
 class NoteNode(commands.Command, frozen=True):

@@ -9,11 +9,12 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from raftchaos.common import limits
+from raftchaos.peer.toxiproxy.unmanaged import TOXIPROXY_LEASE
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
 from tests.support.processes.peer_failures import HELPER_MODULES, PEER_FAILURES, kill_all, kill_helper, stop_main
 from tests.support.processes.toxiproxy_driver import ToxiproxyDriver, refuses, relays
 
-REVERT_BOUND_SECONDS = limits.TOXIPROXY_LEASE + limits.REVERT_BUDGET
+REVERT_BOUND_SECONDS = TOXIPROXY_LEASE + limits.REVERT_BUDGET
 TOXICS = {
     "latency": {"latency": 1500},
     "bandwidth": {"rate": 0},
@@ -89,7 +90,7 @@ def test_every_toxic_is_restored_after_the_proxy_or_the_reaper_is_killed(api: To
     for helper in HELPER_MODULES:
         kill_helper(proxies.peer, helper)
         wait_until(proxies.all_active, 10, "every toxic is on again")
-        deadline = time.monotonic() + limits.TOXIPROXY_LEASE
+        deadline = time.monotonic() + TOXIPROXY_LEASE
         while time.monotonic() < deadline:  # The toxics stay active although a new reaper finds open records.
             assert proxies.all_active()
     assert proxies.node_inventory() == {("toxiproxy", "")}

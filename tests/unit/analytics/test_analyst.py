@@ -20,7 +20,7 @@ from raftchaos.analytics.analyst.loop import encode_reply
 from raftchaos.analytics.analyst.niceness import NICENESS
 from raftchaos.analytics.analyst.protocol import FROM_MAIN, TO_MAIN, FaultUpdate, Query, QueryResult, TrafficUpdate
 from raftchaos.analytics.analyst.service import AnalystService
-from raftchaos.analytics.analyst.supervisor import AnalystProcess
+from raftchaos.analytics.analyst.supervisor import MAX_ANALYST_QUERIES, MAX_ANALYST_QUEUE, AnalystProcess
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.common import limits
@@ -28,6 +28,7 @@ from raftchaos.common.errors import AnalystUnavailable, Busy, NotFound, TooLarge
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.records.frames import frame_receiver
 from raftchaos.common.system.clock import SystemClock
+from raftchaos.peer.api.fanout import MAX_FANOUT_BYTES
 from raftchaos.peer.health.score import NodeHealth
 from raftchaos.peer.observation.analytics_feed import AnalyticsFeed
 from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
@@ -76,8 +77,8 @@ async def test_a_frozen_analyst_is_replaced_and_its_successor_answers(
     assert pid is not None
     os.kill(pid, signal.SIGSTOP)
     with monkeypatch.context() as patch:
-        patch.setattr(limits, "ANALYST_SILENCE_TIMEOUT", 3)
-        patch.setattr(limits, "ANALYST_EXIT_TIMEOUT", 0.2)
+        patch.setattr("raftchaos.analytics.analyst.supervisor.ANALYST_SILENCE_TIMEOUT", 3)
+        patch.setattr("raftchaos.analytics.analyst.supervisor.ANALYST_EXIT_TIMEOUT", 0.2)
         with pytest.raises(AnalystUnavailable, match="gone: the process was silent for 3 s"):
             await analyst.query("metrics")
     assert "total_events" in await metrics(analyst)
@@ -125,12 +126,12 @@ async def test_the_analyst_records_traffic_answers_queries_and_refuses_invalid_o
 
 async def test_the_queues_are_bounded_and_dropped_messages_are_counted(tmp_path: Path) -> None:
     analyst = AnalystProcess(tmp_path, "node-1", SystemClock())  # It is never started.
-    for _ in range(limits.MAX_ANALYST_QUEUE + 5):
+    for _ in range(MAX_ANALYST_QUEUE + 5):
         analyst.send(traffic_update(SystemClock()))
     assert analyst.dropped == 5
-    queries = [asyncio.create_task(analyst.query("metrics", timeout=0.5)) for _ in range(limits.MAX_ANALYST_QUERIES)]
+    queries = [asyncio.create_task(analyst.query("metrics", timeout=0.5)) for _ in range(MAX_ANALYST_QUERIES)]
     await asyncio.sleep(0)
-    with pytest.raises(Busy, match=f"{limits.MAX_ANALYST_QUERIES} requests"):
+    with pytest.raises(Busy, match=f"{MAX_ANALYST_QUERIES} requests"):
         await analyst.query("metrics")
     assert all(
         isinstance(outcome, AnalystUnavailable) for outcome in await asyncio.gather(*queries, return_exceptions=True)
@@ -201,7 +202,7 @@ def test_a_failed_computation_does_not_end_the_recording(tmp_path: Path, monkeyp
 
 async def test_a_new_analyst_is_sent_the_active_faults(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """In addition, data that the main process could not forward is counted as dropped."""
-    monkeypatch.setattr(limits, "BUCKET_INTERVAL", 0.01)
+    monkeypatch.setattr("raftchaos.peer.observation.analytics_feed.BUCKET_INTERVAL", 0.01)
     clock = SystemClock()
     analyst = AnalystProcess(tmp_path, "node-1", clock)
     proxy = ProxySupervisor(tmp_path / "proxy.sock", clock)
@@ -268,7 +269,7 @@ def test_an_answer_that_is_too_large_is_refused_and_ends_nothing() -> None:
 
 async def test_a_query_that_is_too_large_is_refused(tmp_path: Path) -> None:
     analyst = AnalystProcess(tmp_path, "node-1", SystemClock())  # It is never started.
-    half = {"node-2": bytes(limits.MAX_FANOUT_BYTES)}
+    half = {"node-2": bytes(MAX_FANOUT_BYTES)}
     with pytest.raises(TooLarge, match="'together' is too large"):
         await analyst.query("together", answers=[half, half])
 

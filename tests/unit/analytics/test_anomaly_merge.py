@@ -10,9 +10,8 @@ import pytest
 
 from raftchaos.analytics.results.anomaly_merge import merge_anomalies
 from raftchaos.analytics.results.views import Anomaly, AnomalyType
-from raftchaos.common import limits
 from raftchaos.common.records.record import to_plain
-from raftchaos.peer.api.handlers.reports import anomalies_of_peers
+from raftchaos.peer.api.handlers.reports import MAX_PEER_FINDINGS, anomalies_of_peers
 
 START = 1_700_000_040.0  # This is a whole minute.
 
@@ -85,7 +84,7 @@ def peer_response(node: str, field: str, value: Any) -> bytes:
         peer_response("n1", "anomalies", {}),
         peer_response("n1", "anomalies", [{}]),
         peer_response("n1", "anomalies", [{"severity": math.nan}]),
-        peer_response("n1", "anomalies", [0] * (limits.MAX_PEER_FINDINGS + 1)),
+        peer_response("n1", "anomalies", [0] * (MAX_PEER_FINDINGS + 1)),
         peer_response("n1", "anomalies", [1e999]),
         b'{"node": "n1", "anomalies": [1e999]}',
     ],

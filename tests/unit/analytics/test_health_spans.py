@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.analytics.health import COMPONENT_SCALES, HealthReading, HealthTracker
+from raftchaos.analytics.health import COMPONENT_SCALES, MAX_HEALTH_SAMPLES, HealthReading, HealthTracker
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.probes.traffic.traffic_bucket import (
@@ -116,7 +116,7 @@ def test_a_worker_that_is_always_answered_late_costs_no_availability() -> None:
 
 def test_the_score_covers_a_minute_and_the_reading_only_the_last_span() -> None:
     tracker = HealthTracker("n1")
-    for bucket in [encoded_bucket(100)] * (limits.MAX_HEALTH_SAMPLES - 1) + [encoded_bucket(100, failed=100)]:
+    for bucket in [encoded_bucket(100)] * (MAX_HEALTH_SAMPLES - 1) + [encoded_bucket(100, failed=100)]:
         tracker.add(decode_totals(bucket))
         tracker.close_span(10.0, OTHERS)
     minute = tracker.score(10.0, OTHERS)

@@ -21,7 +21,7 @@ from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
+from raftchaos.probes.traffic.traffic_bucket import MAX_EVENT_TYPES, TrafficBucket
 from tests.support.fakes.fake_clock import FakeClock
 
 T0 = 1_700_000_000
@@ -202,7 +202,7 @@ def test_names_are_bounded_and_idle_ones_are_evicted() -> None:
 def test_requests_are_known_however_many_other_types_there_are() -> None:
     analytics = ChaosAnalytics()
     for hour in range(3):
-        for number in range(limits.MAX_EVENT_TYPES + 5):
+        for number in range(MAX_EVENT_TYPES + 5):
             analytics.record_event(f"type-{number}", at=T0 + 4000.0 * hour + number)
         analytics = ChaosAnalytics.from_snapshot(analytics.snapshot())
     assert analytics.series("requests", T0, T0 + 60).values[0] == 0.0

@@ -88,7 +88,7 @@ async def test_everything_that_validation_needs_is_loaded_before_the_sandbox() -
 
 
 async def test_an_expensive_document_delays_only_its_own_caller(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "VALIDATION_QUEUE_TIMEOUT", 0.5)
+    monkeypatch.setattr("raftchaos.experiments.validator_pool.VALIDATION_QUEUE_TIMEOUT", 0.5)
     pool = ValidatorPool()
     before = psutil.Process().cpu_times().user
     slow = asyncio.create_task(pool.validate_submission("bob", "request", ENDLESS))
@@ -143,7 +143,7 @@ async def test_a_process_that_was_killed_is_replaced() -> None:
 
 
 async def test_idle_processes_exit_and_the_next_document_starts_new_ones(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "VALIDATION_IDLE_TIMEOUT", 0.01)
+    monkeypatch.setattr("raftchaos.experiments.validator_pool.VALIDATION_IDLE_TIMEOUT", 0.01)
     for _ in range(2):
         await ValidatorPool().validate_submission("bob", "request", ORDINARY)
         assert validator_pool._fork_server is not None
@@ -154,7 +154,7 @@ async def test_idle_processes_exit_and_the_next_document_starts_new_ones(monkeyp
 
 
 async def test_a_pool_can_keep_its_idle_workers(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "VALIDATION_IDLE_TIMEOUT", 0)
+    monkeypatch.setattr("raftchaos.experiments.validator_pool.VALIDATION_IDLE_TIMEOUT", 0)
     await ValidatorPool(stop_when_idle=False).validate_submission("bob", "request", ORDINARY)
     await asyncio.sleep(0.01)  # An idle timer would fire before this one.
     assert validator_pool._idle_workers

@@ -11,7 +11,6 @@ from typing import Any
 
 import pytest
 
-from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.faults.journal.async_store import AsyncUndoJournal
 from raftchaos.faults.journal.store import UndoJournal
@@ -56,11 +55,11 @@ async def journal(tmp_path: Path, disk: HangingDisk) -> AsyncIterator[AsyncUndoJ
 async def test_a_revert_during_a_disk_hang_is_recorded_when_the_disk_recovers(
     journal: AsyncUndoJournal, tmp_path: Path, disk: HangingDisk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "UNDO_WRITE_TIMEOUT", 0.05)
+    monkeypatch.setattr("raftchaos.faults.journal.async_store.UNDO_WRITE_TIMEOUT", 0.05)
     disk.hang()
     with pytest.raises(HostEnvironmentError, match="has not responded"):
         await journal.mark_done("a", ({"affected": 1},))
-    monkeypatch.setattr(limits, "UNDO_WRITE_TIMEOUT", 60)
+    monkeypatch.setattr("raftchaos.faults.journal.async_store.UNDO_WRITE_TIMEOUT", 60)
     # This fails at once, so that reverting many runs does not wait for each.
     with pytest.raises(HostEnvironmentError):
         await journal.mark_done("b", ({"affected": 2},))

@@ -265,7 +265,7 @@ def test_a_hanging_name_lookup_times_out(monkeypatch: pytest.MonkeyPatch) -> Non
     release = threading.Event()
     lookups = []
     monkeypatch.setattr(socket, "getaddrinfo", lambda *name, **_: lookups.append(name) or (release.wait(30) and []))
-    monkeypatch.setattr(limits, "HOST_LOOKUP_TIMEOUT", 0.05)
+    monkeypatch.setattr("raftchaos.faults.network.host_resolver.HOST_LOOKUP_TIMEOUT", 0.05)
     try:
         with pytest.raises(NotFound, match=r"db\.test cannot be resolved: the lookup timed out"):
             resolve_names_blocking(["db.test"] * 60)

@@ -44,10 +44,10 @@ print("idle", flush=True)
 time.sleep(60)
 """
 PATIENT_REAPER_SCRIPT = """
-import runpy
-from raftchaos.common import limits
-limits.REAPER_LOCK_TIMEOUT = 60
-runpy.run_module("raftchaos.faults.reaper.main", run_name="__main__")
+import os
+import raftchaos.faults.reaper.main as reaper
+reaper.REAPER_LOCK_TIMEOUT = 60
+os._exit(reaper.main())
 """
 """A reaper that does not kill the main process if the test is slow to release the journal after the lease's end."""
 

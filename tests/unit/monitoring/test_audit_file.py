@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from raftchaos.cluster.messages.access import AuditCaller, AuditLine, AuditOutcome
-from raftchaos.common import limits
 from raftchaos.monitoring.audit_file import AuditFile
 
 CALLER = AuditCaller("ops", "operator", "10.0.0.7", "token:abc")
@@ -95,7 +94,7 @@ async def test_a_start_continues_where_the_last_one_was_killed(trail: Trail) -> 
 async def test_full_files_are_compressed_and_a_kill_during_that_loses_nothing(
     trail: Trail, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "MAX_AUDIT_FILE_BYTES", 4_000)
+    monkeypatch.setattr("raftchaos.monitoring.audit_file.MAX_AUDIT_FILE_BYTES", 4_000)
     file = trail.start()
     for _ in range(4):
         enqueue_all(file, trail.decide(20))
@@ -122,14 +121,14 @@ async def test_entries_skipped_by_a_snapshot_are_marked_as_a_gap(trail: Trail) -
 
 
 async def test_files_are_rotated_and_bounded(trail: Trail, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "MAX_AUDIT_FILE_BYTES", 4_000)
-    monkeypatch.setattr(limits, "MAX_AUDIT_FILES", 12)
+    monkeypatch.setattr("raftchaos.monitoring.audit_file.MAX_AUDIT_FILE_BYTES", 4_000)
+    monkeypatch.setattr("raftchaos.monitoring.audit_file.MAX_AUDIT_FILES", 12)
     file = trail.start()
     for _ in range(60):
         enqueue_all(file, trail.decide(10))
         await file.flush()
-    assert len(trail.files) == limits.MAX_AUDIT_FILES
-    assert sum(path.stat().st_size for path in trail.files) < limits.MAX_AUDIT_FILES * 8_000
+    assert len(trail.files) == 12
+    assert sum(path.stat().st_size for path in trail.files) < 12 * 8_000
     reopened = trail.start()
     enqueue_all(reopened, trail.decide(1))
     retained = await reopened.read(0, 1_000)
@@ -138,8 +137,8 @@ async def test_files_are_rotated_and_bounded(trail: Trail, monkeypatch: pytest.M
 
 
 async def test_pages_are_read_across_files(trail: Trail, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "MAX_AUDIT_FILE_BYTES", 2_000)
-    monkeypatch.setattr(limits, "MAX_AUDIT_BATCH_LINES", 9)
+    monkeypatch.setattr("raftchaos.monitoring.audit_file.MAX_AUDIT_FILE_BYTES", 2_000)
+    monkeypatch.setattr("raftchaos.monitoring.audit_file.MAX_AUDIT_BATCH_LINES", 9)
     file = trail.start()
     enqueue_all(file, trail.decide(40))
     assert await file.read(None, 25) == trail.records[-25:]
@@ -175,7 +174,7 @@ async def test_records_lost_to_a_full_disk_are_counted_and_marked_as_a_gap(
 
 
 async def test_records_beyond_the_queue_are_counted(trail: Trail, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "MAX_QUEUED_AUDIT_RECORDS", 5)
+    monkeypatch.setattr("raftchaos.monitoring.audit_file.MAX_QUEUED_AUDIT_RECORDS", 5)
     file = trail.start()
     enqueue_all(file, trail.decide(8))
     await file.flush()
@@ -198,7 +197,7 @@ async def test_a_damaged_line_is_skipped_and_logged(trail: Trail, caplog: pytest
 
 
 async def test_a_full_disk_at_rotation_leaves_a_gap(trail: Trail, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "MAX_AUDIT_FILE_BYTES", 1_000)
+    monkeypatch.setattr("raftchaos.monitoring.audit_file.MAX_AUDIT_FILE_BYTES", 1_000)
     file = trail.start()
     enqueue_all(file, trail.decide(10))
     await file.flush()
@@ -219,7 +218,7 @@ async def test_a_full_disk_at_rotation_leaves_a_gap(trail: Trail, monkeypatch: p
 async def test_without_a_free_descriptor_writing_continues_in_the_old_file(
     trail: Trail, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "MAX_AUDIT_FILE_BYTES", 1_000)
+    monkeypatch.setattr("raftchaos.monitoring.audit_file.MAX_AUDIT_FILE_BYTES", 1_000)
     file = trail.start()
     with monkeypatch.context() as patched:
         enqueue_all(file, trail.decide(10))

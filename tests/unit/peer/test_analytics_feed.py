@@ -24,7 +24,7 @@ async def test_a_run_that_ended_while_this_peer_was_away_is_reported_as_ended(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The peer received a snapshot instead of the log entries that ended the run."""
-    monkeypatch.setattr(limits, "BUCKET_INTERVAL", 0.01)
+    monkeypatch.setattr("raftchaos.peer.observation.analytics_feed.BUCKET_INTERVAL", 0.01)
     clock = SystemClock()
     analyst = AnalystProcess(tmp_path, "n", clock)
     proxy = ProxySupervisor(tmp_path / "proxy.sock", clock)
@@ -68,7 +68,7 @@ def count_revert_factors(health: NodeHealth) -> int:
 
 
 async def test_seconds_without_traffic_start_no_analyst(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "BUCKET_INTERVAL", 0.01)
+    monkeypatch.setattr("raftchaos.peer.observation.analytics_feed.BUCKET_INTERVAL", 0.01)
     clock = SystemClock()
     analyst = AnalystProcess(tmp_path, "n", clock)
     proxy = ProxySupervisor(tmp_path / "proxy.sock", clock)

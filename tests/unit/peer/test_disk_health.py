@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.common import limits
+from raftchaos.peer.agent.data_directory import MIN_FREE_INODES
 from raftchaos.peer.health.readiness import DiskHealth
 
 
@@ -43,7 +44,7 @@ def test_a_shortage_of_inodes_is_reported_before_they_run_out(small_disk: Path) 
         (small_disk / str(file_count)).touch()
         file_count += 1
     assert "inodes" in health.problems()[0]
-    for number in range(limits.MIN_FREE_INODES - 2):
+    for number in range(MIN_FREE_INODES - 2):
         (small_disk / f"more {number}").touch()
     health.close()
 
@@ -92,12 +93,12 @@ def test_a_disk_that_fails_only_when_it_is_synced_is_reported(tmp_path: Path, mo
 
 def test_a_disk_that_stays_too_slow_to_vote_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     health = make_disk_health(tmp_path)
-    monkeypatch.setattr(limits, "MAX_DISK_SYNC_SECONDS", 0.01)
+    monkeypatch.setattr("raftchaos.peer.health.readiness.MAX_DISK_SYNC_SECONDS", 0.01)
     monkeypatch.setattr(os, "fdatasync", lambda descriptor: time.sleep(0.02))
     assert health.problems() == []
     assert health.problems() == [], "every disk is slow at times"
     assert "synced write" in health.problems()[0]
     monkeypatch.setattr(os, "fdatasync", lambda descriptor: None)
-    monkeypatch.setattr(limits, "MAX_DISK_SYNC_SECONDS", 10.0)
+    monkeypatch.setattr("raftchaos.peer.health.readiness.MAX_DISK_SYNC_SECONDS", 10.0)
     assert health.problems() == []
     health.close()

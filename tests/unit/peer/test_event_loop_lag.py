@@ -6,8 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from raftchaos.common import limits
-from raftchaos.peer.health.readiness import EventLoopLag
+from raftchaos.peer.health.readiness import MAX_LOOP_LAG, EventLoopLag
 
 
 @pytest.mark.parametrize(
@@ -17,4 +16,4 @@ def test_a_loop_that_stood_still_once_is_not_late(probes: Sequence[float], late:
     lateness = EventLoopLag()
     for probe in probes:
         lateness.add(probe)
-    assert (lateness.average > limits.MAX_LOOP_LAG) is late
+    assert (lateness.average > MAX_LOOP_LAG) is late

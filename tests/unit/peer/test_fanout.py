@@ -16,7 +16,7 @@ from raftchaos.common.errors import Busy
 from raftchaos.common.identity.callers import CALLER, Caller
 from raftchaos.common.identity.roles import Role
 from raftchaos.experiments.state.nodes import NodeStatus
-from raftchaos.peer.api.fanout import PeerFanout
+from raftchaos.peer.api.fanout import MAX_FANOUT_QUERIES, PeerFanout
 from raftchaos.peer.api.interface import FanoutResult
 
 PROBLEM = b'{"code": "busy", "detail": "not\\u001b[31m now", "status": 503}'
@@ -64,7 +64,7 @@ async def serving(answers: dict[str, bytes | None]) -> AsyncIterator[PeerFanout]
 
 async def test_peers_with_invalid_or_no_responses_are_reported_with_the_reason(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "FANOUT_TIMEOUT", 1.5)
-    monkeypatch.setattr(limits, "MAX_PEER_RESPONSE_BYTES", 1000)
+    monkeypatch.setattr("raftchaos.peer.api.fanout.MAX_PEER_RESPONSE_BYTES", 1000)
     answers = {
         "good": http_response("200 OK", b"\x00anything"),
         "large": http_response("200 OK", b"x" * 2000),
@@ -100,7 +100,7 @@ async def test_a_busy_peer_does_not_delay_the_query() -> None:
 
 async def test_failed_peers_are_contacted_last(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "FANOUT_TIMEOUT", 1.5)
-    monkeypatch.setattr(limits, "FANOUT_CONCURRENCY", 1)
+    monkeypatch.setattr("raftchaos.peer.api.fanout.FANOUT_CONCURRENCY", 1)
     async with serving({"failed-1": None, "failed-2": None, "good": http_response("200 OK", b"anything")}) as peers:
         result = await peers.query_all("health", {})
     assert result.answers == {"good": b"anything"}
@@ -109,7 +109,7 @@ async def test_failed_peers_are_contacted_last(monkeypatch: pytest.MonkeyPatch) 
 
 
 async def test_all_answers_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "MAX_FANOUT_BYTES", 1500)
+    monkeypatch.setattr("raftchaos.peer.api.fanout.MAX_FANOUT_BYTES", 1500)
     async with serving({name: http_response("200 OK", b"x" * 1000) for name in "abc"}) as peers:
         result = await peers.query_all("health", {})
     assert len(result.answers) == 1
@@ -120,7 +120,7 @@ async def test_concurrent_queries_are_limited(monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr(limits, "FANOUT_TIMEOUT", 1.0)
     async with serving({"silent": None}) as peers:
         async with asyncio.TaskGroup() as group:
-            for _ in range(limits.MAX_FANOUT_QUERIES):
+            for _ in range(MAX_FANOUT_QUERIES):
                 group.create_task(peers.query_all("health", {}))
             await asyncio.sleep(0)
             with pytest.raises(Busy, match="requests of this kind"):
@@ -137,7 +137,7 @@ async def test_viewers_cannot_crowd_out_the_queries_of_operators(monkeypatch: py
         return asyncio.create_task(peers.query_all("health", {}), context=context)
 
     async with serving({"silent": None}) as peers:
-        viewers = [query_as(peers, f"viewer-{number}", Role.VIEWER) for number in range(limits.MAX_FANOUT_QUERIES)]
+        viewers = [query_as(peers, f"viewer-{number}", Role.VIEWER) for number in range(MAX_FANOUT_QUERIES)]
         operators = [query_as(peers, name, Role.OPERATOR) for name in ("anna", "bert")]
         late = query_as(peers, "viewer-9", Role.VIEWER)
         outcomes = await asyncio.gather(*viewers, *operators, late, return_exceptions=True)
@@ -150,7 +150,7 @@ async def test_any_number_of_polls_share_one_round_that_ends_despite_a_silent_pe
     monkeypatch.setattr(limits, "POLL_TIMEOUT", 0.1)
     async with serving({"silent": None}) as peers:
         first, *others = await asyncio.gather(
-            *(peers.poll("warnings", ["silent"]) for _ in range(limits.MAX_FANOUT_QUERIES + 2))
+            *(peers.poll("warnings", ["silent"]) for _ in range(MAX_FANOUT_QUERIES + 2))
         )
         later = await peers.poll("warnings", ["silent"])
     assert set(first.unanswered) == {"silent"}

@@ -14,7 +14,6 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from raftchaos.common import limits
 from raftchaos.probes.load.generator import LoadGenerator, RequestResult
 from raftchaos.probes.load.runner import LoadRunner
 from raftchaos.probes.probers.base import ProbePolicy
@@ -241,7 +240,7 @@ async def test_a_crashed_load_is_restarted(service: Service, monkeypatch: pytest
 
 
 async def test_the_number_of_open_requests_is_bounded(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "MAX_OPEN_LOAD_REQUESTS", 5)
+    monkeypatch.setattr("raftchaos.probes.load.generator.MAX_OPEN_LOAD_REQUESTS", 5)
     service.respond = service.hang
     load = Load(url=f"http://{service.address}/", timeout_seconds=1.0)
     await until(lambda: load.results, 60.0)

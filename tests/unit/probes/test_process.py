@@ -69,7 +69,7 @@ async def test_the_process_is_replaced_when_it_dies_or_freezes(
 
 
 async def test_the_process_ends_when_idle(prober: RecordingProbeProcess, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "PROBES_IDLE_TIMEOUT", 1)
+    monkeypatch.setattr("raftchaos.probes.runtime.supervisor.PROBES_IDLE_TIMEOUT", 1)
     prober.set_probes({"a": ROOT})
     await until(lambda: prober.results, 60.0)
     prober.set_probes({})

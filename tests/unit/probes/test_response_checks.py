@@ -19,7 +19,13 @@ from raftchaos.probes.catalog.prometheus import PrometheusExpected
 from raftchaos.probes.http.prober import number_at
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.probes.http.response_checks import check_latency, check_response
-from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError, call_with_cpu_limit, check_text
+from raftchaos.probes.probers.base import (
+    PROBE_CHECK_CPU_SECONDS,
+    ProbePolicy,
+    ProbeUnavailableError,
+    call_with_cpu_limit,
+    check_text,
+)
 from raftchaos.probes.probers.kubernetes import KubernetesProber
 from raftchaos.probes.probers.prometheus import (
     check_values,
@@ -254,8 +260,8 @@ def _endless() -> str:
 
 def test_an_endless_evaluation_is_interrupted() -> None:
     start = time.process_time()
-    assert raised_failure(call_with_cpu_limit, _endless) == EvaluationTimeout(1000 * limits.PROBE_CHECK_CPU_SECONDS)
-    assert time.process_time() - start < 10 * limits.PROBE_CHECK_CPU_SECONDS
+    assert raised_failure(call_with_cpu_limit, _endless) == EvaluationTimeout(1000 * PROBE_CHECK_CPU_SECONDS)
+    assert time.process_time() - start < 10 * PROBE_CHECK_CPU_SECONDS
     failure = raised_failure(call_with_cpu_limit, check_text, TextExpected(matches="a[ab]{900}c"), "ab" * 50_000)
     assert failure.code in ("patternTooExpensive", "evaluationTimeout")
     assert call_with_cpu_limit(check_text, TextExpected(matches="a+$"), "aa") is None

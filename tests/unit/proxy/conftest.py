@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.common import limits
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.proxy.process_driver import ProxyProcessDriver
@@ -21,7 +20,7 @@ def socket_path(tmp_path: Path) -> Path:
 @pytest.fixture
 def frequent_pings(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make the supervisor fetch traffic buckets and log records almost as soon as they exist."""
-    monkeypatch.setattr(limits, "CONTROL_PING_INTERVAL", 0.05)
+    monkeypatch.setattr("raftchaos.proxy.control.supervisor.CONTROL_PING_INTERVAL", 0.05)
 
 
 @pytest.fixture

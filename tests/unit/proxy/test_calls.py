@@ -8,7 +8,6 @@ from dataclasses import dataclass
 import pytest
 from pamqp.commands import Basic
 
-from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.catalog import PROXY_FAULTS
@@ -454,9 +453,9 @@ def test_the_client_library_is_known_from_before_the_recording(recorder: CallRec
     assert (client.protocol, client.library) == (CallProtocol.REDIS, "redis-py 5.0.1")
 
 
-@pytest.mark.parametrize("limit", ["MAX_OPEN_CALLS", "MAX_RECORDED_CALLS"])
+@pytest.mark.parametrize("limit", ["common.limits.MAX_OPEN_CALLS", "proxy.calls.recorder.MAX_RECORDED_CALLS"])
 def test_overflow_is_reported(limit: str, recorder: CallRecorder, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, limit, 2)
+    monkeypatch.setattr(f"raftchaos.{limit}", 2)
     driver = REDIS.connect(recorder)
     driver.client(b"".join(REDIS.requests))
     driver.service(b"".join(REDIS.replies))

@@ -274,7 +274,7 @@ def test_protocol_violations_are_relayed_unchanged(affected: bool) -> None:
 
 
 def test_streams_beyond_the_tracking_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftchaos.common.limits.MAX_HTTP2_STREAMS", 10)
+    monkeypatch.setattr("raftchaos.proxy.protocols.http2.filter.MAX_HTTP2_STREAMS", 10)
     grpc = GrpcDriver(fault("grpc", match={"path": "/x/*"}))
     grpc.unary("/x/y")
     streams = [grpc.begin() for _ in range(12)]

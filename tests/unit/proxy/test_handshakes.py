@@ -17,13 +17,12 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from raftchaos.common import limits
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.peer.agent.proxy_config import listen_on
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.proxy.tls.mitm_ca import ensure_host_certificates
-from raftchaos.proxy.tls.pinning import PinningDetector
+from raftchaos.proxy.tls.pinning import MAX_TLS_CLIENT_KINDS, TLS_PASSTHROUGH_SECONDS, PinningDetector
 from tests.support.proxy_loop import run_in_proxy_loop
 from tests.support.services.https_services import HostEchoService
 from tests.support.tls.server_certificates import write_certificate
@@ -244,10 +243,10 @@ def test_rejections_expire_except_during_a_fault_and_are_bounded() -> None:
     detector = PinningDetector()
     caller = ("127.0.0.1", 0)
     detector.record_rejection(caller, 0)
-    late = limits.TLS_PASSTHROUGH_SECONDS
+    late = TLS_PASSTHROUGH_SECONDS
     queries = [(late - 1, False), (late, True), (late, False), (late, True)]
     assert [detector.should_pass_through(caller, *query) for query in queries] == [True, True, False, False]
-    for fingerprint in range(limits.MAX_TLS_CLIENT_KINDS + 1):
+    for fingerprint in range(MAX_TLS_CLIENT_KINDS + 1):
         detector.record_rejection(("127.0.0.1", fingerprint), 0)
     assert [detector.should_pass_through(("127.0.0.1", fingerprint), 0, False) for fingerprint in (0, 1)] == [
         False,

@@ -11,9 +11,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftchaos.common import limits
 from raftchaos.proxy.catalog.http_abort import HttpAbortParameters
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
+from raftchaos.proxy.faults.latency import MAX_DELAYED_EVENTS
+from raftchaos.proxy.protocols.http1.content_coding import MAX_DECODED_BYTES
 from raftchaos.proxy.results.coverage import MissCause
 from tests.support.protocols.http_wire import BODY, GET, chunked, exchange, parse_response, response, split_at
 from tests.support.proxy.engine_driver import EngineDriver, fault
@@ -139,8 +140,8 @@ def test_a_body_that_cannot_be_decoded_passes_as_a_miss(sent: bytes, reply: byte
 
 
 def test_an_invalid_or_excessive_body_resets_the_connection_as_a_miss() -> None:
-    for body in (BODY, gzip.compress(BODY)[:-9], gzip.compress(bytes(limits.MAX_DECODED_BYTES + 1))):
-        truncation = fault("http_modify", keepBytes=2 * limits.MAX_DECODED_BYTES)
+    for body in (BODY, gzip.compress(BODY)[:-9], gzip.compress(bytes(MAX_DECODED_BYTES + 1))):
+        truncation = fault("http_modify", keepBytes=2 * MAX_DECODED_BYTES)
         driver = EngineDriver([truncation])
         assert not exchange(driver, reply=response(body, GZIP)).partition(b"\r\n\r\n")[2]
         assert driver.over is Reset
@@ -149,15 +150,15 @@ def test_an_invalid_or_excessive_body_resets_the_connection_as_a_miss() -> None:
 
 @pytest.mark.parametrize("kept_bytes", [5, 200_000])
 def test_only_the_kept_part_of_a_large_body_is_decoded(kept_bytes: int) -> None:
-    reply = response(gzip.compress(bytes(limits.MAX_DECODED_BYTES + 1)), GZIP)
+    reply = response(gzip.compress(bytes(MAX_DECODED_BYTES + 1)), GZIP)
     driver = EngineDriver([fault("http_modify", keepBytes=kept_bytes)])
     assert parse_response(exchange(driver, reply=reply))[2] == bytes(kept_bytes)
 
 
 @pytest.mark.parametrize("in_one_read", [False, True])
 def test_the_responses_of_one_read_share_the_limit_on_decoded_content(in_one_read: bool) -> None:
-    reply = response(gzip.compress(bytes(limits.MAX_DECODED_BYTES // 2)), GZIP)
-    driver = EngineDriver([fault("http_modify", keepBytes=limits.MAX_DECODED_BYTES)])
+    reply = response(gzip.compress(bytes(MAX_DECODED_BYTES // 2)), GZIP)
+    driver = EngineDriver([fault("http_modify", keepBytes=MAX_DECODED_BYTES)])
     driver.client(GET * 3)
     for data in [reply * 3] if in_one_read else [reply] * 3:
         driver.service(data)
@@ -170,10 +171,10 @@ def test_an_empty_compressed_stream_keeps_its_length() -> None:
 
 
 def test_only_a_limited_number_of_events_of_one_read_are_delayed_separately() -> None:
-    content = EVENTS[0] * (10 * limits.MAX_DELAYED_EVENTS)
+    content = EVENTS[0] * (10 * MAX_DELAYED_EVENTS)
     driver = EngineDriver([fault("latency", latencyMs=1, everyEvent=True)])
     exchange(driver, reply=response(gzip.compress(content), EVENT_STREAM, GZIP))
-    driver.advance((limits.MAX_DELAYED_EVENTS + 1) / 1000)
+    driver.advance((MAX_DELAYED_EVENTS + 1) / 1000)
     assert parse_response(driver.sent[DOWNSTREAM])[2] == content
 
 

@@ -11,7 +11,6 @@ import socket
 
 import pytest
 
-from raftchaos.common import limits
 from raftchaos.peer.agent.proxy_config import listen_on
 from raftchaos.proxy.__main__ import new_event_loop
 from raftchaos.proxy.runtime.listener import ProxyListener
@@ -173,7 +172,7 @@ async def _connect_after_factory_error() -> None:
 
 
 def test_an_error_in_the_protocol_factory_loses_only_one_connection(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "PROXY_ACCEPT_BATCH", 1)
+    monkeypatch.setattr("raftchaos.proxy.runtime.listener.PROXY_ACCEPT_BATCH", 1)
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
         runner.run(_connect_after_factory_error())
 

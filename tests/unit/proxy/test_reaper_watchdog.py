@@ -9,9 +9,8 @@ import os
 import sys
 from pathlib import Path
 
-from raftchaos.common import limits
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.proxy.control.reaper_watchdog import is_reaper_running
+from raftchaos.proxy.control.reaper_watchdog import REAPER_POLL_INTERVAL, is_reaper_running
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.proxy.process_driver import ProxyProcessDriver
 from tests.support.waiting import until
@@ -31,11 +30,11 @@ async def test_a_missing_reaper_is_started_once_faults_are_active(tmp_path: Path
     fd = os.open(lock, os.O_RDWR | os.O_CREAT)
     await process.start()
     async with ProxyProcessDriver.open(process) as driver:
-        await asyncio.sleep(2 * limits.REAPER_POLL_INTERVAL)
+        await asyncio.sleep(2 * REAPER_POLL_INTERVAL)
         assert not os.path.exists(started), "no fault is active"  # noqa: ASYNC240
         fcntl.flock(fd, fcntl.LOCK_EX)
         run = await driver.inject("http_error")
-        await asyncio.sleep(2 * limits.REAPER_POLL_INTERVAL)
+        await asyncio.sleep(2 * REAPER_POLL_INTERVAL)
         assert not os.path.exists(started), "a reaper is running"  # noqa: ASYNC240
         os.close(fd)
         await until(started.exists)

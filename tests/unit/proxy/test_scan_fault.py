@@ -182,7 +182,7 @@ async def test_a_repeated_exchange_gets_the_same_calls_and_an_older_one_is_refus
 async def test_calls_that_do_not_fit_follow_in_the_next_reply(
     scanned: ScannedPlane, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "MAX_SCAN_CALLS_PER_EXCHANGE", 3)
+    monkeypatch.setattr("raftchaos.proxy.runtime.scans.MAX_SCAN_CALLS_PER_EXCHANGE", 3)
     await scanned.add_proxy("cache", OWNER)
     await scanned.get("web")
     await scanned.get("cache")

@@ -19,6 +19,7 @@ import pytest
 from raftchaos.common import limits
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.runtime.splice import MIN_SPLICE_BYTES
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import boot_time, listener, request
@@ -59,7 +60,7 @@ def test_chunked_data_and_data_under_a_fault_are_not_spliced() -> None:
     assert driver.engine.spliceable_bytes(DOWNSTREAM) == 0
     other = EngineDriver()
     other.service(b"\x00" * 100)
-    assert other.engine.spliceable_bytes(DOWNSTREAM) > limits.MIN_SPLICE_BYTES, "it is not HTTP"
+    assert other.engine.spliceable_bytes(DOWNSTREAM) > MIN_SPLICE_BYTES, "it is not HTTP"
     other.execute(other.engine.set_faults([fault("bandwidth", kilobytesPerSecond=1)], other.now))
     assert other.engine.spliceable_bytes(DOWNSTREAM) == 0
     other.execute(other.engine.set_faults([], other.now))

@@ -15,7 +15,7 @@ from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.measurement.aggregator import TrafficAggregator
 from raftchaos.proxy.measurement.calls import CallCounter, CallDetector, take_call_log
-from raftchaos.proxy.measurement.counters import endpoint_of
+from raftchaos.proxy.measurement.counters import MAX_ENDPOINT_LENGTH, endpoint_of
 from raftchaos.proxy.protocols.http1.parser import parse_request
 from raftchaos.proxy.runtime.delay_path import MAX_FAST_PATH_BYTES
 from tests.support.proxy.engine_driver import EngineDriver, fault
@@ -175,7 +175,7 @@ def test_the_busiest_endpoints_are_kept_and_everything_is_bounded() -> None:
         ("/t/deadbeef01", "GET /t/{id}"),
         ("/api/v1/checkout", "GET /api/v1/checkout"),
         ('/a"b\n', "GET /a'b?"),
-        ("/" + "/long" * 100, ("GET //long" + "/long" * 100)[: limits.MAX_ENDPOINT_LENGTH]),
+        ("/" + "/long" * 100, ("GET //long" + "/long" * 100)[:MAX_ENDPOINT_LENGTH]),
     ],
 )
 def test_identifiers_in_paths_are_replaced_by_a_placeholder(path: str, name: str) -> None:

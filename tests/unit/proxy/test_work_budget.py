@@ -9,13 +9,12 @@ from itertools import pairwise
 
 import pytest
 
-from raftchaos.common import limits
 from raftchaos.proxy.engine.commands import UPSTREAM
 from raftchaos.proxy.runtime.endpoints import SocketEndpoint
-from raftchaos.proxy.runtime.work_budget import MAX_SLICE_BYTES, MIN_SLICE_BYTES
+from raftchaos.proxy.runtime.work_budget import MAX_SLICE_BYTES, MIN_SLICE_BYTES, PROXY_WORK_BUDGET_SECONDS
 
 DATA = bytes(range(251)) * 800
-SLOW = limits.PROXY_WORK_BUDGET_SECONDS / (1.5 * MIN_SLICE_BYTES)
+SLOW = PROXY_WORK_BUDGET_SECONDS / (1.5 * MIN_SLICE_BYTES)
 """The seconds per byte at which the second of the smallest slices uses up the budget."""
 
 

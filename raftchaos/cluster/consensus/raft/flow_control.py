@@ -20,8 +20,9 @@ from raftchaos.cluster.consensus.pysyncobj_adapter import Message, now
 from raftchaos.cluster.consensus.raft import corrections
 from raftchaos.cluster.consensus.raft.membership import Membership
 from raftchaos.cluster.consensus.raft.state import LONG_AGO, RaftState
-from raftchaos.common import limits
 
+MAX_OBSERVER_MESSAGE_RATE: Final = 2_000
+"""The maximum number of messages per second from the leader to all observers. Each takes about 50 µs to send."""
 WINDOW_BYTES: Final = 512 * 1024
 """A follower gets no more entries while this many bytes are unacknowledged."""
 CONCURRENT_SNAPSHOTS: Final = 4
@@ -263,7 +264,7 @@ class FlowControl:
 
     def _start_observer_round(self, current_time: float) -> tuple[str, ...]:
         observers = self._membership.paced_followers
-        self._observer_budget_at = current_time + len(observers) / limits.MAX_OBSERVER_MESSAGE_RATE
+        self._observer_budget_at = current_time + len(observers) / MAX_OBSERVER_MESSAGE_RATE
         self._observer_heartbeat_at = current_time + OBSERVER_HEARTBEAT_FACTOR * self._state.timeouts.heartbeat
         self._observer_commit_index = self._state.library.commit_index
         return observers

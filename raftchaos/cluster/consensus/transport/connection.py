@@ -11,12 +11,12 @@ from collections.abc import Mapping
 from typing import Any, Final, Protocol
 
 from raftchaos.cluster.consensus.transport.handshake import MAX_HELLO_BYTES, RejectionLog
-from raftchaos.common import limits
 from raftchaos.common.records import wire
 from raftchaos.common.system.portability import open_socket_of
 
+MAX_RAFT_FRAME_BYTES: Final = 4 * 1024 * 1024
 KEEPALIVE: Final = wire.frame(b"")
-MAX_UNSENT_BYTES: Final = 4 * limits.MAX_RAFT_FRAME_BYTES
+MAX_UNSENT_BYTES: Final = 4 * MAX_RAFT_FRAME_BYTES
 """A connection is closed if more bytes than this are waiting to be sent.
 
 The limit must exceed the size of a Raft snapshot, so that sending one does not close the connection.
@@ -98,7 +98,7 @@ class Connection(asyncio.Protocol):
         if self.is_identified:
             return self._owner.on_frame(self, body)
         self.is_identified = self._owner.on_first_frame(self, body)
-        self._frames.max_body_bytes = limits.MAX_RAFT_FRAME_BYTES
+        self._frames.max_body_bytes = MAX_RAFT_FRAME_BYTES
         self.handshake_ended.set()
         return self.is_identified
 
@@ -130,7 +130,7 @@ class Connection(asyncio.Protocol):
 
         Returns False if a frame is too large, the connection is closing, or the other side has stopped reading.
         """
-        if self.is_closing or max(map(len, bodies)) > limits.MAX_RAFT_FRAME_BYTES:
+        if self.is_closing or max(map(len, bodies)) > MAX_RAFT_FRAME_BYTES:
             return False
         if self.unsent_bytes > MAX_UNSENT_BYTES:
             self.abort()

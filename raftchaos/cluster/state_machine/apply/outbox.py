@@ -12,6 +12,7 @@ is therefore delivered at least once.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -26,6 +27,10 @@ from raftchaos.common.events import Event, EventType
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.text import clip
 from raftchaos.experiments.state.nodes import Node
+
+MAX_NOTICE_REASON_BYTES: Final = 256
+MAX_NOTICE_EXPLANATION_BYTES: Final = 512
+"""The maximum encoded size of the reasons in a notice that announces a task's verdict."""
 
 
 def receiver_names(nodes: Iterable[Node]) -> tuple[str, ...]:
@@ -50,7 +55,7 @@ def enqueue_notices(transaction: Transaction) -> None:
         notice = _build_notice(event, kind, names)
         if kind is NoticeKind.VERDICT:
             explanation = task_summary.decode_summary(transaction.finished_tasks[event.task]).explanation
-            notice = replace(notice, explanation=abridge_explanation(explanation, limits.MAX_NOTICE_EXPLANATION_BYTES))
+            notice = replace(notice, explanation=abridge_explanation(explanation, MAX_NOTICE_EXPLANATION_BYTES))
         transaction.notices.put(notice.id, notice)
     while len(transaction.notices) > limits.MAX_PENDING_NOTICES:
         transaction.notices.drop(next(iter(transaction.notices)))
@@ -109,7 +114,7 @@ def _build_notice(event: Event, kind: NoticeKind, names: tuple[str, ...]) -> Not
         node=event.node,
         status="" if kind is NoticeKind.HALTED else str(data["to"]),
         verdict=str(data.get("verdict", "")),
-        reason=clip(reason, limits.MAX_NOTICE_REASON_BYTES),
+        reason=clip(reason, MAX_NOTICE_REASON_BYTES),
         caller_name=clip(str(data.get("by", {}).get("name", "")), limits.MAX_NAME_LENGTH),
         pending_receivers=names,
     )

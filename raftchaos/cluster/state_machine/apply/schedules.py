@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -28,6 +29,9 @@ from raftchaos.experiments.state import run_reasons, targeting
 from raftchaos.experiments.state.schedules import Firing, Schedule
 from raftchaos.experiments.state.statuses import ConcurrencyPolicy, TaskStatus
 
+MAX_SCHEDULES: Final = 100
+MAX_FREEZES: Final = 100
+
 
 def scheduled_task_id(schedule: str, at_ms: int) -> str:
     """Return the ID of the task that a schedule starts for this time, such as `nightly-20270131-020000`."""
@@ -38,7 +42,7 @@ def save_schedule(transaction: Transaction, command: commands.SaveSchedule) -> C
     """Add or replace a schedule."""
     schedule = command.schedule
     existing = transaction.schedules.get(schedule.name)
-    if existing is None and len(transaction.schedules) >= limits.MAX_SCHEDULES:
+    if existing is None and len(transaction.schedules) >= MAX_SCHEDULES:
         return results.refuse(
             results.REFUSED, f"there are {len(transaction.schedules)} schedules, which is the maximum"
         )
@@ -179,11 +183,11 @@ def add_freeze(transaction: Transaction, command: commands.AddFreeze) -> Command
         return results.refuse(results.USAGE, "the freeze ends before it begins")
     others = [other for key, other in transaction.freezes.items() if key != freeze.id]
     unexpired_count = sum(other.to_ms > transaction.context.wall_ms for other in others)
-    if unexpired_count >= limits.MAX_FREEZES:
+    if unexpired_count >= MAX_FREEZES:
         return results.refuse(results.REFUSED, f"there are {unexpired_count} freezes, which is the maximum")
     # If the clock is temporarily ahead, all freezes look expired, so a freeze is not deleted when it expires. Instead,
     # when the count reaches 2 * `MAX_FREEZES`, the freeze with the earliest end is deleted.
-    if len(others) >= 2 * limits.MAX_FREEZES:
+    if len(others) >= 2 * MAX_FREEZES:
         transaction.freezes.drop(min(others, key=lambda other: (other.to_ms, other.id)).id)
     transaction.freezes.put(freeze.id, replace(freeze, reason=clip(freeze.reason, limits.MAX_REASON_LENGTH)))
     return results.ok(freeze=freeze.id)

@@ -10,6 +10,8 @@ with which it will end is stored in `Task.final_status`. The task *finishes* onc
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec.structs import replace
 
 from raftchaos.cluster.planning import admission
@@ -39,6 +41,11 @@ from raftchaos.experiments.state.tasks import HookCall, Task
 from raftchaos.faults.results import early_end_reasons
 from raftchaos.probes.results.probe_failure_text import describe_failure
 
+MAX_PAUSED_RUNS: Final = 32
+"""The maximum number of a task's runs that may be interrupted by pausing the task.
+
+If the task has more target nodes than this, the number of target nodes is the limit instead.
+"""
 WIND_DOWN_STATUSES = frozenset({TaskStatus.FAILED, TaskStatus.ABORTED, TaskStatus.REVERT_FAILED})
 """The final statuses that the planner may give a task that it winds down."""
 _EMPTY_EVALUATION = Evaluation()
@@ -155,7 +162,7 @@ def pause_task(transaction: Transaction, command: commands.PauseTask) -> Command
         return _already_ending(task)
     runs = transaction.runs_of(task.id)
     interrupted_run_count = sum(1 for run in runs if run.reason == run_reasons.PAUSED or not run.ended)
-    if interrupted_run_count > max(limits.MAX_PAUSED_RUNS, len(task.targets)):
+    if interrupted_run_count > max(MAX_PAUSED_RUNS, len(task.targets)):
         return results.refuse(
             results.REFUSED,
             f"the task {task.id} was paused too often: {interrupted_run_count} of its runs were interrupted",

@@ -20,6 +20,8 @@ from raftchaos.peer.api.requests import int_parameter
 from raftchaos.peer.api.survey import Survey, own_warnings, survey_nodes
 from raftchaos.peer.api.task_views import find_task
 
+MAX_SEASONS: Final = 4
+"""The maximum number of seasonal periods of one decomposition."""
 _MAX_SERIES_POINTS: Final = 11_000  # Prometheus has the same limit.
 _MAX_STEP_SECONDS: Final = 86_400
 _MAX_TIME_SECONDS: Final = 2**35  # About 1,000 years. The bound also rejects infinity and timestamps in milliseconds.
@@ -150,9 +152,9 @@ def _periods_parameter(request: web.Request) -> list[float]:
         periods = [float(part) for part in text.split(",")] if text else []
     except ValueError:
         periods = [math.nan]
-    if len(periods) > limits.MAX_SEASONS or not all(0 < period < _MAX_TIME_SECONDS for period in periods):
+    if len(periods) > MAX_SEASONS or not all(0 < period < _MAX_TIME_SECONDS for period in periods):
         raise UsageError(
-            f"found periodSeconds={text[:60]!r} in the query, expected up to {limits.MAX_SEASONS} positive numbers"
+            f"found periodSeconds={text[:60]!r} in the query, expected up to {MAX_SEASONS} positive numbers"
         )
     return periods
 

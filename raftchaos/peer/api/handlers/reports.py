@@ -34,7 +34,6 @@ from raftchaos.cluster.state_machine.task_history import (
     merge_traffic,
 )
 from raftchaos.cluster.state_machine.task_summary import FinishedTask, decode_summary
-from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError, Refused
 from raftchaos.common.hints import RunCommand
 from raftchaos.common.http_server.fair_queue import WORKER_THREAD_BUDGET
@@ -55,6 +54,8 @@ from raftchaos.peer.api.interface import FanoutResult
 from raftchaos.peer.api.requests import int_parameter
 from raftchaos.peer.api.task_views import find_task, finished_task_view
 
+MAX_PEER_FINDINGS: Final = 2_100
+"""The maximum number of anomalies or insights (predictions) in one response. Each peer stores at most 2,000."""
 LOGGER = logging.getLogger(__name__)
 _PAGE_HEADERS: Final = {  # The rest of the content security policy is in the HTML itself.
     "Content-Security-Policy": "frame-ancestors 'none'",
@@ -153,7 +154,7 @@ def anomalies_of_peers(responses: Mapping[str, bytes]) -> list[Anomaly]:
             continue
         if decoded.node == node:
             by_node[node] = decoded.anomalies
-    return merge_anomalies(by_node)[: limits.MAX_PEER_FINDINGS]
+    return merge_anomalies(by_node)[:MAX_PEER_FINDINGS]
 
 
 async def task_record(context: Context, request: web.Request) -> web.StreamResponse:

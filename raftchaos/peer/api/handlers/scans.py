@@ -8,7 +8,7 @@ log, and appear in the audit trail. Exchanges and renewals, of which there may b
 from __future__ import annotations
 
 import secrets
-from typing import Any
+from typing import Any, Final
 
 from aiohttp import web
 
@@ -25,6 +25,9 @@ from raftchaos.peer.api.context import Context, await_write, json_response
 from raftchaos.peer.api.handlers.mutations import task_response
 from raftchaos.peer.api.requests import parse_body, validate_task_id
 from raftchaos.proxy.catalog import SCAN
+
+MAX_SCAN_RESULT_BYTES: Final = 1024 * 1024
+"""The maximum size of a scan's result as JSON. A record with such a result is within MAX_PEER_RESPONSE_BYTES."""
 
 
 async def start(context: Context, request: web.Request) -> web.StreamResponse:
@@ -55,7 +58,7 @@ async def renew(context: Context, request: web.Request) -> web.StreamResponse:
 
 async def finish(context: Context, request: web.Request) -> web.StreamResponse:
     """Store the result of a scan, revert its faults, and give its task a verdict. Only its submitter may."""
-    body = await parse_body(request, FinishScanBody, limits.MAX_SCAN_RESULT_BYTES)
+    body = await parse_body(request, FinishScanBody, MAX_SCAN_RESULT_BYTES)
     task_id = validate_task_id(request.match_info["id"])
     await await_write(context, context.services.scans.finish(task_id, body.scan))
     return task_response(context, task_id)

@@ -10,8 +10,8 @@ import zlib
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from raftchaos.common import limits
-
+MAX_DECODED_BYTES: Final = 8 * 1024 * 1024
+"""The most content to which one read of compressed HTTP bodies may expand. This is 32 times PROXY_BUFFER_BYTES."""
 _IDENTITY: Final = b"identity"
 _DEFLATE: Final = b"deflate"
 DECODABLE_CODINGS: Final = frozenset({b"gzip", b"x-gzip", _DEFLATE})
@@ -52,9 +52,9 @@ class DecodingBudget:
         """The content decoded from the current read. The owner of the budget resets this before each read."""
 
     def spend(self, byte_count: int) -> None:
-        """Count decoded content. Raises DecodingError beyond `limits.MAX_DECODED_BYTES`."""
+        """Count decoded content. Raises DecodingError beyond `MAX_DECODED_BYTES`."""
         self.spent_bytes += byte_count
-        if self.spent_bytes > limits.MAX_DECODED_BYTES:
+        if self.spent_bytes > MAX_DECODED_BYTES:
             raise DecodingError("the body expands too much")
 
 

@@ -36,6 +36,8 @@ from raftchaos.proxy.protocols.websocket.filter import WebSocketFilter, is_webso
 from raftchaos.proxy.results.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, SUBSCRIBED_COUNTER, MissCause
 from raftchaos.proxy.tls.sni import parse_server_name
 
+MAX_PIPELINED_HEAD_BYTES: Final = 2 * 1024 * 1024
+"""Reading also pauses when the heads of a connection's unanswered HTTP/1.1 requests have this size in total."""
 _UNLIMITED_BYTES = 1 << 62
 
 _HALF_CLOSE_SECONDS: Final = 0.02
@@ -183,7 +185,7 @@ class Http1Tracker:
         exchanges = self._exchanges
         return (
             len(exchanges) >= limits.MAX_PIPELINED_REQUESTS
-            or exchanges[-1].earlier_head_bytes - exchanges[0].earlier_head_bytes >= limits.MAX_PIPELINED_HEAD_BYTES
+            or exchanges[-1].earlier_head_bytes - exchanges[0].earlier_head_bytes >= MAX_PIPELINED_HEAD_BYTES
         )
 
     def _record_outcome(self, exchange: Exchange, status: int, seconds: float) -> None:

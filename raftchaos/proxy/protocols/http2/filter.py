@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Sequence
+from typing import Final
 
 from raftchaos.common import limits
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
@@ -30,6 +31,8 @@ from raftchaos.proxy.protocols.http2.stream import Http2Stream, StreamAction, gr
 from raftchaos.proxy.protocols.http_calls import begin_http_call
 from raftchaos.proxy.results.calls import CallOutcome, CallProtocol
 
+MAX_HTTP2_STREAMS: Final = 1_024
+"""The maximum number of open streams that are tracked per connection."""
 # The flag of a SETTINGS frame that only acknowledges the other endpoint's settings.
 _ACK = 0x1
 _GRPC_RESPONSE_HEADERS: HeaderList = [(b":status", b"200"), (b"content-type", b"application/grpc")]
@@ -128,7 +131,7 @@ class Http2Filter(ProtocolFilter):
 
     def _open_stream(self, stream_id: int, fields: HeaderList) -> Http2Stream | None:
         self._last_stream_id = stream_id
-        if len(self._streams) >= limits.MAX_HTTP2_STREAMS:
+        if len(self._streams) >= MAX_HTTP2_STREAMS:
             if not self._is_modified:
                 raise Http2ParseError("too many open streams to track")
             # REFUSED_STREAM tells the client that it can safely retry (RFC 9113, 8.7).

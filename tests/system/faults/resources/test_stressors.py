@@ -202,12 +202,12 @@ async def test_memory_is_held_and_given_back(make: StressorFaultFactory) -> None
 
 async def test_memory_pressure_leaves_a_reserve(make: StressorFaultFactory, monkeypatch: pytest.MonkeyPatch) -> None:
     available = psutil.virtual_memory().available
-    monkeypatch.setattr("raftchaos.common.limits.MIN_FREE_MEMORY_BYTES", available - 300 * MEBIBYTE)
+    monkeypatch.setattr("raftchaos.faults.stress.headroom.MIN_FREE_MEMORY_BYTES", available - 300 * MEBIBYTE)
     fault = make("memory_pressure", percent=100)
     await fault.inject()
     await asyncio.sleep(1.5)
     assert 0 < (await fault.effects())["reached"] <= 800 * MEBIBYTE
-    monkeypatch.setattr("raftchaos.common.limits.MIN_FREE_MEMORY_BYTES", available * 2)
+    monkeypatch.setattr("raftchaos.faults.stress.headroom.MIN_FREE_MEMORY_BYTES", available * 2)
     with pytest.raises(Refused, match="nothing can be allocated"):
         fault.resolve()
 

@@ -122,7 +122,7 @@ def test_a_follower_that_lags_a_little_needs_no_snapshot(make_cluster: MakeClust
 def test_all_observers_together_get_a_bounded_number_of_messages(
     make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "MAX_OBSERVER_MESSAGE_RATE", 100)
+    monkeypatch.setattr("raftchaos.cluster.consensus.raft.flow_control.MAX_OBSERVER_MESSAGE_RATE", 100)
     cluster = make_cluster("ab", "vwxyz")
     cluster.start("abvwxyz")
     cluster.elect("a")

@@ -17,6 +17,7 @@ import pytest
 from raftchaos.cluster.consensus.raft import snapshots
 from raftchaos.cluster.consensus.replica import Replica
 from raftchaos.cluster.consensus.storage import hard_state
+from raftchaos.cluster.consensus.transport.connection import MAX_RAFT_FRAME_BYTES
 from raftchaos.cluster.replicated_log import CommittedEntry
 from raftchaos.common import limits
 from raftchaos.common.errors import Conflict, DataCorrupt, HostEnvironmentError, NoQuorum, OutcomeUnknown
@@ -334,7 +335,7 @@ async def test_a_message_that_is_too_large_is_not_sent(cluster: RealCluster) -> 
     await cluster.grow("a", "b")
     leader = await cluster.leader()
     (name,) = cluster.followers()
-    assert not leader.send(name, {"x": b"x" * limits.MAX_RAFT_FRAME_BYTES})
+    assert not leader.send(name, {"x": b"x" * MAX_RAFT_FRAME_BYTES})
     assert leader.send(name, {"x": b"x" * 100_000})
     assert leader.status().quorum.reachable == ("a", "b")
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.cluster.leases.leader_leases import LeaderLeases, Ping, PingVerdict, WaitingPing
+from raftchaos.cluster.leases.leader_leases import MAX_RUN_OVERRUN, LeaderLeases, Ping, PingVerdict, WaitingPing
 from raftchaos.cluster.state_machine.commands import NodeActive, NodeDegraded, NodeFailed
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common import limits
@@ -215,7 +215,7 @@ def test_a_node_that_does_not_end_a_cancelled_run_is_left_to_fail_long_before_th
     leader.leases.observe(100.0, leader.state)
     leader.state = cluster(node(), runs=(replace(run, status=RunStatus.REVERTING),))
     now = 200.0
-    while now <= 200 + limits.MAX_RUN_OVERRUN:
+    while now <= 200 + MAX_RUN_OVERRUN:
         assert leader.ping(now) is PingVerdict.WAITING
         assert leader.due(now) == []
         now += 0.5
@@ -228,7 +228,7 @@ def test_a_node_that_still_reverts_is_given_the_time_to_give_up() -> None:
     run = Run(RUN_ID, RunStatus.ACTIVE, "n1", incarnation=3, duration_seconds=30)
     leader.state = cluster(node(), runs=(run,))
     now = 100.0
-    while now <= 100 + 30 + limits.REVERT_FAILURE_TIMEOUT + limits.MAX_RUN_OVERRUN:
+    while now <= 100 + 30 + limits.REVERT_FAILURE_TIMEOUT + MAX_RUN_OVERRUN:
         assert leader.ping(now, reverting_runs=[str(RUN_ID)]) is PingVerdict.WAITING
         assert leader.due(now) == []
         now += 0.5

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.cluster.leases.node_lease import UNCHANGED, LeaseChange, NodeLease
+from raftchaos.cluster.leases.node_lease import MAX_OPEN_PINGS, MAX_PENDING_PONGS, UNCHANGED, LeaseChange, NodeLease
 from raftchaos.common import limits
 
 LEASE_SECONDS = limits.LEASE_SECONDS
@@ -63,7 +63,7 @@ def test_unknown_and_forgotten_pings_renew_nothing() -> None:
     lease = NodeLease()
     assert lease.on_pong(7, 0, 100.0) == UNCHANGED
     old = lease.ping(100.0)
-    for _ in range(limits.MAX_OPEN_PINGS):
+    for _ in range(MAX_OPEN_PINGS):
         lease.ping(100.0)
     assert lease.on_pong(old, 0, 100.1) == UNCHANGED
     assert lease.newest_pong == 0
@@ -92,7 +92,7 @@ def test_only_pending_pongs_with_an_applied_commit_index_take_effect() -> None:
 
 def test_the_pongs_that_wait_are_bounded() -> None:
     lease = NodeLease()
-    for commit_index in range(1, limits.MAX_PENDING_PONGS + 2):
+    for commit_index in range(1, MAX_PENDING_PONGS + 2):
         renewed_at(lease, 100.0 + commit_index / 10, 100.0 + commit_index / 10, commit_index)
     assert not lease.on_applied(1, 101.5).renewed  # The oldest pong was dropped.
     assert lease.on_applied(2, 101.5).renewed

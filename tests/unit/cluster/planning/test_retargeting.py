@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.cluster.planning import admission
+from raftchaos.cluster.planning.modes import OFFER_TIMEOUT
 from raftchaos.cluster.state_machine.commands import ReplacePods, RunFinished
 from raftchaos.common import limits
 from raftchaos.common.runs import RunStatus
@@ -203,7 +204,7 @@ def test_pods_that_are_gone_before_their_run_begins_are_looked_up_again() -> Non
     driver = StateMachineDriver(2)
     driver.nodes["n1"].asks = False  # A node that cannot find its pods does not request the run.
     driver.accept("t", orchestration("parallel", replace(pod_step("one", "n1"), retarget=True)))
-    driver.pass_time(limits.OFFER_TIMEOUT + 1)
+    driver.pass_time(OFFER_TIMEOUT + 1)
     replace_all(driver, "n2")
     assert driver.finish("t").verdict == "observed"
     assert [line.split()[0] for line in driver.timeline("active", "succeeded")] == ["9.0", "19.0"]

@@ -6,6 +6,7 @@ import pytest
 
 from raftchaos.cluster.planning import admission
 from raftchaos.cluster.state_machine import commands as c
+from raftchaos.cluster.state_machine.apply.tasks import MAX_PAUSED_RUNS
 from raftchaos.common import limits
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.runs import RunStatus
@@ -173,7 +174,7 @@ def test_a_pending_task_can_be_paused() -> None:
 def test_the_number_of_pauses_is_limited() -> None:
     driver = StateMachineDriver(1)
     active_run(driver)
-    for _ in range(limits.MAX_PAUSED_RUNS + 1):
+    for _ in range(MAX_PAUSED_RUNS + 1):
         result = driver.do(c.PauseTask("t"))
         if not result["ok"]:
             break

@@ -5,8 +5,8 @@ A node obeys a halt before the halt is committed. The task must end as halted ne
 
 from __future__ import annotations
 
+from raftchaos.cluster.planning.planner import HALT_COMMIT_TIMEOUT
 from raftchaos.cluster.state_machine import commands as c
-from raftchaos.common import limits
 from raftchaos.experiments.reasons.execution import StepFailed
 from raftchaos.experiments.state import run_reasons
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
@@ -25,7 +25,7 @@ def halted_on_its_node() -> StateMachineDriver:
 
 def test_the_halt_that_follows_ends_the_task_as_halted() -> None:
     driver = halted_on_its_node()
-    driver.pass_time(limits.HALT_COMMIT_TIMEOUT / 2)
+    driver.pass_time(HALT_COMMIT_TIMEOUT / 2)
     assert not [run for run in driver.state.runs.values() if run.live], "nothing starts meanwhile"
     driver.must(c.Halt("h", "smoke", "n1"))
     assert driver.finish("t").status == "halted"

@@ -19,7 +19,7 @@ from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
 from raftchaos.cluster.state_machine.apply import dispatch as apply_module
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
-from raftchaos.cluster.state_machine.dedup import ResultCache
+from raftchaos.cluster.state_machine.dedup import MAX_DEDUP_BYTES, ResultCache
 from raftchaos.cluster.state_machine.events import EventLog
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common import limits
@@ -99,7 +99,7 @@ def test_the_result_cache_is_bounded_in_bytes() -> None:
     for number in range(3000):
         cache.remember(f"r{number}", {"ok": False, "error": "x" * 1000})
     older, younger = cache.generations()
-    assert sum(len(key) + len(value) for key, value in older + younger) <= limits.MAX_DEDUP_BYTES
+    assert sum(len(key) + len(value) for key, value in older + younger) <= MAX_DEDUP_BYTES
 
 
 def test_a_snapshot_gives_back_the_same_state_and_hash() -> None:

@@ -10,11 +10,13 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from raftchaos.cluster.planning import admission, capability
-from raftchaos.cluster.planning.modes import is_offer_expired
+from raftchaos.cluster.planning.modes import OFFER_TIMEOUT, is_offer_expired
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import invariants, snapshot, task_summary
 from raftchaos.cluster.state_machine.access import Access, ApiToken, JoinToken, NodeIdentity, TrustedAuthority
 from raftchaos.cluster.state_machine.apply import transitions
+from raftchaos.cluster.state_machine.apply.outbox import MAX_NOTICE_EXPLANATION_BYTES, MAX_NOTICE_REASON_BYTES
+from raftchaos.cluster.state_machine.backup import MAX_SNAPSHOT_BYTES
 from raftchaos.cluster.state_machine.dedup import ResultCache
 from raftchaos.cluster.state_machine.notices import Notice
 from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
@@ -167,7 +169,7 @@ def test_the_largest_state_fits_a_snapshot() -> None:
         notices={f"{index}": _largest_notice(index) for index in range(limits.MAX_PENDING_NOTICES)},
     )
     packed = snapshot.pack(snapshot.Snapshot(2**60, state, cache))
-    assert len(packed) + limits.MAX_ACTIVE_STATE_BYTES <= limits.MAX_SNAPSHOT_BYTES
+    assert len(packed) + limits.MAX_ACTIVE_STATE_BYTES <= MAX_SNAPSHOT_BYTES
 
 
 def _largest_notice(index: int) -> Notice:
@@ -175,9 +177,9 @@ def _largest_notice(index: int) -> Notice:
     task = "t" * limits.MAX_TASK_ID_LENGTH
     run = str(RunId(task, 1, 199, name, 99_999))
     names = tuple(f"{number}".rjust(limits.MAX_NAME_LENGTH, "r") for number in range(limits.MAX_NOTIFIERS))
-    reason = "r" * limits.MAX_NOTICE_REASON_BYTES
+    reason = "r" * MAX_NOTICE_REASON_BYTES
     # A real notice has either a reason or an explanation, so one with both is an upper bound.
-    explanation = Explanation.of(None, CancelRequested("r" * limits.MAX_NOTICE_EXPLANATION_BYTES))
+    explanation = Explanation.of(None, CancelRequested("r" * MAX_NOTICE_EXPLANATION_BYTES))
     return Notice(
         f"{2**60}-{index}", "revertFailed", 2**60, task, run, name, "revertFailed", "", reason, name, names, explanation
     )
@@ -363,13 +365,13 @@ def test_a_new_leader_restarts_the_offer_timeout_of_planned_runs() -> None:
     driver = StateMachineDriver(1)
     driver.nodes["n1"].asks = False
     driver.accept("t", orchestration())
-    driver.pass_time(limits.OFFER_TIMEOUT - 1)
+    driver.pass_time(OFFER_TIMEOUT - 1)
     driver.now_ms += 3_600_000  # the next leader's clock is an hour ahead
     driver.term = 2
     driver.must(c.LeaderStarted(2, "n2"))
     run = driver.state.runs_of("t")[0]
     assert not is_offer_expired(driver.state, driver.now_ms, run)
-    assert is_offer_expired(driver.state, driver.now_ms + int(limits.OFFER_TIMEOUT * 1000) + 1, run)
+    assert is_offer_expired(driver.state, driver.now_ms + int(OFFER_TIMEOUT * 1000) + 1, run)
 
 
 # ---- invariants

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from raftchaos.cluster.state_machine import commands as c
+from raftchaos.cluster.state_machine.apply.schedules import MAX_FREEZES
 from raftchaos.cluster.state_machine.snapshot import unpack
-from raftchaos.common import limits
 from raftchaos.experiments.state.schedules import Freeze, Schedule, ScheduleTiming
 from raftchaos.experiments.state.statuses import ConcurrencyPolicy, TaskStatus
 from tests.support.core.assertions import assert_refused
@@ -141,10 +141,10 @@ def test_a_clock_that_is_ahead_for_a_while_ends_no_freeze_for_good() -> None:
 
 def test_expired_freezes_are_evicted_at_the_limit() -> None:
     driver = StateMachineDriver()
-    for number in range(3 * limits.MAX_FREEZES):
+    for number in range(3 * MAX_FREEZES):
         driver.must(c.AddFreeze(Freeze(f"f{number}", DUE + number, DUE + number + 1, "")))
         driver.now_ms = DUE + number + 1
-    assert list(driver.state.freezes) == [f"f{number}" for number in range(limits.MAX_FREEZES, 3 * limits.MAX_FREEZES)]
+    assert list(driver.state.freezes) == [f"f{number}" for number in range(MAX_FREEZES, 3 * MAX_FREEZES)]
     driver.now_ms = DUE - 1
     assert "there are 199 freezes" in driver.do(c.AddFreeze(Freeze("f299", DUE, DUE + 999, "")))["error"]
 

@@ -7,6 +7,7 @@ import pytest
 
 from raftchaos.cluster.replicated_log import CommittedEntry
 from raftchaos.cluster.state_machine import commands as c
+from raftchaos.cluster.state_machine.backup import MAX_SNAPSHOT_BYTES
 from raftchaos.cluster.state_machine.task_summary import hash_task_id
 from raftchaos.common import limits
 from raftchaos.common.node_selection import TargetRule
@@ -194,7 +195,7 @@ def test_a_submit_that_the_snapshot_could_not_hold_is_refused() -> None:
             break
         accepted += 1
     assert 0 < accepted < 60
-    assert len(driver.machine.snapshot()) < limits.MAX_SNAPSHOT_BYTES
+    assert len(driver.machine.snapshot()) < MAX_SNAPSHOT_BYTES
 
 
 # ---- plan and skip

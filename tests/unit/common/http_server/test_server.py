@@ -18,7 +18,6 @@ import pytest
 import uvloop
 from aiohttp import web
 
-from raftchaos.common import limits
 from raftchaos.common.http_server import server as api_port
 from raftchaos.common.http_server.server import HttpServer
 from raftchaos.common.identity.certificates import CertificateAuthority
@@ -103,7 +102,7 @@ def runner(request: pytest.FixtureRequest) -> Iterator[asyncio.Runner]:
 
 @pytest.fixture(params=[PLAIN, TLS, LOCAL])
 def world(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ServerDriver:
-    monkeypatch.setattr(limits, "MAX_HTTP_CONNECTIONS", MAX_CONNECTIONS)
+    monkeypatch.setattr("raftchaos.common.http_server.server.MAX_HTTP_CONNECTIONS", MAX_CONNECTIONS)
     monkeypatch.setattr(api_port, "MAX_TLS_HANDSHAKES", MAX_CONNECTIONS)
     return ServerDriver(request.param, tmp_path)
 
@@ -181,14 +180,14 @@ async def _connect_slow_newcomer(driver: ServerDriver) -> None:
 def test_a_new_connection_is_not_evicted_first_when_callers_fill_the_server(
     runner: asyncio.Runner, world: ServerDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "MAX_HTTP_CONNECTIONS", LARGE_MAX_CONNECTIONS)
+    monkeypatch.setattr("raftchaos.common.http_server.server.MAX_HTTP_CONNECTIONS", LARGE_MAX_CONNECTIONS)
     runner.run(_connect_slow_newcomer(world))
 
 
 def test_a_port_leaves_file_descriptors_for_the_rest_of_the_peer(
     runner: asyncio.Runner, world: ServerDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "MAX_HTTP_CONNECTIONS", 1000)
+    monkeypatch.setattr("raftchaos.common.http_server.server.MAX_HTTP_CONNECTIONS", 1000)
     monkeypatch.setattr(resource, "getrlimit", lambda kind: (8 * MAX_CONNECTIONS, 8 * MAX_CONNECTIONS))
     runner.run(_burst(world))
 
@@ -230,7 +229,7 @@ async def _call_during_flood(driver: ServerDriver) -> None:
 def test_callers_get_in_while_anonymous_clients_keep_reconnecting(
     runner: asyncio.Runner, world: ServerDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "MAX_HTTP_CONNECTIONS", LARGE_MAX_CONNECTIONS)
+    monkeypatch.setattr("raftchaos.common.http_server.server.MAX_HTTP_CONNECTIONS", LARGE_MAX_CONNECTIONS)
     monkeypatch.setattr(api_port, "MAX_TLS_HANDSHAKES", LARGE_MAX_CONNECTIONS // 2)
     runner.run(_call_during_flood(world))
 

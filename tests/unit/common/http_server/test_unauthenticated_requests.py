@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.cluster.client import Client, Credentials
-from raftchaos.common import limits
+from raftchaos.common.http_server.bodies import HTTP_BODY_TIMEOUT
 from raftchaos.common.http_server.server import HttpServer
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.operator.admission import AdmissionWebhook
@@ -87,7 +87,7 @@ async def test_an_unauthenticated_request_is_refused_before_its_body_is_read(
             headers += "\r\nContent-Encoding: gzip"
         reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=client_context if tls else None)
         writer.write(f"{route_line} HTTP/1.1\r\n{headers}\r\n\r\n".encode())
-        async with asyncio.timeout(limits.HTTP_BODY_TIMEOUT / 2):
+        async with asyncio.timeout(HTTP_BODY_TIMEOUT / 2):
             status = int((await reader.readline()).split()[1])
         writer.transport.abort()
         refused = (400,) if route_line in LOGIN_ROUTES else (401, 403, 429)

@@ -17,6 +17,7 @@ import pytest
 
 from raftchaos.common import limits
 from raftchaos.common.system import logs
+from raftchaos.common.system.logs import MAX_BUFFERED_LOG_LINES
 
 
 def record(message: str = "hello %s", *args: object, exc_info: object = None) -> logging.LogRecord:
@@ -77,11 +78,11 @@ def test_the_console_format_names_the_run_once() -> None:
 
 def test_the_ring_buffer_is_bounded_and_drained_once() -> None:
     handler = logs.RingBufferHandler()
-    for number in range(limits.MAX_BUFFERED_LOG_LINES + 5):
+    for number in range(MAX_BUFFERED_LOG_LINES + 5):
         handler.emit(record("%s", number))
     handler.emit(record("x" * 10_000 + "%s", ""))
     lines = handler.drain()
-    assert len(lines) == limits.MAX_BUFFERED_LOG_LINES
+    assert len(lines) == MAX_BUFFERED_LOG_LINES
     assert lines[0] == (logging.WARNING, "6")
     assert len(lines[-1][1]) == limits.MAX_LOG_LINE_LENGTH
     assert handler.drain() == []
@@ -162,7 +163,7 @@ def test_logging_does_not_block_on_a_hanging_disk(tmp_path: Path, monkeypatch: p
     with (tmp_path / "log").open("w") as file:
         monkeypatch.setattr(sys, "stderr", file)
         monkeypatch.setattr(os, "write", hanging_write)
-        monkeypatch.setattr(limits, "MAX_QUEUED_LOG_LINES", 3)
+        monkeypatch.setattr("raftchaos.common.system.logs.MAX_QUEUED_LOG_LINES", 3)
         handler = logs.NonBlockingStderrHandler()
         for number in range(10):
             handler.emit(record("line %s", number))

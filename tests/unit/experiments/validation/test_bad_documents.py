@@ -15,7 +15,7 @@ import yaml
 from raftchaos.common import limits
 from raftchaos.common.errors import InvalidDocument
 from raftchaos.common.schema import yaml_loader
-from raftchaos.common.schema.errors import closest_match
+from raftchaos.common.schema.errors import MAX_PROBLEMS_SHOWN, closest_match
 from raftchaos.experiments.validation.loader import check_size, load_documents, load_files
 from raftchaos.faults.spec.registry import FAULTS
 from tests.support.documents import resolve_experiment
@@ -1022,7 +1022,7 @@ def test_the_list_of_problems_is_truncated() -> None:
     text = HEAD + STEP + "      parameters:\n" + "".join(f"        latencyM{i}: 1\n" for i in range(10_000))
     with pytest.raises(InvalidDocument) as caught:
         load_documents(text, "test.yaml")
-    assert len(caught.value.details["problems"]) == limits.MAX_PROBLEMS_SHOWN
+    assert len(caught.value.details["problems"]) == MAX_PROBLEMS_SHOWN
     assert caught.value.details["count"] > 10_000
     assert "more" in caught.value.message.splitlines()[-1]
     assert len(caught.value.message) < 20_000

@@ -19,6 +19,7 @@ from raftchaos.experiments.spec.templates import TEMPLATES
 from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.experiments.validation.loader import load_documents, resolve
 from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.peer.agent.agent import REVERT_SLACK
 from tests.support.documents import MINIMAL_DOCUMENT, resolve_experiment
 
 EXAMPLES = Path(__file__).parents[4] / "examples"
@@ -57,7 +58,7 @@ def test_a_fault_type_has_a_valid_example_and_documented_parameters(name: str) -
     fault = FAULTS[name]
     assert fault.type == name
     assert name == "custom" or fault.symptom != "other"
-    assert fault.revert_seconds + limits.REVERT_SLACK <= limits.REVERT_BUDGET
+    assert fault.revert_seconds + REVERT_SLACK <= limits.REVERT_BUDGET
     complete = parse_model_or_raise(fault.parameters, fault.example).to_document()
     assert parse_model_or_raise(fault.parameters, complete).to_document() == complete
     schema = schema_of(fault.parameters)

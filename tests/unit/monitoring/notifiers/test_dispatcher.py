@@ -177,7 +177,7 @@ async def test_notices_from_a_period_without_a_leader_are_sent_by_the_next_leade
 async def test_a_failed_notice_is_retried_without_blocking_later_ones(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "NOTICE_RETRY_DELAY", 0.05)
+    monkeypatch.setattr("raftchaos.monitoring.notifiers.dispatcher.NOTICE_RETRY_DELAY", 0.05)
     failing = True
 
     async def answer(body: dict[str, Any]) -> web.StreamResponse:

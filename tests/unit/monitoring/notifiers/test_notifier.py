@@ -16,7 +16,6 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from raftchaos.cluster.state_machine.notices import Notice
-from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.schema.reason import Abridged
 from raftchaos.common.subprocesses.ports import free_port
@@ -160,7 +159,7 @@ async def test_a_redirect_is_not_followed(tmp_path: Path) -> None:
 
 
 async def test_a_hanging_receiver_times_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "NOTICE_TIMEOUT", 0.3)
+    monkeypatch.setattr("raftchaos.monitoring.notifiers.notifier.NOTICE_TIMEOUT", 0.3)
 
     async def answer(body: dict[str, Any]) -> web.StreamResponse:
         await asyncio.sleep(30)

@@ -241,7 +241,7 @@ async def test_a_hanging_revert_is_reported_as_failed(cluster: AgentCluster, mon
 
     Without a report, the leader would consider the node hung and forget the faults that are still active.
     """
-    monkeypatch.setattr(limits, "REVERT_HANG_TIMEOUT", 0.05)
+    monkeypatch.setattr("raftchaos.peer.agent.agent.REVERT_HANG_TIMEOUT", 0.05)
     node = await cluster.add("a")
     run = await cluster.task()
     await until(status_is(node, run, ACTIVE))

@@ -22,6 +22,9 @@ from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.faults.runtime.interface import DryRunDetails
 from raftchaos.faults.spec.resolved import Pod, ResolvedFault, ResolvedStep
 from raftchaos.peer.agent.capability_check import (
+    CAPABILITY_POLL_INTERVAL,
+    CAPABILITY_TIMEOUT,
+    NODE_RECOVERY_TIMEOUT,
     CapabilityChecker,
     CapabilityRequest,
     CapabilityResponse,
@@ -134,9 +137,9 @@ async def test_a_target_that_is_known_to_be_down_is_not_waited_for() -> None:
     async with Peers({"a": {}, "b": {}, "c": {}}) as peers:
         peers.network.partition(["a", "c"], ["b"])
         checking = asyncio.create_task(peers.check(document()))
-        await asyncio.sleep(limits.CAPABILITY_POLL_INTERVAL)
+        await asyncio.sleep(CAPABILITY_POLL_INTERVAL)
         peers.nodes["b"] = replace(peers.nodes["b"], status=NodeStatus.FAILED)
-        async with asyncio.timeout(limits.CAPABILITY_TIMEOUT * 0.8):
+        async with asyncio.timeout(CAPABILITY_TIMEOUT * 0.8):
             await checking
 
 
@@ -144,10 +147,10 @@ async def test_a_target_that_is_degraded_for_a_moment_is_waited_for() -> None:
     async with Peers({"a": {}, "b": {}}) as peers:
         peers.nodes["b"] = replace(peers.nodes["b"], status=NodeStatus.DEGRADED)
         waiting = asyncio.create_task(peers.checkers["a"].wait_until_healthy(["a", "b", "nobody"]))
-        await asyncio.sleep(2 * limits.CAPABILITY_POLL_INTERVAL)
+        await asyncio.sleep(2 * CAPABILITY_POLL_INTERVAL)
         assert not waiting.done()
         peers.nodes["b"] = replace(peers.nodes["b"], status=NodeStatus.ACTIVE)
-        async with asyncio.timeout(limits.NODE_RECOVERY_TIMEOUT * 0.8):
+        async with asyncio.timeout(NODE_RECOVERY_TIMEOUT * 0.8):
             await waiting
 
 
@@ -155,14 +158,14 @@ async def test_a_target_that_stays_degraded_is_waited_for_no_longer_than_a_clien
     async with Peers({"a": {}, "b": {}}) as peers:
         peers.nodes["b"] = replace(peers.nodes["b"], status=NodeStatus.DEGRADED)
         await peers.checkers["a"].wait_until_healthy(["b"])
-    assert limits.NODE_RECOVERY_TIMEOUT + limits.WRITE_TIMEOUT < ATTEMPT_TIMEOUT_SECONDS
+    assert NODE_RECOVERY_TIMEOUT + limits.WRITE_TIMEOUT < ATTEMPT_TIMEOUT_SECONDS
 
 
 async def test_a_briefly_unreachable_target_is_asked_again() -> None:
     async with Peers({"a": {}, "b": {"s": "no"}, "c": {}}) as peers:
         peers.network.partition(["a", "c"], ["b"])
         checking = asyncio.create_task(peers.check(document()))
-        await asyncio.sleep(limits.CAPABILITY_POLL_INTERVAL)
+        await asyncio.sleep(CAPABILITY_POLL_INTERVAL)
         peers.network.heal()
         with pytest.raises(Refused, match="b: no"):
             await checking

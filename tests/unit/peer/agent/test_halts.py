@@ -10,12 +10,11 @@ from pathlib import Path
 import pytest
 
 from raftchaos.cluster.state_machine.commands import Resume
-from raftchaos.common import limits
 from raftchaos.common.errors import DataCorrupt, UsageError
 from raftchaos.common.records.files import read_record, write_record
 from raftchaos.common.records.formats import HALTS, Format
 from raftchaos.common.runs import RunStatus
-from raftchaos.peer.agent.halts import HaltMessage
+from raftchaos.peer.agent.halts import MAX_LOCAL_HALTS, HaltMessage
 from tests.support.agent.agent_driver import TIMEOUT_SECONDS, AgentCluster, status_is
 from tests.support.waiting import until
 
@@ -109,12 +108,12 @@ async def test_a_halt_by_an_unknown_role_is_logged_without_stopping_the_peer(clu
 
 async def test_stored_halts_are_bounded_and_the_peer_stays_halted(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
-    for number in range(limits.MAX_LOCAL_HALTS + 2):
+    for number in range(MAX_LOCAL_HALTS + 2):
         node.mailbox.send("a", HaltMessage(f"h{number}", "", "a", OPERATOR))
     await asyncio.sleep(0)  # Let the messages arrive.
-    assert len(node.halts._callers) == limits.MAX_LOCAL_HALTS
+    assert len(node.halts._callers) == MAX_LOCAL_HALTS
     assert node.halts.halted
-    await until(lambda: len(read_record(node.folder / "halt.msgpack", HALTS, list) or []) == limits.MAX_LOCAL_HALTS)
+    await until(lambda: len(read_record(node.folder / "halt.msgpack", HALTS, list) or []) == MAX_LOCAL_HALTS)
 
 
 async def test_bad_ids_are_refused(cluster: AgentCluster) -> None:

@@ -12,6 +12,7 @@ from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common import limits
 from raftchaos.experiments.evaluation.evaluator import Evaluator
 from raftchaos.peer.agent import leader
+from raftchaos.peer.agent.leader import LEADER_TICK_INTERVAL
 from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
 from tests.support.virtual_time import run_virtually
 from tests.support.waiting import until
@@ -20,7 +21,7 @@ from tests.support.waiting import until
 @pytest.fixture(autouse=True)
 def restless(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep the leader ticking at full rate, because the fake planners have work although there is no task."""
-    monkeypatch.setattr(leader, "_IDLE_TICK_SECONDS", limits.LEADER_TICK_INTERVAL)
+    monkeypatch.setattr(leader, "_IDLE_TICK_SECONDS", LEADER_TICK_INTERVAL)
 
 
 class FakePlanner:
@@ -88,7 +89,7 @@ def test_the_leader_plans_at_every_tick_with_the_wall_clock_in_milliseconds() ->
     async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], planners: dict[str, FakePlanner]) -> None:
         await asyncio.sleep(2.0)
         times = [now_ms for _, now_ms in planners["a"].calls]
-        assert times[-1] - times[-2] <= limits.LEADER_TICK_INTERVAL * 1000 + 1
+        assert times[-1] - times[-2] <= LEADER_TICK_INTERVAL * 1000 + 1
         assert abs(times[-1] / 1000 - peers["a"].clock.wall()) < 0.2
 
     run_scenario(scenario)
@@ -104,7 +105,7 @@ def test_an_idle_leader_ticks_less_often_but_fails_a_silent_node_on_time(monkeyp
         before = len(calls)
         await asyncio.sleep(3.5)
         assert len(calls) - before <= 5
-        await asyncio.sleep(started_at + limits.NODE_FAILURE_TIMEOUT + 1.5 * limits.LEADER_TICK_INTERVAL - loop.time())
+        await asyncio.sleep(started_at + limits.NODE_FAILURE_TIMEOUT + 1.5 * LEADER_TICK_INTERVAL - loop.time())
         assert count_proposals(cluster, NodeFailed) == 1
 
     run_scenario(scenario)
@@ -115,7 +116,7 @@ def test_an_applied_batch_is_followed_immediately_by_the_next_one() -> None:
         planners["a"].pending_reasons = [f"step {number}" for number in range(8)]
         before = asyncio.get_running_loop().time()
         await until(lambda: len(peers["a"].state().nodes["a"].reasons) == 8)
-        assert asyncio.get_running_loop().time() - before < 3 * limits.LEADER_TICK_INTERVAL
+        assert asyncio.get_running_loop().time() - before < 3 * LEADER_TICK_INTERVAL
         # Each was proposed once, so the leader never planned while a batch was in flight.
         assert count_proposals(cluster, NodeDegraded) == 8
 

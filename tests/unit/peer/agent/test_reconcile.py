@@ -11,7 +11,6 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
-from raftchaos.common import limits
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.experiments.state.nodes import Node, NodeStatus
@@ -23,6 +22,7 @@ from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.results.early_end_reasons import TARGET_RECOVERED
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from raftchaos.peer.agent.reconcile import (
+    MAX_OFFER_JITTER,
     Forget,
     ReportActive,
     ReportFinished,
@@ -282,7 +282,7 @@ def test_an_offered_run_is_requested_after_a_delay_specific_to_the_node() -> Non
 def test_delays_differ_between_nodes_and_stay_within_their_bound() -> None:
     delays = {offer_delay(f"node-{number}", OFFER) for number in range(200)}
     assert len(delays) == 200
-    assert all(0 <= delay < limits.MAX_OFFER_JITTER for delay in delays)
+    assert all(0 <= delay < MAX_OFFER_JITTER for delay in delays)
 
 
 @pytest.mark.parametrize(

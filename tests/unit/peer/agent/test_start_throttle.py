@@ -5,11 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from raftchaos.cluster.state_machine import commands as c
-from raftchaos.common import limits
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.runs import RunId
 from raftchaos.experiments.state.resolved import SafetyLimits
-from raftchaos.peer.agent.start_throttle import StartThrottle
+from raftchaos.peer.agent.start_throttle import START_REQUEST_INTERVAL, StartThrottle
 from tests.support.agent.agent_driver import ShiftedClock
 from tests.support.core.state_machine_driver import StateMachineDriver
 from tests.support.core_tasks import plan_first_run, start_run
@@ -34,7 +33,7 @@ def test_a_blocked_run_is_requested_periodically_until_it_may_start() -> None:
     assert not should_skip()  # No request has been made yet.
     request_start()
     assert should_skip()
-    clock.shift += limits.START_REQUEST_INTERVAL
+    clock.shift += START_REQUEST_INTERVAL
     assert not should_skip()  # Without a new request, the planner would skip the run.
     driver.now_ms += 4_000
     request_start()

@@ -19,6 +19,7 @@ from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.network.address import parse_address, unix_socket_name
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.peer.agent.proxy_manager import ProxyManager
+from raftchaos.peer.agent.temporary_proxies import MAX_TEMPORARY_PROXIES
 from raftchaos.peer.api.interface import ProxyRecord
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.spec.proxy_spec import FaultSpec
@@ -194,7 +195,7 @@ async def test_a_restarted_program_gets_the_proxy_that_an_experiment_still_uses(
 
 
 async def test_the_number_of_proxies_is_limited(node: Node) -> None:
-    for port in range(1, limits.MAX_TEMPORARY_PROXIES + 1):
+    for port in range(1, MAX_TEMPORARY_PROXIES + 1):
         await node.open(f"127.0.0.1:{port}")
     with pytest.raises(Refused):
         await node.open("127.0.0.1:6379")

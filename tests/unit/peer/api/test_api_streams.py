@@ -57,7 +57,7 @@ async def test_a_stream_of_one_task_has_no_events_of_other_tasks(
 async def test_the_number_of_streams_is_bounded(
     served: ServedPeers, http: aiohttp.ClientSession, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "MAX_EVENT_STREAMS", 2)
+    monkeypatch.setattr("raftchaos.peer.api.events.MAX_EVENT_STREAMS", 2)
     first = await http.get(f"{API}/events")
     second = await http.get(f"{API}/events")
     async with http.get(f"{API}/events") as response:

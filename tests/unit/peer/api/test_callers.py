@@ -29,6 +29,7 @@ from raftchaos.common.network.http_client import http_session
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.peer.api import auth
 from raftchaos.peer.api.auth import ListenerPolicy
+from raftchaos.peer.api.requests import MAX_ANONYMOUS_BODY_BYTES
 from raftchaos.peer.api.routes import ROUTES
 from raftchaos.peer.api.server import ApiServer
 from tests.support.api.secured_peer import SecuredPeer, bearer_header
@@ -128,7 +129,7 @@ async def test_each_route_admits_only_its_role_and_higher_ones(secured: SecuredP
 
 
 async def test_the_body_of_an_anonymous_caller_is_limited(secured: SecuredPeer) -> None:
-    body = {"token": "x" * limits.MAX_ANONYMOUS_BODY_BYTES}
+    body = {"token": "x" * MAX_ANONYMOUS_BODY_BYTES}
     assert (await secured.ask("POST", f"{API}/join", json=body))[0] == 413
 
 
@@ -264,7 +265,7 @@ async def test_an_event_stream_ends_with_its_token(secured: SecuredPeer) -> None
 async def test_unauthenticated_connections_are_closed_first_at_the_limit(
     secured: SecuredPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "MAX_HTTP_CONNECTIONS", 3)
+    monkeypatch.setattr("raftchaos.common.http_server.server.MAX_HTTP_CONNECTIONS", 3)
     connector = aiohttp.TCPConnector(ssl=client_context(secured.authorities))
     url = f"https://{secured.address}{API}/events"
     async with (
@@ -290,7 +291,7 @@ async def test_unauthenticated_connections_are_closed_first_at_the_limit(
 
 
 async def test_a_missing_body_times_out(secured: SecuredPeer, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "HTTP_BODY_TIMEOUT", 0.1)
+    monkeypatch.setattr("raftchaos.common.http_server.bodies.HTTP_BODY_TIMEOUT", 0.1)
     host, _, port = secured.address.rpartition(":")
     reader, writer = await asyncio.open_connection(host, int(port), ssl=client_context(secured.authorities))
     head = f"Host: {secured.address}\r\nAuthorization: Bearer {secured.token('admin')}\r\nContent-Length: 9"

@@ -8,7 +8,7 @@ import aiohttp
 import pytest
 import yaml
 
-from raftchaos.common import limits
+from raftchaos.experiments.results.tasks import MAX_CHECKED_YAML_LENGTH
 from raftchaos.experiments.validator_pool import check_text
 from tests.support.api.plain_http import assert_problem
 
@@ -50,7 +50,5 @@ def test_invalid_text_yields_problems_and_raises_nothing(text: str) -> None:
 
 
 async def test_a_long_text_is_refused(http: aiohttp.ClientSession) -> None:
-    async with http.post(
-        f"{API}/documents/check", json={"text": "a" * (limits.MAX_CHECKED_YAML_LENGTH + 1)}
-    ) as response:
+    async with http.post(f"{API}/documents/check", json={"text": "a" * (MAX_CHECKED_YAML_LENGTH + 1)}) as response:
         await assert_problem(response, 400, "usage")

@@ -11,7 +11,6 @@ import time
 import aiohttp
 import pytest
 
-from raftchaos.common import limits
 from raftchaos.common.http_server.fair_queue import CpuBudget, SingleFlight, SlotPool, eviction_order
 from raftchaos.common.identity.tls import client_context
 from raftchaos.common.network.http_client import http_session
@@ -30,7 +29,7 @@ def test_eviction_starts_with_the_longest_idle_slot_of_the_largest_holder() -> N
 async def test_a_caller_gets_a_stream_although_another_holds_all_slots(
     secured: SecuredPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "MAX_EVENT_STREAMS", 3)
+    monkeypatch.setattr("raftchaos.peer.api.events.MAX_EVENT_STREAMS", 3)
     viewer = bearer_header(secured.token("viewer"))
     admin = bearer_header(secured.token("admin"))
     connector = aiohttp.TCPConnector(ssl=client_context(secured.authorities, None))

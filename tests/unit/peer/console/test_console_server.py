@@ -14,7 +14,6 @@ import pytest
 
 from raftchaos.cluster.client import Client, Credentials
 from raftchaos.cluster.state_machine import commands
-from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.network.http_client import http_session
 from raftchaos.peer.api.handlers.console import STATIC_DIRECTORY
@@ -182,7 +181,7 @@ def test_a_closed_connection_belongs_to_no_user() -> None:
 async def test_a_connection_flood_does_not_end_the_streams_of_the_user(
     console: RunningConsole, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "MAX_HTTP_CONNECTIONS", 8)
+    monkeypatch.setattr("raftchaos.common.http_server.server.MAX_HTTP_CONNECTIONS", 8)
     await console.sign_in()
     host, _, port = console.server.address.rpartition(":")
     async with console.browser.get(f"{API}/events") as response, asyncio.timeout(30):

@@ -221,7 +221,7 @@ async def test_a_halt_removes_toxics_and_refuses_new_ones(api: ToxiproxyApiDrive
 
 
 async def test_toxics_are_bounded(api: ToxiproxyApiDriver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "MAX_TOXICS", 2)
+    monkeypatch.setattr("raftchaos.peer.toxiproxy.collection.MAX_TOXICS", 2)
     await api.create()
     for name in ("a", "b"):
         await api.add("latency", name=name)

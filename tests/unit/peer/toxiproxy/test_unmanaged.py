@@ -14,7 +14,6 @@ from typing import Any
 
 import pytest
 
-from raftchaos.common import limits
 from raftchaos.common.errors import FaultRefused, Halted, ProxyUnavailable, RaftchaosError, Refused
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
@@ -22,7 +21,8 @@ from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.reaper.pid_watch import process_start_time
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.peer.toxiproxy.interface import RequestedFault
-from raftchaos.peer.toxiproxy.unmanaged import UnmanagedFaults
+from raftchaos.peer.toxiproxy.toxics import MAX_TOXIC_NAME_LENGTH
+from raftchaos.peer.toxiproxy.unmanaged import TOXIPROXY_LEASE, UnmanagedFaults
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
@@ -99,7 +99,7 @@ async def test_a_fault_needs_no_node_lease_and_its_record_is_held_by_the_main_pr
 async def test_a_fault_stays_active_while_the_main_process_renews_it(bench: UnmanagedDriver) -> None:
     key = await bench.inject()
     for _ in range(10):
-        bench.clock.now += 0.8 * limits.TOXIPROXY_LEASE
+        bench.clock.now += 0.8 * TOXIPROXY_LEASE
         bench.unmanaged.wake()
         await asyncio.sleep(0.01)
     assert bench.unmanaged.active_keys() == {key}
@@ -109,7 +109,7 @@ async def test_a_fault_stays_active_while_the_main_process_renews_it(bench: Unma
 async def test_a_fault_ends_if_the_main_process_stalls_for_too_long(bench: UnmanagedDriver) -> None:
     key = await bench.inject()
     await asyncio.sleep(0.01)  # The first poll has happened, and the next is not due yet.
-    bench.clock.now += limits.TOXIPROXY_LEASE + 0.1
+    bench.clock.now += TOXIPROXY_LEASE + 0.1
     assert bench.proxy.faults == {}, "the proxy process ends it by itself"
     with pytest.raises(RaftchaosError):
         await bench.inject("another")
@@ -269,7 +269,7 @@ async def test_a_slow_revert_blocks_neither_renewals_nor_a_halt(
         slow.release.set()
         ending = asyncio.create_task(bench.unmanaged.revert(first))
         for _ in range(3):
-            bench.clock.now += 0.8 * limits.TOXIPROXY_LEASE
+            bench.clock.now += 0.8 * TOXIPROXY_LEASE
             await run_polls(bench)
         assert bench.unmanaged.active_keys() == {second}
         assert len(bench.proxy.faults) == 1
@@ -298,7 +298,7 @@ async def test_a_record_whose_disk_failed_is_reverted(bench: UnmanagedDriver, mo
 
 
 async def test_a_label_is_truncated_so_that_all_keys_fit_into_a_message(bench: UnmanagedDriver) -> None:
-    assert len(await bench.inject("\N{GRINNING FACE}" * limits.MAX_TOXIC_NAME_LENGTH)) < 600
+    assert len(await bench.inject("\N{GRINNING FACE}" * MAX_TOXIC_NAME_LENGTH)) < 600
 
 
 async def test_a_failed_reinjection_ends_that_fault_and_all_later_ones(
