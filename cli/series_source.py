@@ -167,7 +167,15 @@ def series_options(*, required: bool = True) -> Callable[[Callable[..., None]], 
                 raise UsageError("--step must be a whole number of seconds, at least 1")
             if not name and (required or prometheus or step or periods):
                 raise UsageError("found no series, expected a metric, a CSV file or a PromQL query as the argument")
-            source = SeriesSource(name or "", prometheus, start, end, int(step) if step else None, periods, node)
+            source = SeriesSource(
+                name=name or "",
+                prometheus_url=prometheus,
+                start=start,
+                end=end,
+                step=int(step) if step else None,
+                periods=periods,
+                node=node,
+            )
             if node is not None and not source.is_recorded:
                 raise UsageError("found --node with a file or a PromQL query, expected it only for a recorded metric")
             if source.is_recorded and re.search(r"[(\[/]", source.name.partition("{")[0]):

@@ -210,7 +210,9 @@ def command(
         _check_overwrite([folder / _CONFIG_FILE_NAME], force)
         program = prompt_command()
     service = parse_compose_options(compose, compose_options, docker_host, program)
-    scan_options = ScanOptions(program, hosts, timeout, start_timeout, peers, service)
+    scan_options = ScanOptions(
+        program=program, hosts=hosts, timeout=timeout, start_timeout=start_timeout, peers=peers, compose=service
+    )
     if not scan_options.starts_service and (hosts or start_timeout is not None):
         raise UsageError("--allow-host and --start-timeout apply only to a command", hint="put it after `--`")
     if scan_options.starts_service and depends_on:
@@ -336,7 +338,14 @@ def _describe_subject(
         return _Subject(service, dependencies, criteria, file, read_text(file) if keeps_application else "")
     with service_running(given.all_requests[0].origin, scan_options):
         draft = _draft_application(folder, given, criteria, may_prompt=is_interactive)
-    return _Subject(service, dependencies, criteria, file, _application_text(draft), draft)
+    return _Subject(
+        service=service,
+        dependencies=dependencies,
+        criteria=criteria,
+        application_file=file,
+        application_text=_application_text(draft),
+        draft=draft,
+    )
 
 
 def _kept_service(file: Path) -> Service:

@@ -108,7 +108,14 @@ def run_command(
         name: limit for name, limit in (("maxNodes", max_nodes), ("maxPods", max_pods)) if limit is not None
     }
     policy = OperatorPolicy(frozenset((*SYSTEM_NAMESPACES, *protected)), target_limits)
-    settings = OperatorSettings(namespaces, url, account or SERVICE_ACCOUNT, listen, certificate, policy)
+    settings = OperatorSettings(
+        namespaces=namespaces,
+        url=url,
+        account=account or SERVICE_ACCOUNT,
+        listen=listen,
+        certificate=certificate,
+        policy=policy,
+    )
     peer_addresses, credentials = credentials_for(peers)
 
     async def run() -> None:

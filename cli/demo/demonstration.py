@@ -156,14 +156,14 @@ class Demonstration:
             problems.append(f"the fault of {failover.killed} stayed active after it was killed")
         problems += [f"left behind: {leftover}" for leftover in (*leftover_faults, *leftover_processes)]
         return DemoOutcome(
-            problems,
-            scan,
-            first_task,
-            task,
-            failover,
-            leftover_faults,
-            leftover_processes,
-            time.monotonic() - started_at,
+            problems=problems,
+            scan=scan,
+            first_task=first_task,
+            task=task,
+            failover=failover,
+            faults_left=leftover_faults,
+            processes_left=leftover_processes,
+            seconds=time.monotonic() - started_at,
         )
 
     async def _run_scan(self, processes: DemoProcesses) -> ScanReport | None:

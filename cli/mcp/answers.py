@@ -203,7 +203,14 @@ class Task:
     def from_view(cls, view: TaskRow | TaskView) -> Task:
         ended = view.status in FINAL_TASK_STATUSES
         explanation = explain_verdict(view) if ended else explain_task(view)
-        return cls(view.id, view.status, ended, view.verdict or "", explanation, round(view.progress, 2))
+        return cls(
+            id=view.id,
+            status=view.status,
+            ended=ended,
+            verdict=view.verdict or "",
+            reason=explanation,
+            progress=round(view.progress, 2),
+        )
 
 
 @dataclass(frozen=True)

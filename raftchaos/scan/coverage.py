@@ -133,7 +133,11 @@ class Coverage:
         if failed_trials:
             fingerprints = dict.fromkeys(name for trial in failed_trials for name in self._sightings[check, trial.key])
             return Case(
-                check, site, CaseStatus.FINDING, tuple(trial.name for trial in failed_trials), tuple(fingerprints)
+                check=check,
+                site=site,
+                status=CaseStatus.FINDING,
+                trials=tuple(trial.name for trial in failed_trials),
+                fingerprints=tuple(fingerprints),
             )
         judgments = {key: self._judgments.get((check, key), unfinished) for key in plan.trials}
         passed_trials = tuple(plan.trials[key].name for key, judgment in judgments.items() if judgment is None)

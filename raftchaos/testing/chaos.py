@@ -121,6 +121,11 @@ class Chaos(FaultInjector):
         from raftchaos.testing.job_audit import JobAuditSettings, keep_ledger
 
         settings = JobAuditSettings(
-            jobs_per_second, backlog, recovery_timeout_seconds, max_drain_seconds, settle_seconds, allow_duplicates
+            jobs_per_second=jobs_per_second,
+            backlog=backlog,
+            recovery_timeout_seconds=recovery_timeout_seconds,
+            max_drain_seconds=max_drain_seconds,
+            settle_seconds=settle_seconds,
+            allow_duplicates=allow_duplicates,
         )
         return keep_ledger(write, read, settings)

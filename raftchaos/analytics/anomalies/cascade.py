@@ -195,11 +195,11 @@ class CascadeDetector:
         }
         since = time - (self._step_index - min(onsets)) * self.step
         return Signal(
-            AnomalyType.CASCADING_FAILURE,
-            self.metric,
-            time + self.step,
-            ratio_severity(len(path)),
-            evidence,
+            type=AnomalyType.CASCADING_FAILURE,
+            metric=self.metric,
+            time=time + self.step,
+            severity=ratio_severity(len(path)),
+            evidence=evidence,
             since=since,
             affected=tuple(path),
         )

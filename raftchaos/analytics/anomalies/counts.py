@@ -215,7 +215,9 @@ class CountDetector:
         ratio = window.total / window.expected
         severity = ratio_severity(ratio) if is_spike else 1 - ratio
         since = time - (window.minutes - 1) * MINUTE
-        return Signal(window.type, self.metric, time + MINUTE, severity, evidence, since=since)
+        return Signal(
+            type=window.type, metric=self.metric, time=time + MINUTE, severity=severity, evidence=evidence, since=since
+        )
 
     def _learn(self, time: float, count: float, mean: float) -> None:
         """Update the level and the profile with the clipped count, and the dispersions if the count is normal."""

@@ -140,7 +140,14 @@ class ErrorRateDetector:
         }
         severity = max(0.0, (rate - usual_rate) / (1 - usual_rate)) ** 0.5
         since = self._recent_times[-window.minutes]
-        return Signal(AnomalyType.HIGH_ERROR_RATE, self.metric, time + MINUTE, severity, evidence, since=since)
+        return Signal(
+            type=AnomalyType.HIGH_ERROR_RATE,
+            metric=self.metric,
+            time=time + MINUTE,
+            severity=severity,
+            evidence=evidence,
+            since=since,
+        )
 
     def _learn(self, errors: float, requests: float, *, is_normal: bool) -> None:
         """Update the usual rate with a minute, and the design effect too if the minute was normal."""

@@ -166,4 +166,10 @@ class ExhaustionDetector:
         }
         horizon = max(window_minutes, 1) * MINUTE
         severity = 0.5 + 0.5 * max(0.0, 1 - crossing.seconds / horizon) if window_minutes else 1.0
-        return Signal(AnomalyType.RESOURCE_EXHAUSTION, self.metric, time + MINUTE, severity, evidence)
+        return Signal(
+            type=AnomalyType.RESOURCE_EXHAUSTION,
+            metric=self.metric,
+            time=time + MINUTE,
+            severity=severity,
+            evidence=evidence,
+        )

@@ -101,7 +101,14 @@ class LatencyDetector:
         }
         severity = ratio_severity(math.exp(means[worst_length]))
         since = time - (worst_length - 1) * MINUTE
-        return Signal(AnomalyType.LATENCY, self.metric, time + MINUTE, severity, evidence, since=since)
+        return Signal(
+            type=AnomalyType.LATENCY,
+            metric=self.metric,
+            time=time + MINUTE,
+            severity=severity,
+            evidence=evidence,
+            since=since,
+        )
 
     def _usual_log_latency(self, time: float) -> float | None:
         has_full_day = self._first_time is not None and time - self._first_time >= DAY

@@ -29,7 +29,12 @@ def find_anomalies(decomposition: Decomposition) -> list[SeriesAnomaly]:
             end = times[run[-1] + 1]
             anomalies.append(
                 SeriesAnomaly(
-                    "outlier", start, end, float(observed[worst]), float(usual[worst]), overlaps_fault(start, end)
+                    type="outlier",
+                    start=start,
+                    end=end,
+                    value=float(observed[worst]),
+                    usual=float(usual[worst]),
+                    expected=overlaps_fault(start, end),
                 )
             )
     levels = level_shifts(np.where(is_outlier, np.nan, observed - seasonal))
@@ -37,5 +42,14 @@ def find_anomalies(decomposition: Decomposition) -> list[SeriesAnomaly]:
         if jump:
             value = float(observed[position])
             is_expected = overlaps_fault(times[position - 1], times[position + 1])
-            anomalies.append(SeriesAnomaly("levelShift", times[position], None, value, value - jump, is_expected))
+            anomalies.append(
+                SeriesAnomaly(
+                    type="levelShift",
+                    start=times[position],
+                    end=None,
+                    value=value,
+                    usual=value - jump,
+                    expected=is_expected,
+                )
+            )
     return sorted(anomalies, key=lambda anomaly: anomaly.start)

@@ -50,7 +50,14 @@ class WarmUpDetector:
                 if self._alarm_minutes > _RELEARN_AFTER_MINUTES:
                     self._logarithms.append(math.log(value))
                 severity = ratio_severity(value / usual)
-                return Signal(self._type, self._metric, time + _MINUTE, severity, self._evidence(value, usual), time)
+                return Signal(
+                    type=self._type,
+                    metric=self._metric,
+                    time=time + _MINUTE,
+                    severity=severity,
+                    evidence=self._evidence(value, usual),
+                    since=time,
+                )
         self._alarm_minutes = 0
         self._logarithms.append(math.log(value))
         return None

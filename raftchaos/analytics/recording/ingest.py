@@ -66,7 +66,13 @@ def traffic_bucket_increment(traffic: TrafficBucket, columns: Columns, busiest: 
     histogram_indices = np.fromiter(counts_by_index, np.int64, len(counts_by_index))
     histogram_counts = np.fromiter(counts_by_index.values(), np.int64, len(counts_by_index))
     return Increment(
-        traffic.at, traffic.step, traffic.events, column_indices, counts, histogram_indices, histogram_counts
+        at=traffic.at,
+        step=traffic.step,
+        events=traffic.events,
+        columns=column_indices,
+        counts=counts,
+        histogram_indices=histogram_indices,
+        histogram_counts=histogram_counts,
     )
 
 
@@ -111,13 +117,13 @@ def batch_increments(batch: Batch, columns: Columns, busiest: BusiestEndpoints) 
             endpoint_ids[begin:end][slice_has_latency], latency_buckets[begin:end][slice_has_latency], busiest
         )
         yield Increment(
-            int(seconds[begin]),
-            1,
-            end - begin,
-            nonzero_columns,
-            column_counts[nonzero_columns],
-            histogram_indices,
-            histogram_counts,
+            at=int(seconds[begin]),
+            step=1,
+            events=end - begin,
+            columns=nonzero_columns,
+            counts=column_counts[nonzero_columns],
+            histogram_indices=histogram_indices,
+            histogram_counts=histogram_counts,
         )
 
 

@@ -107,7 +107,17 @@ class ChaosAnalytics:
     ) -> None:
         """Record one event (see `ChaosEvent`), by default at the current time. Raises UsageError if it is invalid."""
         timestamp = self._clock.wall() if at is None else at
-        event = ChaosEvent(timestamp, type, fault, endpoint, protocol, node, status, latency_ms, error).validated()
+        event = ChaosEvent(
+            at=timestamp,
+            type=type,
+            fault=fault,
+            endpoint=endpoint,
+            protocol=protocol,
+            node=node,
+            status=status,
+            latency_ms=latency_ms,
+            error=error,
+        ).validated()
         self._pending.append(event)
         if len(self._pending) >= _MAX_PENDING_EVENTS:
             self._count_pending()

@@ -136,12 +136,12 @@ def mann_kendall(positions: Floats, values: Floats) -> SlopeTest:
     low_rank = int(np.clip(np.floor((len(slopes) - interval_width_in_ranks) / 2), 0, len(slopes) - 1))
     high_rank = int(np.clip(np.ceil((len(slopes) + interval_width_in_ranks) / 2), 0, len(slopes) - 1))
     return SlopeTest(
-        slope,
-        float(slopes[low_rank]),
-        float(slopes[high_rank]),
-        _test_statistic(score, score_deviation),
-        autocorrelation,
-        residuals,
+        slope=slope,
+        low=float(slopes[low_rank]),
+        high=float(slopes[high_rank]),
+        statistic=_test_statistic(score, score_deviation),
+        autocorrelation=autocorrelation,
+        residuals=residuals,
     )
 
 

@@ -308,7 +308,14 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
             Refused: The cluster does not accept the scan, or another task has a fault on one of the proxies.
             ScanEnded: The task was ended while it was starting.
         """
-        body = ScanBody(name, tuple(proxies), owner, deadline_seconds, environment, random_id(name))
+        body = ScanBody(
+            name=name,
+            proxies=tuple(proxies),
+            owner=owner,
+            deadline_seconds=deadline_seconds,
+            environment=environment,
+            id=random_id(name),
+        )
         return await ScanSession.start(self._transport, body)
 
     # ---- Proxies. Each proxy belongs to one peer, so these methods do not fail over.

@@ -84,7 +84,14 @@ class TemporaryProxies(ClientBase):
         """
         if (proxy := self.get(upstream)) is None:
             self._has_requested_proxy = True
-            body = TemporaryProxyBody(self.owner, name, upstream, database, forward_proxy, ca_files)
+            body = TemporaryProxyBody(
+                owner=self.owner,
+                name=name,
+                upstream=upstream,
+                database=database,
+                forward_proxy=forward_proxy,
+                ca_files=ca_files,
+            )
             proxy = await self._post("/temporary-proxies", ProxyView, body, peer=self._peer)
             self._proxies_by_upstream[upstream] = proxy
         return proxy

@@ -129,16 +129,16 @@ def _plan_step_evaluations(round_: PlanningRound, progress: Progress) -> list[Co
         breach_location = outcome.breach_location if ends_task and not inconclusive_reason else None
         commands.append(
             RecordStepEvaluation(
-                term,
-                task.id,
-                scope.iteration,
-                scope.step_index,
-                survival,
-                scope.node or "",
-                inconclusive_reason,
-                outcome.probe_counts,
-                needs_recovery,
-                breach_location,
+                term=term,
+                id=task.id,
+                iteration=scope.iteration,
+                step=scope.step_index,
+                survival=survival,
+                node=scope.node or "",
+                inconclusive_reason=inconclusive_reason,
+                probe_counts=outcome.probe_counts,
+                needs_recovery=needs_recovery,
+                breach_location=breach_location,
             )
         )
         if ends_task:

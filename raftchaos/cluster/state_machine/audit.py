@@ -47,7 +47,14 @@ def build_audit_line(entry: CommittedEntry, command: Command, caller: Caller, re
     """Return the audit record of an applied command."""
     audit_caller = AuditCaller(caller.name, caller.role, caller.address, caller.auth_method)
     outcome = AuditOutcome(ACCEPTED, "") if result["ok"] else AuditOutcome(result["code"], _truncate(result["error"]))
-    return AuditLine(entry.index, entry.wall_ms, audit_caller, command.kind, summarize_command(command), outcome)
+    return AuditLine(
+        index=entry.index,
+        wall_ms=entry.wall_ms,
+        by=audit_caller,
+        kind=command.kind,
+        fields=summarize_command(command),
+        outcome=outcome,
+    )
 
 
 def summarize_command(command: Command) -> dict[str, Any]:

@@ -85,7 +85,14 @@ class TrafficSecond(NamedTuple):
         """
         totals = decode_totals(bucket, selector.endpoint, selector.proxy)
         latencies = msgspec.msgpack.encode(totals.latencies.pack())
-        return cls(at_ms, totals.requests, totals.errors, latencies, totals.is_hung, decode_failures(bucket))
+        return cls(
+            at_ms=at_ms,
+            requests=totals.requests,
+            failed=totals.errors,
+            latencies=latencies,
+            hung=totals.is_hung,
+            failures=decode_failures(bucket),
+        )
 
     @classmethod
     def from_check(cls, sample: ProbeSample) -> Self:
@@ -255,13 +262,13 @@ def record_clients(
             via_proxy = _proxy_in_front(client, listen_addresses)
         periods = tuple(
             RecordedPeriod(
-                period,
-                total.requests,
-                total.failed,
-                tuple(total.latencies.pack()),
-                total.stalled_seconds,
-                total.failures,
-                dict(+total.failed_by_status_class),
+                period=period,
+                requests=total.requests,
+                failed=total.failed,
+                latencies=tuple(total.latencies.pack()),
+                stalled_seconds=total.stalled_seconds,
+                failures=total.failures,
+                failed_by_status_class=dict(+total.failed_by_status_class),
             )
             for period, total in totals.items()
             if total.requests or total.stalled_seconds
@@ -340,7 +347,16 @@ def merge_clients(
                 periods[period] = _merge_period(parts)
         via_proxy = next((record.via_proxy for record in records if record.via_proxy), "")
         kind, request = _identify(client)
-        reported_clients.append(ReportedClient(client.name, kind, request, via_proxy, _time_limit_ms(client), periods))
+        reported_clients.append(
+            ReportedClient(
+                name=client.name,
+                kind=kind,
+                request=request,
+                via_proxy=via_proxy,
+                max_latency_ms=_time_limit_ms(client),
+                periods=periods,
+            )
+        )
     return tuple(reported_clients)
 
 

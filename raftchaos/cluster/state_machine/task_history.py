@@ -127,12 +127,12 @@ class TaskOperations:
         """Return the totals in the form that a task record stores."""
         return tuple(
             RecordedOperation(
-                period,
-                operation.proxy,
-                operation.name,
-                operation.requests,
-                operation.failed,
-                tuple(operation.latencies.pack()),
+                phase=period,
+                proxy=operation.proxy,
+                name=operation.name,
+                requests=operation.requests,
+                failed=operation.failed,
+                latencies=tuple(operation.latencies.pack()),
             )
             for period, operations in self._totals.items()
             for operation in operations
@@ -534,7 +534,14 @@ def _merge_probe(spans: SpanGrid, probe: ResolvedProbe, by_node: dict[str, Recor
         (recorded.detected_ms for recorded in by_node.values() if recorded.detected_ms is not None), default=None
     )
     return ReportedProbe(
-        probe.name, probe.type, request_count, bad_count, unknown_count, detected_ms, tuple(states), tuple(failures)
+        name=probe.name,
+        type=probe.type,
+        total=request_count,
+        failed=bad_count,
+        not_run=unknown_count,
+        detected_ms=detected_ms,
+        states=tuple(states),
+        failures=tuple(failures),
     )
 
 

@@ -314,8 +314,16 @@ def _merge_effects(effects: list[Effect]) -> Effect:
 
 
 def _summarize_run(run: Run) -> FinishedRun:
-    times = run.granted_ms, run.active_ms, run.ended_ms
-    return FinishedRun(run.id._replace(task=""), run.node, run.status, run.reason, *times, run.effects)
+    return FinishedRun(
+        id=run.id._replace(task=""),
+        node=run.node,
+        status=run.status,
+        reason=run.reason,
+        granted_ms=run.granted_ms,
+        active_ms=run.active_ms,
+        ended_ms=run.ended_ms,
+        effects=run.effects,
+    )
 
 
 def _drop_runs(task: FinishedTask) -> FinishedTask:

@@ -150,12 +150,12 @@ def document_fields(model: type[SpecModel]) -> tuple[FieldInfo, ...]:
             default = struct_field.default_factory()
         fields.append(
             FieldInfo(
-                struct_field.name,
-                struct_field.encode_name,
-                struct_field.type,
-                description,
-                struct_field.required,
-                default,
+                name=struct_field.name,
+                key=struct_field.encode_name,
+                type=struct_field.type,
+                description=description,
+                required=struct_field.required,
+                default=default,
             )
         )
     return tuple(fields)

@@ -159,12 +159,12 @@ class Problems(Struct):
         worth_suggesting = word and len(self.recorded) < 4 * MAX_PROBLEMS_SHOWN
         suggestion = _suggest_correction(word, violation) if worth_suggesting else None
         problem = Problem(
-            _escape_unprintable(origin.file),
-            _escape_unprintable(format_path(path)),
-            origin.line(path),
-            _escape_unprintable(actual),
-            violation,
-            suggestion,
+            file=_escape_unprintable(origin.file),
+            path=_escape_unprintable(format_path(path)),
+            line=origin.line(path),
+            found=_escape_unprintable(actual),
+            violation=violation,
+            suggestion=suggestion,
         )
         self.record(problem)
 

@@ -332,7 +332,9 @@ class PolledSeries(ProbeSeries):
             self.response_times.append((sample.at_ms, sample.duration_ms))
         failure = sample.failure if bad else None
         vantage = None if self.probe.source_nodes is SourcePolicy.ONE else node
-        measurement = Measurement(sample.at_ms, sample.at_ms + sample.duration_ms, total, bad, failure)
+        measurement = Measurement(
+            begin_ms=sample.at_ms, end_ms=sample.at_ms + sample.duration_ms, total=total, bad=bad, failure=failure
+        )
         self._buffered.append((vantage, measurement, sample.is_extra))
 
     def update(self, now_ms: int, windows: Sequence[FaultWindow], until_ms: int) -> None:

@@ -507,13 +507,13 @@ def _proxies_of(fault: ResolvedFault, task: Task, nodes: Mapping[str, Node]) -> 
 
 def _to_stored(source: _SourceInfo, proxy: str, attribution: Attribution) -> StoredDependencyCalls:
     return StoredDependencyCalls(
-        source.name,
-        source.is_load,
-        proxy,
-        attribution.use,
-        _rounded(attribution.calls_per_request),
-        _rounded(attribution.background_calls_per_second),
-        attribution.is_sequential,
+        source=source.name,
+        is_load=source.is_load,
+        proxy=proxy,
+        use=attribution.use,
+        calls_per_request=_rounded(attribution.calls_per_request),
+        background_calls_per_second=_rounded(attribution.background_calls_per_second),
+        is_sequential=attribution.is_sequential,
     )
 
 

@@ -275,7 +275,14 @@ def missing_evidence(progress: Progress) -> MissingEvidence | None:
             for run in runs:
                 if len(run.effects) > fault_index and (deficit := shortfall(fault.type, run.effects[fault_index])):
                     pods = affected_pods(steps[index], [run.node])
-                    return FaultFellShort(fault.type, step_name, run.node, deficit, _miss_sources(run, deficit), pods)
+                    return FaultFellShort(
+                        fault=fault.type,
+                        step=step_name,
+                        node=run.node,
+                        shortfall=deficit,
+                        sources=_miss_sources(run, deficit),
+                        pods=pods,
+                    )
             if effect_count(runs, fault_index) <= 0:
                 run_reason = next((run.reason for run in runs if run.status in _SELF_ENDED_STATUSES and run.reason), "")
                 return FaultAffectedNothing(

@@ -219,13 +219,13 @@ def unevaluated_windows(progress: Progress) -> list[FaultWindow]:
         has_ended = UNSETTLED_STATES.isdisjoint(states)
         windows.append(
             FaultWindow(
-                scope,
-                tuple(runs),
-                has_ended,
-                is_one_shot,
-                intervals,
-                common_pulse(step),
-                tuple(pulses.values()),
+                scope=scope,
+                runs=tuple(runs),
+                has_ended=has_ended,
+                is_one_shot=is_one_shot,
+                intervals=intervals,
+                pulse=common_pulse(step),
+                pulses=tuple(pulses.values()),
             )
         )
     return windows

@@ -55,7 +55,7 @@ _MAX_CALLS_PER_FAILURE: Final = 0.1
 It is not 0, because calls that began under the fault may complete just after it.
 """
 _RETRY_LATER_STATUSES: Final = (HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.TOO_MANY_REQUESTS)
-_NO_REQUESTS: Final = PeriodTotals(0, 0, None, None, None)
+_NO_REQUESTS: Final = PeriodTotals(requests=0, failed=0, p50=None, p95=None, p99=None)
 
 
 class _Evidence(NamedTuple):
@@ -266,8 +266,15 @@ def _diagnose_wait(evidence: _Evidence, waited_ms: float, *, was_answered: bool)
         delay_ms = _delay_per_call_ms(dependency)
         if delay_ms is not None and _is_sum_of_delays(added_ms, delay_ms, dependency.periods["faults"]):
             calls = _sequential_calls(evidence, dependency.proxy, added_ms / delay_ms, was_answered=was_answered)
+            request, dependencies = evidence.subject
             return diagnoses.LatencyAmplified(
-                *evidence.subject, delay_ms, waited_ms, was_answered, dependency.unit, calls
+                request=request,
+                dependencies=dependencies,
+                delay_per_call_ms=delay_ms,
+                waited_ms=waited_ms,
+                was_answered=was_answered,
+                unit=dependency.unit,
+                calls_per_request=calls,
             )
     return diagnoses.NoTimeout(*evidence.subject, waited_ms, was_answered)
 

@@ -31,7 +31,7 @@ from raftchaos.probes.traffic.call_units import CallUnit
 
 PERCENTILE_HEADERS: Final = ("p50", "p95")
 _DETAIL_HEADER: Final = "most frequent failure"
-_NO_CALLS: Final = PeriodTotals(0, 0, None, None, None)
+_NO_CALLS: Final = PeriodTotals(requests=0, failed=0, p50=None, p95=None, p99=None)
 _COUNTS_NOTE: Final = (
     "The table counts all requests. The verdict counts only those that decided it, such as the requests of one outage."
 )

@@ -139,7 +139,15 @@ def check_structure(data: object, origin: Origin, problems: Problems, prefix: Pa
             for path in find_null_paths(_mapping_at(rendered_data, "spec").get(field, {}), (*prefix, "spec", field)):
                 problems.add(origin, path, format_value(None), MISSING_VALUE)
     name = _mapping_at(rendered_data, "metadata").get("name")
-    return Document(kind, name if isinstance(name, str) else "", rendered_data, origin, model, prefix, data)
+    return Document(
+        kind=kind,
+        name=name if isinstance(name, str) else "",
+        data=rendered_data,
+        origin=origin,
+        model=model,
+        prefix=prefix,
+        source_data=data,
+    )
 
 
 def resolve_documents(documents: Sequence[Document], problems: Problems) -> list[ResolvedOrchestration]:

@@ -268,12 +268,12 @@ class ScheduleRequest(NamedTuple):
         starting_deadline = spec.starting_deadline_seconds
         history_limit = spec.history_limit
         return Schedule(
-            orchestration.name,
-            orchestration,
-            spec.to_timing(),
-            self.policy,
-            starting_deadline,
-            history_limit,
+            name=orchestration.name,
+            orchestration=orchestration,
+            timing=spec.to_timing(),
+            policy=self.policy,
+            starting_deadline_seconds=starting_deadline,
+            history_limit=history_limit,
             suspended=spec.suspend,
         )
 

@@ -139,12 +139,12 @@ class ProxyFault(CatalogFault[ProxyParameters]):
         encoded_parameters = encode_for_proxy(parameters)
         exempt_probes = self._pod_redirector.exempt_probes(target)
         spec = FaultSpec(
-            data_plane_key(key, target),
-            self.type,
-            proxy_name,
-            encoded_parameters,
-            seed,
-            lease_end,
+            key=data_plane_key(key, target),
+            fault=self.type,
+            proxy=proxy_name,
+            parameters=encoded_parameters,
+            seed=seed,
+            lease_end=lease_end,
             exempt_probes=exempt_probes,
         )
         await self._proxy.inject(spec)

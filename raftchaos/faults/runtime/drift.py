@@ -85,18 +85,20 @@ async def take_inventory(
             unclaimed.discard(identity)
             inventory.append(
                 ObservedFault(
-                    record.run,
-                    injection.fault.type,
-                    injection.target,
-                    True,
-                    status,
-                    effect_by_id.get(id(injection), {}),
+                    run=record.run,
+                    fault=injection.fault.type,
+                    target=injection.target,
+                    in_journal=True,
+                    drift_state=status,
+                    effect=effect_by_id.get(id(injection), {}),
                 )
             )
         if not injections:
             inventory += _claim_for_foreign_record(record, unclaimed)
     inventory += [
-        ObservedFault(run_of_key(key), fault_type, target, False, ObservedFault.LEFT_OVER)
+        ObservedFault(
+            run=run_of_key(key), fault=fault_type, target=target, in_journal=False, drift_state=ObservedFault.LEFT_OVER
+        )
         for fault_type, key, target in unclaimed - changing
     ]
     return tuple(sorted(inventory, key=lambda entry: (entry.run, entry.fault, entry.target)))
@@ -122,8 +124,15 @@ def _claim_for_foreign_record(record: UndoRecord, unclaimed: set[tuple[str, str,
     )
     unclaimed.difference_update(claimed)
     if not claimed:
-        return [ObservedFault(record.run, UNKNOWN_TYPE, "", True, ObservedFault.MISSING)]
-    return [ObservedFault(record.run, fault_type, target, True, "") for fault_type, _, target in claimed]
+        return [
+            ObservedFault(
+                run=record.run, fault=UNKNOWN_TYPE, target="", in_journal=True, drift_state=ObservedFault.MISSING
+            )
+        ]
+    return [
+        ObservedFault(run=record.run, fault=fault_type, target=target, in_journal=True, drift_state="")
+        for fault_type, _, target in claimed
+    ]
 
 
 def _drift_status(injection: Injection, is_observed: bool, *, is_readable: bool) -> str:

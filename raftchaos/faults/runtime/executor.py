@@ -352,7 +352,12 @@ class FaultExecutor:
         self, run: str, step: ResolvedStep, index: int, decoded: DecodedFault, target: str, seed: int
     ) -> Injection:
         injection = Injection(
-            index, decoded.fault, target, decoded.parameters, f"{run}#{index}", fault_seed(seed, step.name, index)
+            index=index,
+            fault=decoded.fault,
+            target=target,
+            parameters=decoded.parameters,
+            key=f"{run}#{index}",
+            seed=fault_seed(seed, step.name, index),
         )
         injection.permission_check = partial(self._resolver.check, step)
         if not injection.fault.pulses_itself:

@@ -285,11 +285,11 @@ class Agent:
         step, _ = self._step_and_seed(run)
         irreversible = step is not None and not step.runs_full_duration
         local = LocalRun(
-            run,
-            replicated_run.targets,
-            fault_types,
-            replicated_run.duration_seconds,
-            self._lease.epoch,
+            id=run,
+            targets=replicated_run.targets,
+            fault_types=fault_types,
+            duration_seconds=replicated_run.duration_seconds,
+            lease_epoch=self._lease.epoch,
             irreversible=irreversible,
         )
         self._runs[run] = local
@@ -470,12 +470,12 @@ class Agent:
 
     async def _report_end(self, action: reconcile.ReportFinished) -> None:
         command = RunFinished(
-            str(action.run),
-            self._peer.name,
-            self._peer.incarnation,
-            str(action.status),
-            action.reason[: limits.MAX_REASON_LENGTH],
-            [dict(effect) for effect in action.effects],
+            run=str(action.run),
+            node=self._peer.name,
+            incarnation=self._peer.incarnation,
+            status=str(action.status),
+            reason=action.reason[: limits.MAX_REASON_LENGTH],
+            effects=[dict(effect) for effect in action.effects],
         )
         was_answered = await self._report(action.run, command)
         local = self._runs.get(action.run)

@@ -114,14 +114,14 @@ class MembershipManager:
         """
         action: Literal["observe", "join"] = "observe" if body.observer else "join"
         request = MembershipRequest(
-            self._peer.request_ids.next(),
-            action,
-            body.name,
-            body.directory_id,
-            body.raft_address,
-            body.api_address,
-            key or "",
-            CALLER.get(),
+            request_id=self._peer.request_ids.next(),
+            action=action,
+            name=body.name,
+            directory=body.directory_id,
+            raft_address=body.raft_address,
+            api_address=body.api_address,
+            key=key or "",
+            caller=CALLER.get(),
         )
         await self._send_request(request)
         await self._catch_up()

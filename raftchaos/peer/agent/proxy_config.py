@@ -88,9 +88,15 @@ class ProxyConfig:
 
     def to_record(self) -> ProxyRecord:
         """Return the proxy as the API shows it, without statistics."""
-        certificates = self.certificate, self.own_certificate
         return ProxyRecord(
-            self.name, self.listen, self.upstream, None, *certificates, self.toxiproxy_name, self.cluster
+            name=self.name,
+            listen=self.listen,
+            upstream=self.upstream,
+            stats=None,
+            certificate=self.certificate,
+            generated_certificate=self.own_certificate,
+            toxiproxy_name=self.toxiproxy_name,
+            cluster_ports=self.cluster,
         )
 
 

@@ -167,7 +167,14 @@ class ProxyManager:
                     tls_field_count = len(TlsFiles._fields)
                     tls_files = TlsFiles(*options[:tls_field_count])
                     cluster_ports = "".join(options[tls_field_count:])
-                    config = ProxyConfig(name, listen, listen, upstream, *tls_files, cluster=cluster_ports)
+                    config = ProxyConfig(
+                        name=name,
+                        requested_listen=listen,
+                        listen=listen,
+                        upstream=upstream,
+                        cluster=cluster_ports,
+                        **tls_files._asdict(),
+                    )
                     await asyncio.to_thread(validate_proxy, config)
                     self._configure(config)
                 if len(self.names()) > limits.MAX_PROXIES:
@@ -232,7 +239,13 @@ class ProxyManager:
             HostEnvironmentError: If the proxy cannot listen on the address.
         """
         requested_config = ProxyConfig(
-            name, listen, listen, upstream, *TlsFiles(*files), toxiproxy_name, cluster=cluster
+            name=name,
+            requested_listen=listen,
+            listen=listen,
+            upstream=upstream,
+            toxiproxy_name=toxiproxy_name,
+            cluster=cluster,
+            **TlsFiles(*files)._asdict(),
         )
         if any(files) or upstream.startswith(HTTPS_PREFIX):
             await asyncio.to_thread(validate_proxy, requested_config)
@@ -387,7 +400,12 @@ class ProxyManager:
         server_by_proxy = dict(zip(server_proxies, announced.servers, strict=False))
         return [replace(primary, problems=announced.problems)] + [
             ProxyRecord(
-                name, listen, server_by_proxy.get(name, ""), None, primary.certificate, bootstrap_proxy=primary.name
+                name=name,
+                listen=listen,
+                upstream=server_by_proxy.get(name, ""),
+                stats=None,
+                certificate=primary.certificate,
+                bootstrap_proxy=primary.name,
             )
             for name, listen in server_proxies.items()
         ]

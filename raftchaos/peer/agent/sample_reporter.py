@@ -301,11 +301,11 @@ class SampleReporter:
             self._add(
                 *self._probe_sources[key],
                 ProbeSample(
-                    started_ms,
-                    _counts_of(failure),
-                    failure,
-                    value,
-                    int(took_ms),
+                    at_ms=started_ms,
+                    counts=_counts_of(failure),
+                    failure=failure,
+                    value=value,
+                    duration_ms=int(took_ms),
                     response_shapes=response_shapes,
                     is_extra=is_extra,
                 ),

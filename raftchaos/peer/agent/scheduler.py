@@ -114,7 +114,14 @@ class Scheduler:
         except RaftchaosError as error:
             skip_reason = error.message
         await self._propose(
-            FireSchedule(self._peer.state.term, name, schedule.next_due_ms, next_ms, orchestration, skip_reason)
+            FireSchedule(
+                term=self._peer.state.term,
+                name=name,
+                at_ms=schedule.next_due_ms,
+                next_ms=next_ms,
+                orchestration=orchestration,
+                reason=skip_reason,
+            )
         )
 
     async def _propose(self, command: FireSchedule) -> None:

@@ -74,12 +74,12 @@ class _TemporaryProxy:
     def to_record(self) -> ProxyRecord:
         listen, *other_addresses = self.addresses
         return ProxyRecord(
-            self.spec.name,
-            listen,
-            self.spec.upstream,
-            None,
-            AUTO_CERTIFICATE if self.trusted_certificates else "",
-            self.trusted_certificates or "",
+            name=self.spec.name,
+            listen=listen,
+            upstream=self.spec.upstream,
+            stats=None,
+            certificate=AUTO_CERTIFICATE if self.trusted_certificates else "",
+            generated_certificate=self.trusted_certificates or "",
             is_temporary=True,
             listen_ipv6="".join(other_addresses),
         )

@@ -189,7 +189,14 @@ class PeerBackend:
         """Return an encoded backup of the applied state."""
         machine = self.peer.machine
         wall_ms = int(self.peer.clock.wall() * 1000)
-        backup = Backup(self.cluster, self.name, VERSION, machine.applied_index, wall_ms, machine.snapshot())
+        backup = Backup(
+            cluster=self.cluster,
+            peer=self.name,
+            release=VERSION,
+            index=machine.applied_index,
+            wall_ms=wall_ms,
+            state=machine.snapshot(),
+        )
         return encode_backup(backup)
 
     # ---- Writes

@@ -103,7 +103,7 @@ def _api(
     method: str, path: str, role: Role, handler: RouteHandler, response_type: Any = dict[str, Any], **options: Any
 ) -> Route:
     """Return a route whose path is `path` prefixed with `PREFIX`."""
-    return Route(method, PREFIX + path, role, handler, response_type, **options)
+    return Route(method=method, path=PREFIX + path, role=role, handler=handler, response_type=response_type, **options)
 
 
 async def _openapi(context: Context, request: web.Request) -> web.StreamResponse:
@@ -340,6 +340,6 @@ ROUTES: Final[tuple[Route, ...]] = (
     Route("GET", "/", Role.OPEN, console.index, media_type="text/html"),
     Route("GET", "/console/{file}", Role.OPEN, console.file, media_type=OCTET_STREAM),
     Route("GET", "/metrics", Role.VIEWER, queries.metrics, media_type="text/plain", allows_metrics_scrapers=True),
-    Route("GET", "/healthz", Role.OPEN, queries.healthz, cluster.HealthCheck),
-    Route("GET", "/readyz", Role.OPEN, queries.readyz, cluster.HealthCheck),
+    Route(method="GET", path="/healthz", role=Role.OPEN, handler=queries.healthz, response_type=cluster.HealthCheck),
+    Route(method="GET", path="/readyz", role=Role.OPEN, handler=queries.readyz, response_type=cluster.HealthCheck),
 )

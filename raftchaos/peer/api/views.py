@@ -243,17 +243,20 @@ def _node_view(
 
 def proxy_view(node: str, proxy: ProxyRecord, envelope_fields: EnvelopeFields) -> ProxyView:
     """Return the view of one of the node's proxies, with its counters."""
-    details = proxy.certificate, proxy.generated_certificate, proxy.cluster_ports, proxy.bootstrap_proxy, proxy.problems
     return ProxyView(
-        node,
-        proxy.name,
-        proxy.listen,
-        proxy.upstream,
-        proxy.stats,
-        *details,
-        bool(proxy.toxiproxy_name),
-        proxy.is_temporary,
-        proxy.listen_ipv6,
+        node=node,
+        name=proxy.name,
+        listen=proxy.listen,
+        upstream=proxy.upstream,
+        stats=proxy.stats,
+        certificate=proxy.certificate,
+        generated_certificate=proxy.generated_certificate,
+        cluster=proxy.cluster_ports,
+        part_of=proxy.bootstrap_proxy,
+        problems=proxy.problems,
+        managed_by_toxiproxy=bool(proxy.toxiproxy_name),
+        temporary=proxy.is_temporary,
+        listen_ipv6=proxy.listen_ipv6,
         **envelope_fields,
     )
 

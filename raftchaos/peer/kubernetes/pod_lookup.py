@@ -346,7 +346,13 @@ def _to_pod(rule: PodRule, manifest: Json, ports: Sequence[int | str], peers: Ma
     target_ports = _tcp_ports(manifest, ports)
     probes = tuple(dict.fromkeys(probe for probe in _kubelet_probes(manifest["spec"]) if probe.port in target_ports))
     return Pod(
-        rule.namespace, name, _metadata(manifest)["uid"], container, peers[kubernetes_node], target_ports, probes
+        namespace=rule.namespace,
+        name=name,
+        uid=_metadata(manifest)["uid"],
+        container=container,
+        node=peers[kubernetes_node],
+        ports=target_ports,
+        probes=probes,
     )
 
 

@@ -144,7 +144,13 @@ def parse_toxic(body: Any) -> Toxic:
         raise invalid_type()
     if len(name) > MAX_TOXIC_NAME_LENGTH or not name.isprintable():
         raise bad_body(f"name is {format_value(name)}, expected at most {MAX_TOXIC_NAME_LENGTH} printable characters")
-    return Toxic(name, toxic_type, stream, 1, dict.fromkeys(STANDARD_ATTRIBUTES.get(toxic_type, ()), 0))
+    return Toxic(
+        name=name,
+        type=toxic_type,
+        stream=stream,
+        toxicity=1,
+        attributes=dict.fromkeys(STANDARD_ATTRIBUTES.get(toxic_type, ()), 0),
+    )
 
 
 def with_attributes(toxic: Toxic, body: Any) -> Toxic:

@@ -301,7 +301,14 @@ class UnmanagedFaults:
             parameters = convert(requested.parameters, proxy_fault_type(requested.type).parameters)
         except ValidationError as error:
             raise FaultRefused(f"{requested.type}: {error}") from None
-        return Injection(index, fault, target, parameters, f"{key}#{index}", fault_seed(self._change_count, key, index))
+        return Injection(
+            index=index,
+            fault=fault,
+            target=target,
+            parameters=parameters,
+            key=f"{key}#{index}",
+            seed=fault_seed(self._change_count, key, index),
+        )
 
     def _keys_on_proxy(self, proxy: str) -> list[str]:
         return [
@@ -322,7 +329,13 @@ class UnmanagedFaults:
                     proxy = injection.target.removeprefix(PROXY_TARGET_PREFIX)
                     parameters = encode_for_proxy(injection.parameters)
                     spec = FaultSpec(
-                        key, injection.fault.type, proxy, parameters, injection.seed, self._lease_end, lease=MAIN_LEASE
+                        key=key,
+                        fault=injection.fault.type,
+                        proxy=proxy,
+                        parameters=parameters,
+                        seed=injection.seed,
+                        lease_end=self._lease_end,
+                        lease=MAIN_LEASE,
                     )
                     await self._proxy.inject(spec)
         except TimeoutError:

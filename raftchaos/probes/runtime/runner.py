@@ -164,7 +164,14 @@ async def run_probe_once(key: str, probe: ResolvedProbe, prober: Prober) -> Prob
     took_seconds = time.monotonic() - started_at
     period = RequestPeriod.of_request(ended_at, took_seconds, failed=failure is not None)
     shapes = prober.response_checker.take_new_shapes() if isinstance(prober, HttpProber) else None
-    return ProbeResult(key, failure, 1000 * took_seconds, value, shapes or None, period)
+    return ProbeResult(
+        key=key,
+        failure=failure,
+        took_ms=1000 * took_seconds,
+        measured_value=value,
+        response_shapes=shapes or None,
+        period=period,
+    )
 
 
 def _timeout_failure(probe: ResolvedProbe, prober: Prober, elapsed_seconds: float) -> ProbeFailure:

@@ -36,10 +36,12 @@ class Operation(NamedTuple):
 
     def view(self) -> OperationView:
         """Return the API representation, with the p50, p95 and p99 latencies."""
-        percentiles = (
+        p50, p95, p99 = (
             round(self.latencies.quantile(q), 3) if self.latencies.counts else None for q in (0.5, 0.95, 0.99)
         )
-        return OperationView(self.proxy, self.name, self.requests, self.failed, *percentiles)
+        return OperationView(
+            proxy=self.proxy, name=self.name, requests=self.requests, failed=self.failed, p50=p50, p95=p95, p99=p99
+        )
 
 
 Operations = Annotated[list[Operation], Meta(max_length=limits.MAX_OPERATION_NAMES + 1)]

@@ -112,14 +112,14 @@ class WriteAuditRecorder:
     ) -> None:
         failed_count = write_count - confirmed_count
         self._pending_report = lambda: WriteAuditStatus(
-            self._audit_id,
-            int(1000 * self._elapsed_seconds()),
-            self._sender_count,
-            confirmed_count,
-            failed_count,
-            self._is_finished,
-            findings,
-            failure,
+            log_name=self._audit_id,
+            age_ms=int(1000 * self._elapsed_seconds()),
+            sender_count=self._sender_count,
+            confirmed=confirmed_count,
+            failed=failed_count,
+            is_final=self._is_finished,
+            findings=findings,
+            failure=failure,
         )
 
     # ---- Writing

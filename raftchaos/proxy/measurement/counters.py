@@ -51,7 +51,9 @@ _MAX_CACHED_TARGET_LENGTH: Final = 1_024  # With targets of any length, the cach
 # million seconds.
 _BUCKET_OFFSET: Final = -log(MIN_VALUE / 1e3) * INDEX_SCALE
 _MIN_FAILURE_STATUS: Final = 500
-_UNKNOWN_REQUEST: Final = RequestHead("", b"", "1.1", (), False, False, True, 0)
+_UNKNOWN_REQUEST: Final = RequestHead(
+    method="", target=b"", version="1.1", fields=(), upgrade=False, expect_continue=False, chunked=True, length=0
+)
 """The placeholder for a request that the client never got to send."""
 _IDENTIFIER_SEGMENT: Final = re.compile(r"\d+|[0-9a-fA-F-]{8,}|(?=[^/]*\d)[\w.~+=-]{16,}|[^/]{33,}")
 
@@ -208,7 +210,16 @@ def is_failure(status: int) -> bool:
 
 def _head_from_line(line: bytes) -> RequestHead:
     method, _, target = line.partition(b" ")
-    return RequestHead(method.decode("ascii"), target, "1.1", b"", False, False, False, 0)
+    return RequestHead(
+        method=method.decode("ascii"),
+        target=target,
+        version="1.1",
+        fields=b"",
+        upgrade=False,
+        expect_continue=False,
+        chunked=False,
+        length=0,
+    )
 
 
 @lru_cache(maxsize=256)

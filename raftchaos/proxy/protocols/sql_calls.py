@@ -89,5 +89,10 @@ def describe_statement(protocol: CallProtocol, sql: bytes | None, *, in_transact
     if name != OTHER_OPERATIONS:
         name = verb.upper() + separator + table
     return CallDescription(
-        protocol, name, kind, is_idempotent, in_transaction and kind is not CallKind.BEGIN, sql=sql[:_MAX_KEPT_BYTES]
+        protocol=protocol,
+        name=name,
+        kind=kind,
+        is_idempotent=is_idempotent,
+        in_transaction=in_transaction and kind is not CallKind.BEGIN,
+        sql=sql[:_MAX_KEPT_BYTES],
     )

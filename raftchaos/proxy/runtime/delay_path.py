@@ -19,7 +19,9 @@ MAX_FAST_PATH_BYTES: Final = 16 * 1024
 """Only reads below this size take a fast path. Such a read fits into the buffer of every toxic."""
 
 
-_PLACEHOLDER_HEAD: Final = RequestHead("", b"", "1.1", (), False, False, False, 0)
+_PLACEHOLDER_HEAD: Final = RequestHead(
+    method="", target=b"", version="1.1", fields=(), upgrade=False, expect_continue=False, chunked=False, length=0
+)
 _NOTHING_HELD: Final[TimedChunks] = []
 """A sentinel, compared by identity, that means that no part of a message is waiting to be sent."""
 

@@ -72,13 +72,13 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return None
     change = next(iter(aftermath.changed_responses), None)
     evidence = LastingChange(
-        history.seconds,
-        history.trial.has_fault("reset_peer"),
-        aftermath.lost_subscriptions,
-        aftermath.stopped_calls,
-        change.request if change else "",
-        change.outcome if change else None,
-        change.changed_values if change else 0,
+        waited_seconds=history.seconds,
+        was_outage=history.trial.has_fault("reset_peer"),
+        lost_subscriptions=aftermath.lost_subscriptions,
+        stopped_calls=aftermath.stopped_calls,
+        changed_request=change.request if change else "",
+        outcome=change.outcome if change else None,
+        changed_values=change.changed_values if change else 0,
     )
     return Weakness(Severity.HIGH, evidence, "subscription" if aftermath.lost_subscriptions else "poller")
 

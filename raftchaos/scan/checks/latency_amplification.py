@@ -86,7 +86,12 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     normal_seconds = min(profile.seconds, seconds_without_delay)
     typical = repeated[len(repeated) // 2]  # The first and the last may be outside of the loop.
     evidence = SequentialCalls(
-        length, _ADDED_LATENCY_SECONDS, normal_seconds, history.seconds, typical.name, len(repeated)
+        calls=length,
+        added_latency_seconds=_ADDED_LATENCY_SECONDS,
+        normal_seconds=normal_seconds,
+        slowed_seconds=history.seconds,
+        repeated_call=typical.name,
+        repetitions=len(repeated),
     )
     return Weakness(Severity.LOW, evidence, profile.name, call=typical)
 

@@ -43,11 +43,11 @@ def is_affordable(profile: RequestProfile, call: DistinctCall) -> bool:
 def trial_at(profile: RequestProfile, call: DistinctCall, fault: TrialFault, stage: Stage) -> Trial:
     """Return the trial of a fault at a call, with whatever it takes to make the request reach that call."""
     return Trial(
-        profile.name,
-        call.dependency,
-        (fault,),
-        stage if call.occurrence is Occurrence.ALWAYS else max(stage, Stage.LASTING_FAILURE),
-        call.name,
+        request=profile.name,
+        dependency=call.dependency,
+        faults=(fault,),
+        stage=stage if call.occurrence is Occurrence.ALWAYS else max(stage, Stage.LASTING_FAILURE),
+        call=call.name,
         preparation=_PREPARATIONS.get(call.occurrence, Preparation.NONE),
         context=outage(profile, [call.fallback_for]).faults if call.fallback_for else (),
     )
@@ -115,7 +115,14 @@ def held_calls(profile: RequestProfile, call: DistinctCall) -> list[Trial | Gap]
 def _held_call(profile: RequestProfile, call: DistinctCall, **selector: int) -> Trial:
     stage = Stage.HELD_CALL if profile.is_concurrent else Stage.SLOW
     fault = fault_at(call, "blackhole", {}, count=1, **selector)
-    return Trial(profile.name, call.dependency, (fault,), stage, call.name, Procedure.HOLD)
+    return Trial(
+        request=profile.name,
+        dependency=call.dependency,
+        faults=(fault,),
+        stage=stage,
+        call=call.name,
+        procedure=Procedure.HOLD,
+    )
 
 
 def outage(profile: RequestProfile, dependencies: Sequence[str]) -> Trial:

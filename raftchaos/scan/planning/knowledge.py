@@ -63,14 +63,16 @@ class Knowledge:
         reached = frozenset(call.proxy for call in history.calls if call.kind not in SETUP_KINDS)
         profile = self.profiles[trial.request]
         self.past[history.trial.key] = PastTrial(
-            history.trial,
-            history.outcome,
-            history.seconds,
-            len(history.affected_calls),
-            history.has_pending_call,
-            reached,
-            tuple(call_key(write) for write in left_behind(history, profile) if profile.distinct_call(write)),
-            history.recovery.exit_code is not None,
+            trial=history.trial,
+            outcome=history.outcome,
+            seconds=history.seconds,
+            affected_calls=len(history.affected_calls),
+            has_pending_call=history.has_pending_call,
+            reached_dependencies=reached,
+            left_behind=tuple(
+                call_key(write) for write in left_behind(history, profile) if profile.distinct_call(write)
+            ),
+            has_service_exited=history.recovery.exit_code is not None,
         )
 
     def background_work(self, dependency: str) -> list[BackgroundCall]:

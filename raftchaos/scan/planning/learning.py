@@ -254,7 +254,13 @@ def learn_profile(traits: RequestTraits, samples: Sequence[Sample], background: 
     last = samples[-1]
     seconds = statistics.median(sample.responded_at - sample.sent_at for sample in warm_samples)
     if not last.outcome.is_good:
-        return RequestProfile(traits.name, traits.writes, traits.is_concurrent, last.outcome, seconds)
+        return RequestProfile(
+            name=traits.name,
+            writes=traits.writes,
+            is_concurrent=traits.is_concurrent,
+            outcome=last.outcome,
+            seconds=seconds,
+        )
 
     calls_by_key = [_group_by_key(sample.calls) for sample in warm_samples]
     idle_calls_by_key = _group_by_key(_unrelated_idle_calls(samples, background))
@@ -275,11 +281,11 @@ def learn_profile(traits: RequestTraits, samples: Sequence[Sample], background: 
     last_calls = tuple(call for call in last.calls if call_key(call) in regular)
     ends = [call.ended_at or last.watched_until for call in last_calls if call_key(call) not in background_keys]
     return RequestProfile(
-        traits.name,
-        traits.writes,
-        traits.is_concurrent,
-        last.outcome,
-        seconds,
+        name=traits.name,
+        writes=traits.writes,
+        is_concurrent=traits.is_concurrent,
+        outcome=last.outcome,
+        seconds=seconds,
         calls=tuple(sorted(regular.values(), key=lambda distinct: distinct.example.started_at)),
         occasional_calls=frozenset(keys_in_flight - regular.keys() - background_keys - keys_between_sends),
         linger_seconds=max([last.responded_at, *ends]) - last.responded_at,

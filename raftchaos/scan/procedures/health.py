@@ -188,12 +188,12 @@ class Health:
 
         is_disconnected = streak > 0 and self._is_disconnected(profile, unused, started_at, lacks_content)
         recovery = Recovery(
-            now() - started_at,
-            failures,
-            last_failure,
-            streak > 0,
-            is_disconnected,
-            exit_code,
+            seconds=now() - started_at,
+            failed_requests=failures,
+            last_failure=last_failure,
+            succeeds=streak > 0,
+            is_disconnected=is_disconnected,
+            exit_code=exit_code,
             content=content,
             skips_dependency=bool(unused),
         )

@@ -196,7 +196,15 @@ class TrialRunner:
         took_effect = self._took_effect(trial, faults, send.sent_at)
         trace = tuple(self._tracer.calls_since(send.sent_at))
         calls = profile.own_calls(trace, self._knowledge.background)
-        return History(trial, response.outcome, response.seconds, took_effect, calls, send.sent_at, trace)
+        return History(
+            trial=trial,
+            outcome=response.outcome,
+            seconds=response.seconds,
+            took_effect=took_effect,
+            calls=calls,
+            sent_at=send.sent_at,
+            trace=trace,
+        )
 
     async def _send_on_new_connection(
         self, trial: Trial, faults: Sequence[TrialFault], send_and_wait: Callable[[], Awaitable[Send]]
@@ -271,11 +279,11 @@ class TrialRunner:
             took_effect = any(call.proxy == trial.dependency for call in calls)
             calls = tuple(_with_only_fault(call, faults[0]) for call in calls)
         return History(
-            trial,
-            outcome,
-            seconds,
-            took_effect,
-            calls,
+            trial=trial,
+            outcome=outcome,
+            seconds=seconds,
+            took_effect=took_effect,
+            calls=calls,
             failed_sends=failed_sends,
             keeps_old_connection=keeps_old_connection,
         )

@@ -384,7 +384,12 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def deployment(self, sequences: Collection[str], stopped_by: Gap | None) -> DeploymentWorkload:
         """Return the workload that continues with what this one has learned."""
         service = DeployedService(
-            self._requests, self.tracer, self._health, self._knowledge, self._service.warm_up, self._service.verifier
+            requests=self._requests,
+            tracer=self.tracer,
+            health=self._health,
+            knowledge=self._knowledge,
+            warm_up=self._service.warm_up,
+            verifier=self._service.verifier,
         )
         return DeploymentWorkload(service, self._service.target, sequences, stopped_by)
 
@@ -426,14 +431,14 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def _scanned_requests(self) -> tuple[ScannedRequest, ...]:
         return tuple(
             ScannedRequest(
-                profile.name,
-                profile.writes,
-                profile.outcome,
-                profile.seconds,
-                tuple(LearnedCall(call.dependency, call.name, call.kind, call.count) for call in profile.calls),
-                matrix.criticalities(profile, sorted(self.tracer.clients), self._knowledge),
-                matrix.failing_combinations(profile, self._knowledge),
-                self._leftover(profile.name),
+                name=profile.name,
+                writes=profile.writes,
+                normal_outcome=profile.outcome,
+                normal_seconds=profile.seconds,
+                calls=tuple(LearnedCall(call.dependency, call.name, call.kind, call.count) for call in profile.calls),
+                dependencies=matrix.criticalities(profile, sorted(self.tracer.clients), self._knowledge),
+                failing_combinations=matrix.failing_combinations(profile, self._knowledge),
+                leftover=self._leftover(profile.name),
             )
             for profile in self._knowledge.profiles.values()
         )

@@ -54,7 +54,9 @@ class RaftNode:
         wall_clock: Callable[[], float],
     ) -> None:
         """Create a node from the journal's contents. The owner must already have restored the journal's snapshot."""
-        state = RaftState(config.name, journal, network, owner, config.timeouts, rng)
+        state = RaftState(
+            name=config.name, journal=journal, network=network, owner=owner, timeouts=config.timeouts, rng=rng
+        )
         self.state = state
         self._wall_clock = wall_clock
         self._commands = ReplicatedCommands(self._apply_command, self._apply_recovery_confirmation)

@@ -60,7 +60,13 @@ def create_token(transaction: Transaction, command: commands.CreateToken) -> Com
     _evict_expired_tokens(tokens, limits.MAX_API_TOKENS)
     expires_ms = now_ms + int(command.seconds * 1000)
     tokens[command.id] = ApiToken(
-        command.id, command.name, command.role, command.digest, now_ms, expires_ms, _caller_name(transaction)
+        id=command.id,
+        name=command.name,
+        role=command.role,
+        digest=command.digest,
+        created_ms=now_ms,
+        expires_ms=expires_ms,
+        created_by=_caller_name(transaction),
     )
     transaction.access = replace(transaction.access, tokens=tokens)
     event_data = {"id": command.id, "name": command.name, "role": command.role, "expiresMs": expires_ms}
@@ -81,7 +87,14 @@ def create_join_token(transaction: Transaction, command: commands.CreateJoinToke
     _evict_expired_tokens(tokens, limits.MAX_JOIN_TOKENS)
     expires_ms = now_ms + int(command.seconds * 1000)
     tokens[command.id] = JoinToken(
-        command.id, command.key, now_ms, expires_ms, command.is_single_use, "", "", _caller_name(transaction)
+        id=command.id,
+        key=command.key,
+        created_ms=now_ms,
+        expires_ms=expires_ms,
+        is_single_use=command.is_single_use,
+        used_by="",
+        used_by_directory="",
+        created_by=_caller_name(transaction),
     )
     transaction.access = replace(transaction.access, join_tokens=tokens)
     transaction.emit(EventType.TOKEN_CREATED, {"id": command.id, "name": "", "role": "join", "expiresMs": expires_ms})

@@ -133,7 +133,18 @@ class Transaction:
         number = len(self.events)
         if self.context.caller is not None:
             data = {**data, "by": to_plain(self.context.caller)}
-        self.events.append(Event(self.context.index, number, kind, self.context.wall_ms, task, run, node, data))
+        self.events.append(
+            Event(
+                index=self.context.index,
+                number=number,
+                type=kind,
+                wall_ms=self.context.wall_ms,
+                task=task,
+                run=run,
+                node=node,
+                data=data,
+            )
+        )
 
     def runs_of(self, task: str) -> list[Run]:
         """Return the current runs of a task, sorted by ID."""

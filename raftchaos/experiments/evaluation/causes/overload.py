@@ -151,7 +151,14 @@ def find_slowness(
     if baseline_slow >= _MIN_SLOW_BASELINE_REQUESTS and baseline_slow > series.allowed_share * baseline_total:
         slow_baseline = SlowBeforeFaults(probe.name, round(baseline_total), round(baseline_slow))
     delay_ms = median_low(timing.duration_ms for _, timing in slow_timings)
-    return Slowness(probe.name, first_slow_ms, last_slow_ms, delay_ms, usual_ms, slow_baseline)
+    return Slowness(
+        probe=probe.name,
+        since_ms=first_slow_ms,
+        until_ms=last_slow_ms,
+        delay_ms=delay_ms,
+        usual_ms=usual_ms,
+        slow_baseline=slow_baseline,
+    )
 
 
 def explain_slowness(

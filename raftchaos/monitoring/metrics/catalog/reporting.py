@@ -17,11 +17,11 @@ FAILED: Final = "failed"
 
 METRICS: Final = (
     Metric(
-        "raftchaos_notification_attempts_total",
-        "counter",
-        "attempts",
-        "Attempts by this peer, as the leader, to deliver a notification to a receiver",
-        {"notifier": NOTIFIER_TYPES, "result": (SENT, FAILED)},
+        name="raftchaos_notification_attempts_total",
+        type="counter",
+        unit="attempts",
+        description="Attempts by this peer, as the leader, to deliver a notification to a receiver",
+        labels={"notifier": NOTIFIER_TYPES, "result": (SENT, FAILED)},
     ),
     Metric(
         "raftchaos_notifications_pending",

@@ -15,12 +15,12 @@ _OPERATION_LABELS: Final = {"proxy": DynamicLabel.PROXY, "operation": DynamicLab
 
 METRICS: Final = (
     Metric(
-        "raftchaos_requests_total",
-        "counter",
-        "requests",
-        "HTTP requests and HTTP/2 calls through the proxies, by status; `broken` means that the response was "
+        name="raftchaos_requests_total",
+        type="counter",
+        unit="requests",
+        description="HTTP requests and HTTP/2 calls through the proxies, by status; `broken` means that the response was "
         "incomplete",
-        {"status": STATUSES},
+        labels={"status": STATUSES},
     ),
     Metric(
         "raftchaos_oldest_request_age_seconds",
@@ -50,41 +50,41 @@ METRICS: Final = (
         "Requests that a fault has rejected because their rate was above its limit",
     ),
     Metric(
-        "raftchaos_endpoint_affected_total",
-        "counter",
-        "requests",
-        "Requests that a fault has answered, changed or delayed, or whose connection had a byte-level fault, "
+        name="raftchaos_endpoint_affected_total",
+        type="counter",
+        unit="requests",
+        description="Requests that a fault has answered, changed or delayed, or whose connection had a byte-level fault, "
         "by endpoint",
-        {"endpoint": DynamicLabel.ENDPOINTS},
+        labels={"endpoint": DynamicLabel.ENDPOINTS},
     ),
     Metric(
-        "raftchaos_protocol_events_total",
-        "counter",
-        "requests, exchanges or connections",
-        "Traffic by protocol: requests for HTTP, request-response exchanges for protocols that are not parsed (tcp), "
+        name="raftchaos_protocol_events_total",
+        type="counter",
+        unit="requests, exchanges or connections",
+        description="Traffic by protocol: requests for HTTP, request-response exchanges for protocols that are not parsed (tcp), "
         "and connections for TLS, WebSockets and HTTP/2",
-        {"protocol": (*PROTOCOLS, OTHER)},
+        labels={"protocol": (*PROTOCOLS, OTHER)},
     ),
     Metric(
-        "raftchaos_operations_total",
-        "counter",
-        "requests",
-        "Commands and queries to databases and brokers, by name, such as `GET` or `update orders`",
-        _OPERATION_LABELS,
+        name="raftchaos_operations_total",
+        type="counter",
+        unit="requests",
+        description="Commands and queries to databases and brokers, by name, such as `GET` or `update orders`",
+        labels=_OPERATION_LABELS,
     ),
     Metric(
-        "raftchaos_operation_failures_total",
-        "counter",
-        "requests",
-        "Commands and queries that were answered with an error, or not at all",
-        _OPERATION_LABELS,
+        name="raftchaos_operation_failures_total",
+        type="counter",
+        unit="requests",
+        description="Commands and queries that were answered with an error, or not at all",
+        labels=_OPERATION_LABELS,
     ),
     Metric(
-        "raftchaos_operation_seconds",
-        "histogram",
-        "seconds",
-        "Time from a command or query until its client has the response, within 1 %",
-        _OPERATION_LABELS,
+        name="raftchaos_operation_seconds",
+        type="histogram",
+        unit="seconds",
+        description="Time from a command or query until its client has the response, within 1 %",
+        labels=_OPERATION_LABELS,
         buckets=LATENCY_BUCKETS,
     ),
 )

@@ -196,7 +196,16 @@ class FrameReader:
                 raise ProtocolError
             relayed_bytes = self.relayed_bytes
             self.relayed_bytes = 0
-            yield Fragment(*self._frame, piece, is_first, is_last, relayed_bytes)
+            frame_type, channel, payload_size = self._frame
+            yield Fragment(
+                frame_type=frame_type,
+                channel=channel,
+                payload_size=payload_size,
+                data=piece,
+                is_first=is_first,
+                is_last=is_last,
+                relayed_bytes=relayed_bytes,
+            )
         self._buffer = data[offset:]
 
     def _start_frame(self, data: bytes, offset: int) -> bool:

@@ -245,7 +245,16 @@ def parse_simple_request(data: bytes) -> RequestHead | None:
     method_and_target, length = match.groups()
     method, _, target = method_and_target.partition(b" ")
     head = data[: match.end()]
-    return RequestHead(method.decode("ascii"), target, "1.1", head, False, False, False, int(length or 0))
+    return RequestHead(
+        method=method.decode("ascii"),
+        target=target,
+        version="1.1",
+        fields=head,
+        upgrade=False,
+        expect_continue=False,
+        chunked=False,
+        length=int(length or 0),
+    )
 
 
 def parse_simple_response(data: bytes) -> ResponseHead | None:

@@ -149,7 +149,13 @@ class FrameReader:
             return None
         if kind == HEADERS:
             return self._read_header_block(flags, stream_id, end)
-        return Frame(kind, flags, stream_id, data[offset + _FRAME_HEADER_BYTES : end], data[offset:end])
+        return Frame(
+            kind=kind,
+            flags=flags,
+            stream_id=stream_id,
+            payload=data[offset + _FRAME_HEADER_BYTES : end],
+            raw=data[offset:end],
+        )
 
     def _read_preface(self) -> Frame | None:
         """Return the connection preface as a dummy PRIORITY frame of stream 0, which callers relay unchanged."""
@@ -159,7 +165,7 @@ class FrameReader:
         if len(received_preface) < len(self._preface):
             return None
         self._preface = b""
-        return Frame(PRIORITY, 0, 0, b"", received_preface)
+        return Frame(kind=PRIORITY, flags=0, stream_id=0, payload=b"", raw=received_preface)
 
     def _start_data_frame(self, size: int, flags: int, stream_id: int) -> Frame | None:
         header_size = _FRAME_HEADER_BYTES
@@ -187,14 +193,14 @@ class FrameReader:
         pad_length_size = header_size - _FRAME_HEADER_BYTES if header_size else 0
         payload = raw[header_size : header_size + payload_size]
         return Frame(
-            DATA,
-            data_frame.flags,
-            data_frame.stream_id,
-            payload,
-            raw,
-            received_bytes + pad_length_size,
-            bool(header_size),
-            is_last_part,
+            kind=DATA,
+            flags=data_frame.flags,
+            stream_id=data_frame.stream_id,
+            payload=payload,
+            raw=raw,
+            window_bytes=received_bytes + pad_length_size,
+            is_first_part=bool(header_size),
+            is_last_part=is_last_part,
         )
 
     def _read_header_block(self, flags: int, stream_id: int, end: int) -> Frame | None:
@@ -205,7 +211,7 @@ class FrameReader:
         is_complete = bool(flags & _END_HEADERS)
         for _ in range(_MAX_FRAMES_PER_HEADER_BLOCK):
             if is_complete:
-                return Frame(HEADERS, flags, stream_id, block, data[start:end])
+                return Frame(kind=HEADERS, flags=flags, stream_id=stream_id, payload=block, raw=data[start:end])
             if len(data) - end < _FRAME_HEADER_BYTES:
                 return None
             size = int.from_bytes(data[end : end + 3], "big")

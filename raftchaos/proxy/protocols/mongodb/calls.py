@@ -100,7 +100,12 @@ class MongoDbCommand:
             with contextlib.suppress(ProtocolError):
                 key = codec.encode({name: self.fields.get(name) for name in ("txnNumber", "lsid")})[:_MAX_KEY_BYTES]
         return CallDescription(
-            CallProtocol.MONGODB, self.name, self.kind, self._is_idempotent(), self.in_transaction, key
+            protocol=CallProtocol.MONGODB,
+            name=self.name,
+            kind=self.kind,
+            is_idempotent=self._is_idempotent(),
+            in_transaction=self.in_transaction,
+            idempotency_key=key,
         )
 
     def content(self) -> bytes:

@@ -57,4 +57,10 @@ def describe_command(name: str, data: bytes, *, in_transaction: bool) -> CallDes
     if command in ("xread", "xreadgroup") and _BLOCK_OPTION.search(data):
         kind = CallKind.BLOCKING
     may_accumulate = kind in (CallKind.UNKNOWN, CallKind.COMMIT, CallKind.BLOCKING) or command in _NON_IDEMPOTENT_WRITES
-    return CallDescription(CallProtocol.REDIS, name, kind, not may_accumulate, in_transaction)
+    return CallDescription(
+        protocol=CallProtocol.REDIS,
+        name=name,
+        kind=kind,
+        is_idempotent=not may_accumulate,
+        in_transaction=in_transaction,
+    )

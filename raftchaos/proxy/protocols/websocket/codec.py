@@ -84,7 +84,14 @@ class FrameReader:
 
     def _make_slice(self, data: bytes, header_size: int, *, starts_message: bool) -> FrameSlice:
         ends_message = self._is_final_frame and self._remaining_bytes == 0 and self._message_index >= 0
-        return FrameSlice(data, header_size, self._message_index, starts_message, ends_message, self._compressed)
+        return FrameSlice(
+            data=data,
+            header_size=header_size,
+            message_index=self._message_index,
+            starts_message=starts_message,
+            ends_message=ends_message,
+            compressed=self._compressed,
+        )
 
     def _parse_header(self, data: bytes, position: int) -> bool:
         """Parse a complete frame header, and return whether the frame starts a message."""
