@@ -346,7 +346,7 @@ MAX_BUCKET_SAMPLES: Final = 20
 ANALYST_QUERY_TIMEOUT: Final = 20.0
 """The time for one query. Fitting a model takes seconds on a busy machine, and another fit may be running."""
 MAX_ANALYST_MESSAGE_BYTES: Final = 16 * 1024 * 1024
-"""The maximum size of one message between the main process and the analyst. 
+"""The maximum size of one message between the main process and the analyst.
 
 It must exceed `raftchaos.peer.api.fanout.MAX_FANOUT_BYTES`.
 """
