@@ -14,6 +14,9 @@ Modules defer slow imports to the functions that need them, because imports take
 - `local_peer` starts a peer in the background for a user who has no cluster.
 - `project` finds the peer of the current project.
 - `error_text` formats errors, and `hints` suggests what to correct when an experiment was inconclusive.
+- `scan_run`, `scan_config`, `scan_files` and `scan_replay` run a scan and keep its settings and accepted findings.
+- `onboarding` has the logic of `raftchaos init` and `raftchaos doctor`.
+- `demo` has the programs behind `raftchaos demo`, and `mcp` the server for AI assistants.
 
 The files are in `cli/` at the top of the repository, where they are easy to find. The symbolic link `raftchaos/cli`
 points to that folder, so the files are imported, checked and installed as the subpackage `raftchaos.cli`.

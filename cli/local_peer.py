@@ -1,8 +1,8 @@
 """The local peer that commands start in the background for a user who has no cluster.
 
 The peer is started only if none is running and the user did not pass `--peer`. It begins as a *temporary* peer, which
-stops by itself when no command uses it (see `raftchaos.common.identity.usage_lock`). A scan leaves it at that. `run` and
-`exec` make a peer that they have started permanent, because the user's service stays connected to its proxies.
+stops by itself when no command uses it (see `raftchaos.common.identity.usage_lock`). A scan leaves it at that. `run`
+and `exec` make a peer that they have started permanent, because the user's service stays connected to its proxies.
 
 A scan whose usual address is taken by someone else starts a *scratch* peer: a temporary one with free ports and a data
 directory that is deleted afterward.

@@ -13,15 +13,22 @@ To use raftchaos from Python, start with one of these:
 - `raftchaos.testing` injects faults from pytest.
 - `ChaosAnalytics` records events, and `AdvancedAnalyticsEngine` analyzes them.
 
-To read the code, follow an experiment through these packages:
+The code is in twelve packages. Each imports only from those listed before it:
 
-- `model` defines and validates documents.
-- `api` receives documents, and `consensus` replicates the resulting commands.
-- `core` makes all decisions, as pure functions of the replicated state.
-- `agent` makes each peer carry out what the replicated state prescribes.
-- `faults` and `proxy` inject faults into the machine and into network traffic.
-- `probes` checks the service, and `report` presents the outcome.
-- `peer` wires these parts into a running process, and `cli` is the command line.
+- `common` has the building blocks: errors, schemas, records, networking, identity and child processes.
+- `probes` checks a service and sends load to it.
+- `proxy` relays traffic and injects faults into it.
+- `faults` injects the faults of a node, and guarantees that they end.
+- `analytics` records metrics and analyzes them.
+- `experiments` validates documents, reaches verdicts and renders reports.
+- `cluster` replicates the state with Raft, and plans the tasks.
+- `monitoring` has the metrics, dashboards and notifications.
+- `operator` runs experiments that are defined as Kubernetes resources.
+- `peer` wires the parts into a running server.
+- `scan` finds the weaknesses of a service by injecting a fault at each of its calls.
+- `testing` injects faults from a test suite.
+
+The entry points build on them: `cli` (the command line), `coordinator` and `pytest_plugin`.
 
 `docs/explanations/architecture.md` describes the design, and `docs/reference/glossary.md` is the glossary.
 """

@@ -3,7 +3,7 @@
 `init` starts from the user's *service*, the program under test. It discovers the service's *dependencies*, such as
 databases and other services. It then plans a peer with a proxy in front of each dependency, and
 generates the first experiments. `doctor` runs *preflight checks*, which show whether a peer can run on this machine and
-which faults it could inject. Prompts and terminal output belong to `raftchaos.cli`.
+which faults it could inject. Prompts and terminal output belong to the parent package.
 
 - `service` parses the service's address and checks how it responds.
 - `recorded` defines a request as the user supplies it. `curl` and `har` read such requests from a browser's exports,

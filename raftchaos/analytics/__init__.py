@@ -13,11 +13,13 @@ time, with NaN for gaps. Each value is called a *reading*.
 - `history` reads a metric without the injected faults, and `analyses` decomposes and forecasts it.
 - `external` analyzes readings from a file or from Prometheus.
 - `insights` compares forecasts with limits, and recommends what to do.
-- `relations` estimates the impact of an experiment, with confidence intervals.
+- `impact` estimates the impact of an experiment, with confidence intervals.
 - `engine` is the facade that offers all of these analyses for one recording.
 - `analyst` runs the engine in a child process of the peer, the *analyst*.
+- `health` computes the health score of a node or service.
+- `results` holds what the analyses return.
 
-Results use the types in `raftchaos.analytics.results.views`. The statistical code reads no clock, does no I/O, and draws
+The statistical code reads no clock, does no I/O, and draws
 random numbers only from a given seed. DESIGN.md explains the choice of methods.
 
 This is the only package that may import numpy. This file imports nothing, so that the main process can import the

@@ -1,25 +1,13 @@
-"""The data model of raftchaos: the documents that users write, and the records that a cluster keeps.
+"""Experiments, from the document that a user writes to the verdict and its report.
 
-This package does no I/O.
+In the order in which an experiment passes through them:
 
-An experiment passes through three forms. A *document* is the YAML or JSON that a user writes. Validation turns it into
-a *resolved experiment*, in which every reference is looked up and every default is filled in. Once a cluster accepts
-the resolved experiment, it becomes a task, which consists of one run per step and node. To follow this path, start at
-`loader`.
+- `spec` declares the sections of a document, and `scenarios` has ready-made experiments.
+- `validation` checks a document, looks up its references and fills in its defaults. Start at `validation.loader`.
+- `validator_pool` runs that validation in worker processes with resource limits.
+- `state` has the records that a cluster keeps: resolved experiments, tasks, runs, nodes and schedules.
+- `evaluation` reaches the verdict, and `reasons` represents its grounds as data.
+- `results` holds what came out, as the API returns it, and `report` renders that as files.
 
-- `schema` is the framework for declaring and validating documents. It knows nothing about experiments.
-- `spec` declares the sections of a document, and `validation` checks the rules that span several of them.
-- `state` has the records of the replicated state: resolved experiments, tasks, runs, nodes and schedules.
-- `faults` and `probes` declare the parameters of each fault type and probe type.
-- `reasons` and `explanations` represent why a task ended as it did, and `api` has the bodies of the HTTP API.
-- `loader` has the entry points that parse, validate and resolve documents.
-- `redaction` removes secrets from experiments before they are shown, and `request_names` names their requests.
-- `destructive_requests` recognizes the requests that are sent only if the user names them.
-- `builtin_scenarios` has ready-made groups of faults, and `templates` has example documents.
-- `catalog_text` describes faults for users, and `cron` computes when a schedule is due.
-- `load_parameters`, `kubelet_probes`, `notifiers`, `proxy_statistics` and `sse` are small definitions that several
-  other packages share.
-- `recorded_metrics` has the names, units and objectives of the metrics that a peer records.
-- `safe_regex` and `json_paths` match the patterns and queries that users write, in bounded time.
-- `unsupported_formats` recognizes the documents of other chaos tools.
+`spec`, `evaluation` and `results` do no I/O. DESIGN.md gives the reasons for the design.
 """

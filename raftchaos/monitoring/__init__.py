@@ -1,16 +1,7 @@
-"""The Prometheus metrics, the audit trail on disk, and the event log of a peer.
+"""The means by which a cluster is watched: metrics, dashboards, logs and notifications.
 
-This package uses the terminology of Prometheus. A *family* is a metric with all its *series*, one for each combination
-of label values. A *scrape* is a request for `/metrics`, and the *exposition* is the text of the response. Most values
-are read from the peer at the time of the scrape, and the rest are accumulated between scrapes. Label values are either
-fixed or limited in number, so the number of series stays bounded.
-
-- `catalog` declares every metric with its type, unit, labels and description.
-- `exposition` renders the response to a scrape.
-- `source` defines the interface through which `exposition` reads from the peer.
-- `counts` holds the counters and histograms that the peer's components update between scrapes.
-- `peer_series`, `task_series`, `fault_series` and `analytics_series` compute the values of the families.
-- `families` builds prometheus_client's objects from the catalog and those values.
-- `live_events` counts and logs the cluster's events as the peer applies them to the replicated state.
-- `audit_file` writes and reads the audit trail.
+- `metrics` declares and exports the Prometheus metrics, and `dashboards` provides the Grafana dashboards for them.
+- `notifiers` sends important events to webhooks and Slack.
+- `live_events` counts and logs the cluster's events, and `audit_file` writes and reads the audit trail.
+- `peer_health` holds the results of a peer's checks of itself.
 """

@@ -1,7 +1,7 @@
 """The operator's asynchronous client for the Kubernetes API server. It never retries a request.
 
-Ordinary requests run the blocking client `raftchaos.common.network.kubernetes` in threads. Watches run on the event loop
-instead, because they must be cancelable.
+Ordinary requests run the blocking client `raftchaos.common.network.kubernetes` in threads. Watches run on the event
+loop instead, because they must be cancelable.
 """
 
 from __future__ import annotations

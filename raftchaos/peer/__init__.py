@@ -9,21 +9,15 @@ implements, and these child processes:
 - Processes that run *probes* (repeated checks of a service), generate *loads* (requests at a constant rate), and
   validate documents.
 
-The logic that acts on the replicated state is in `raftchaos.peer.agent`. This package has the following modules:
+Its folders and modules:
 
-- Life cycle: `start` locks the data directory and starts the reaper. `main` runs the event loop and handles signals.
-  `membership` founds or joins a cluster, or reopens the peer's Raft data. `wiring` connects all components, and
-  `shutdown` detects when the peer must stop. `join_hint` builds the startup message. `recovery` restores a lost cluster
-  from a backup or from the data of a stopped peer. `address_book` stores how to reach the other members.
-  `owned_tasks` cancels the tasks of a test process that has ended.
-- Faults: `data_plane` builds the proxies, the fault executor and the reaper. `drift_check` compares the faults found on
-  the machine with those that the peer has recorded. In Kubernetes, `pod_lookup` chooses target pods, and
-  `orphan_cleanup` reverts the faults that lost peers have left behind.
-- Monitoring: `probe_manager` sets up probes, loads and the hooks of experiments. `analytics_feed` sends data to the
-  analyst. `health` computes the peer's health score, and `readiness` says whether the peer is degraded. `processes`
-  measures the resource usage of the child processes, and `host_load` the overload of the machine. `report_store` keeps
-  data for reports, and `reporting` writes the audit trail and sends notifications.
-- API: `api_backend` and `toxiproxy_backend` serve the HTTP API and the toxiproxy-compatible API, `fanout` queries other
-  peers, and `validator_process` parses untrusted documents in a sandbox.
-- `security` manages certificates and tokens.
+- `lifecycle` starts and stops the peer, with the settings in `config`.
+- `wiring` connects all components, and `data_plane` builds the proxies, the fault executor and the reaper.
+- `agent` carries out what the replicated state prescribes.
+- `api` serves the HTTP API, `console` the web console, and `toxiproxy` the toxiproxy-compatible API.
+- `observation` connects probes, loads and the analyst, and keeps the data for reports.
+- `health` checks the peer itself.
+- `kubernetes` looks up pods, authorizes requests, and cleans up after lost nodes.
+- `security` manages certificates and tokens, and `validator_process` parses untrusted documents in a sandbox.
+- `local_peer` runs whole peers as child processes, and `temporary_peer` lets commands and tests share one.
 """

@@ -9,14 +9,12 @@ evaluates the results.
 The child processes parse untrusted responses, so their sandbox forbids them to open files or sockets. They request
 files and sockets from *helper* processes, through a remote procedure call client named the *broker*.
 
-- `supervisor` runs in the main process, `__main__` is the entry point of a child process, and `ipc` connects the two.
-- `base` defines `Prober` and `ProbeAccess`, and `runner` runs each prober at its interval.
-- `http`, `tcp`, `prometheus`, `kubernetes` and `local` contain the probers.
-- `service_client` connects to services, and `response` reads their HTTP responses.
-- `http` also has the logins, sequences and response checks that loads and write audits share with the probe.
-- `load_generator` sends one load, `load_runner` manages all loads, and `write_audit` verifies their writes.
-- `access` implements `ProbeAccess`, `broker` sends requests to the helpers, and `broker_helpers` serves the requests.
-- `unprivileged_ops`, `privileged_ops` and `secret_files` contain the operations that the helpers perform.
+- `catalog` declares the probe types, `spec` holds what is asked for, and `results` what came out. They do no I/O.
+- `probers` implements the probe types, except for HTTP.
+- `http` has that prober, and the logins, sequences and response checks that it shares with loads.
+- `load` sends loads, `write_audit` verifies their writes, and `jobs` follows the jobs of a queue.
+- `traffic` has the records in which requests and calls are counted.
+- `runtime` runs the child processes and their helpers, and `__main__` is the entry point of a child.
 
 DESIGN.md gives the reasons for this design.
 """

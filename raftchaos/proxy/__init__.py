@@ -24,8 +24,14 @@ any fault can be limited to one of them and a scan can record them.
 keeps extending the lease through the control socket. When the lease expires, the data plane reverts the faults by
 itself and continues to relay traffic.
 
-The subpackages are `control` (the control socket and supervision), `runtime` (sockets and timers), `engine`,
-`protocols`, `calls`, `tls`, `faults` and `stats`. DESIGN.md gives the reasons for the design.
+The subpackages:
+
+- `catalog` declares the fault types, `spec` holds what is asked for, and `results` what came out. They do no I/O.
+- `control` has the control socket and the supervision, and `runtime` the sockets and timers.
+- `engine`, `protocols` and `calls` process a connection, and `tls` handles its encryption.
+- `faults` implements the fault types, and `measurement` counts the traffic and what they did to it.
+
+DESIGN.md gives the reasons for the design.
 
 This module imports nothing, so that other processes can import `raftchaos.proxy.control` without loading the rest of
 the package.

@@ -15,6 +15,14 @@
 | check     | A kind of weakness. It plans trials, judges histories, and words both. | `checks`      |
 | case      | One check at one call of one request. Each ends with a status.         | `coverage`    |
 
+Around them:
+
+- `capture` routes the connections of a program through the proxies, and `compose` those of a Compose service.
+- `session` and `tracer` switch faults at the peer, and receive the calls that the proxies saw.
+- `plan` and `settings` are the input of a scan, and `results` is its output.
+- `check` is the interface of a check, and `registry` finds the checks.
+- `wording` builds the report, with the `evidence` for each finding and the `advice` on how to fix it.
+
 Start reading at `engine`, the loop that connects them, and at `checks.wrong_status`. `workflow.Scan` surrounds the
 engine with the start of the target and a task on the peer. `DESIGN.md` gives the reasons for the design.
 

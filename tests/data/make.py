@@ -126,7 +126,8 @@ def main() -> None:
     changelog = (Path(__file__).parents[2] / "CHANGELOG.md").read_text()
     if target.exists() and f"## {VERSION} (unreleased)" not in changelog:
         sys.exit(
-            f"{VERSION} has been released, so its data must stay. Add a migration to raftchaos/common/records/migrations.py."
+            f"{VERSION} has been released, so its data must stay. Add a migration to "
+            "raftchaos/common/records/migrations.py."
         )
     with tempfile.TemporaryDirectory() as root:
         new_data = Path(root) / VERSION

@@ -26,7 +26,7 @@ WALL_CLOCK_START = 1_700_000_000.0
 
 
 class Machine:
-    """A machine, which implements `raftchaos.common.system.clock.Clock` for its processes. Instants are on its clock."""
+    """A machine, which implements `common.system.clock.Clock` for its processes. Instants are on its clock."""
 
     def __init__(self, cluster: Cluster, name: str, folder: Path) -> None:
         self.cluster = cluster

@@ -103,7 +103,7 @@ class ProxyProcess(FakeDataPlane):
 
 
 class ProxyLink:
-    """The `core.ports.components.ProxyControl` of one incarnation of the main process."""
+    """The `proxy.control.interface.ProxyControl` of one incarnation of the main process."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine

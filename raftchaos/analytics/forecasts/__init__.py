@@ -16,8 +16,8 @@ The method combines STL, the seasonal-trend decomposition using LOESS, with an A
   *scores*. `backtest` computes them, and `calibration` derives the prediction intervals from them.
 - An *insight* is the last step of a forecast, with a recommendation and the probability of exceeding a limit.
 
-`model_cache` reuses a fitted model as new readings arrive. `results` converts arrays into the API's types, and
-`wording` writes the sentences that those types contain. Start reading at `model.fit_model`.
+`preparation`, `outliers` and `regimes` find outliers and breaks before a model is fitted. `results` converts arrays
+into the API's types, and `wording` writes the sentences that those types contain. Start reading at `model.fit_model`.
 
 Fitting a model holds the GIL for too long to share a process with Raft. This package therefore runs only in the
 *analyst*, a child process of each raftchaos peer. statsmodels is imported inside the functions that need it, because

@@ -5,7 +5,7 @@ the impact is the difference between the two groups. Without a control group, th
 values before, during and after the fault. The time before the fault is the *baseline*, and a *disturbance* is an
 interval that other faults may have affected.
 
-- `impact` has both estimators. Start reading there.
+- `estimate` has both estimators. Start reading there.
 - `control_groups` stores the sampled group and the control group, second by second.
 - `samples` compares the latency quantiles and error ratios of two groups.
 - `bootstrap` computes confidence intervals for those comparisons with a block bootstrap.

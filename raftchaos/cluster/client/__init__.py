@@ -10,9 +10,9 @@ Any peer can serve any request, so the client fails over from one peer to the ne
 responded most recently. Retrying a write is safe: tasks and halts carry an id that the client chooses, and other writes
 are idempotent.
 
-Responses are instances of the classes in `raftchaos.experiments.results`. Their fields are those of docs/reference/api.md in
-snake case, so `activeMs` becomes `active_ms`. An error response raises the exception in `raftchaos.common.errors` with the
-same error code.
+Responses are instances of the classes in `raftchaos.cluster.messages`, `raftchaos.experiments.results` and
+`raftchaos.analytics.results`. Their fields are those of docs/reference/api.md in snake case, so `activeMs` becomes
+`active_ms`. An error response raises the exception in `raftchaos.common.errors` with the same error code.
 
 - This module defines `Client`, with the methods for the cluster, its nodes, halts, faults and proxies.
 - `tasks`, `schedules`, `access` and `analytics` add the other methods as mixins, which share the helpers in `base`.

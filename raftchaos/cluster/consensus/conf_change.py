@@ -24,7 +24,7 @@ _REMOVAL_REQUEST_INTERVAL: Final = 0.1
 
 
 class MembershipChanges:
-    """Makes one membership change at a time. `core.ports.components.ReplicatedLog` documents the public methods."""
+    """Makes one membership change at a time. `cluster.replicated_log.ReplicatedLog` documents the public methods."""
 
     def __init__(
         self, node: RaftNode, waiters: Waiters, *, no_quorum: Callable[[str], NoQuorum], is_removed: Callable[[], bool]

@@ -58,7 +58,7 @@ class Proposals:
         self._closed = False
 
     async def propose(self, request_id: str, command: bytes, timeout: float) -> ProposalResult:
-        """Submit a command and return its result. See `core.ports.components.ReplicatedLog.propose` for details."""
+        """Submit a command and return its result. See `cluster.replicated_log.ReplicatedLog.propose` for details."""
         if len(command) > limits.MAX_COMMAND_BYTES:
             raise Refused(f"the command has {len(command)} bytes, but at most {limits.MAX_COMMAND_BYTES} are allowed")
         if not 0 < len(request_id) <= limits.MAX_REQUEST_ID_LENGTH:

@@ -4,9 +4,9 @@ PySyncObj runs Raft in a `SyncObj`. Here that object has no thread and no socket
 calls `tick` to let the library do its pending work. Each call returns the messages that the library wants to send. What
 the library calls a node is called a peer in the rest of raftchaos.
 
-The private names are listed in `PRIVATE_NAMES`, and `tests/unit/cluster/consensus/test_pysyncobj_adapter.py` checks that no
-others are used. The adapter overrides none of the methods of `SyncObj`, but it depends on the undocumented formats of
-messages and entries. The library's version is therefore pinned.
+The private names are listed in `PRIVATE_NAMES`, and `tests/unit/cluster/consensus/test_pysyncobj_adapter.py` checks
+that no others are used. The adapter overrides none of the methods of `SyncObj`, but it depends on the undocumented
+formats of messages and entries. The library's version is therefore pinned.
 """
 
 from __future__ import annotations

@@ -47,7 +47,7 @@ Replicating the log has priority over application messages.
 
 
 class Replica:
-    """The implementation of `core.ports.components.ReplicatedLog`, which documents the main methods in full.
+    """The implementation of `cluster.replicated_log.ReplicatedLog`, which documents the main methods in full.
 
     Get a replica from `create`, `join` or `open` inside a running event loop, then await `start`, and finally `close`.
     All methods must be called from that loop's thread.

@@ -8,7 +8,7 @@ test. The planner keeps no state of its own, so a new leader continues where the
 At submission:
 
 - `admission` accepts or refuses an experiment, and reserves space for it in the replicated state.
-- `targeting` selects the experiment's nodes, and `capability` checks that those nodes can run its steps.
+- `capability` checks that the experiment's nodes can run its steps.
 - `dry_run` shows what a submission would do.
 
 While a task runs:
@@ -18,6 +18,5 @@ While a task runs:
 - `conditions` evaluates a step's `when` condition.
 - `hooks` schedules the calls to external systems at a task's start and end.
 - `blast_radius` decides whether a planned run may start.
-- `probe_assignment` chooses the nodes that run each probe and load.
 - `estimate` computes the progress that users see.
 """

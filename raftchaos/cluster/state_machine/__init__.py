@@ -2,17 +2,16 @@
 
 Raft delivers committed log *entries* in the same order to every node of the cluster. Each entry carries a *command*.
 Applying the command yields a new immutable *state*, a *result* for the node that proposed it, and *events* that
-describe the change. The command handlers are in `raftchaos.cluster.state_machine.apply`.
+describe the change. The command handlers are in `apply`.
 
 - `machine` is the entry point that Raft calls. `dedup` makes retried proposals harmless.
-- `commands` defines the commands, `results` defines their results, and `callers` identifies who sent each command.
+- `commands` defines the commands, and `results` defines their results.
 - `version_gate` holds back a new kind of command until every node runs a release that supports it.
 - `state` defines the state. `access` defines its tokens and CAs, and `notices` its undelivered notifications.
 - `invariants` lists the conditions that every state must satisfy.
-- `progress` derives a task's progress from its runs, and `run_reasons` lists the reasons why a run can end early.
-- `log_clock` supplies timestamps that do not jump during a task.
 - `snapshot` and `backup` encode the state.
 - `task_summary` limits the size of a finished task's record, and `truncation` shortens the explanations in it.
+- `open_reverts` finds the faults whose revert the state does not show.
 
 Four modules hold data that is not replicated: `events` buffers recent events, `audit` builds the audit trail, and
 `task_history` records what each node observed during a task, including the totals of `client_traffic`.

@@ -9,9 +9,10 @@ from __future__ import annotations
 class Meter:
     """A metrics sink that discards everything (a null object).
 
-    `telemetry` provides the implementation that records the values, and is the only package that uses a metrics
-    library. All methods are cheap, never raise, and may be called at any time from the event loop's thread. String
-    arguments become metric labels. Unknown label values are counted as `other`, which bounds the number of time series.
+    `raftchaos.monitoring` provides the implementation that records the values, and is the only package that uses a
+    metrics library. All methods are cheap, never raise, and may be called at any time from the event loop's thread.
+    String arguments become metric labels. Unknown label values are counted as `other`, which bounds the number of time
+    series.
     """
 
     def heartbeat(self, node: str) -> None:

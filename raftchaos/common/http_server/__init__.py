@@ -12,7 +12,6 @@ Modules:
 - `server` listens on a port, limits its connections, and chooses which to close when it is full.
 - `bodies` reads request bodies within limits on size and time.
 - `fair_queue` shares CPU time, and the capacity for expensive requests, among callers.
-- `validator_pool` validates callers' documents in worker processes with resource limits.
 - `problems` turns exceptions into problem+json responses (RFC 9457).
 
 The routes and their authorization are in `raftchaos.peer.api`.

@@ -1,1 +1,7 @@
-"""Network helpers that know nothing of experiments: addresses, HTTP clients and a Kubernetes API client."""
+"""Network helpers that know nothing of experiments.
+
+- `address` parses addresses, `own_addresses` recognizes a peer's own, and `well_known_services` common servers.
+- `http_client` and `blocking_http` are HTTP clients, and `forward_proxy` supports the proxies of company networks.
+- `kubernetes` and `container_engine` call the APIs of Kubernetes and of Docker or Podman.
+- `redirect` describes the redirect of outbound connections, and `sse` encodes and decodes server-sent events.
+"""

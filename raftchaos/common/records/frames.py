@@ -1,6 +1,7 @@
 """Typed messages between the main process and its children.
 
-Each message is a *record* (a typed msgspec struct), sent in one length-prefixed *frame* (see `raftchaos.common.records.wire`).
+Each message is a *record* (a typed msgspec struct), sent in one length-prefixed *frame* (see
+`raftchaos.common.records.wire`).
 """
 
 from __future__ import annotations

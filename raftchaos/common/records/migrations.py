@@ -4,9 +4,9 @@ A migration converts the MessagePack bytes of one version of a format to those o
 whenever old data is read, so a file changes only when it is next written. A migration must be deterministic, because
 every peer applies it to the same commands. It must not use today's record classes, which will change again.
 
-Migrations apply to backups, to the files of `raftchaos.common.records.files`, and to the formats "commands" and "snapshot".
-The bytes of the last two and of "recording" include their version, which the migration must raise. The undo journal and
-the files in `raft` have layouts of their own, so their readers have to accept earlier versions themselves.
+Migrations apply to backups, to the files of `raftchaos.common.records.files`, and to the formats "commands" and
+"snapshot". The bytes of the last two and of "recording" include their version, which the migration must raise. The undo
+journal and the files in `raft` have layouts of their own, so their readers have to accept earlier versions themselves.
 """
 
 from __future__ import annotations

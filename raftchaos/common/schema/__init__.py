@@ -14,4 +14,7 @@ so that a user sees all of them at once.
 - `values` and `names` define constrained types that many models use.
 - `secrets` declares which fields are secret, and redacts them.
 - `expressions` evaluates `{{ ... }}` and conditions in a sandbox.
+- `safe_regex` and `json_paths` match the patterns and queries that users write.
+- `api_body`, `fault_type` and `reason` have the base classes of API bodies, fault parameters and reasons.
+- `plugin_command` is the type of a parameter that holds a command line.
 """

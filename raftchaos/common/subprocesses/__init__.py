@@ -11,7 +11,7 @@ Modules:
 - `sandbox` drops privileges and applies Landlock and resource limits.
 - `seccomp` builds the sandbox's allowlist of system calls.
 - `plugin_files` checks that the executable of a plug-in is safe to run.
-- `local_peer` runs whole peers as child processes, for commands, tests, the demo and the quick start.
 - `trust_stores` makes a command trust the certificates of proxies, for `raftchaos exec` and `raftchaos scan`.
 - `host_override` runs a command with its own `/etc/hosts`, where its connections cannot be captured.
+- `ports` chooses loopback ports for servers that start as child processes.
 """

@@ -1,1 +1,6 @@
-"""Access to the operating system: clocks, files, logging, threads, and Linux calls with their portable fallbacks."""
+"""Access to the operating system.
+
+- `clock`, `files`, `logs` and `threads` provide clocks, durable writes, logging, and threads for blocking calls.
+- `syscalls` has Linux system calls, and `portability` the fallbacks for other systems.
+- `runtime_directory` locates the private directory for a user's sockets.
+"""

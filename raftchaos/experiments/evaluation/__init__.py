@@ -1,6 +1,6 @@
 """Evaluation: what the service did under the faults, and the verdict that follows from it.
 
-Nodes run its *probes*, which are repeated checks of the service, and send the results (*samples*) to the leader. The
+Nodes run *probes*, which are repeated checks of the service, and send the results (*samples*) to the leader. The
 leader assigns the samples to *fault windows*, the periods in which each step's faults were active. It then checks the
 samples against the probe's *objectives* (SLOs).
 
@@ -8,13 +8,11 @@ A *breach* (a violated objective) must be statistically significant. A pass requ
 long enough. Any other result is inconclusive. A breach is also inconclusive if a *confounder*, an event other than the
 fault, could explain it.
 
-Nothing here reads a clock or performs I/O. Results are explained by data objects from `raftchaos.experiments.reasons`, not by
-strings.
+Nothing here reads a clock or performs I/O. Results are explained by data objects from `raftchaos.experiments.reasons`,
+not by strings.
 
 The main modules, in the order in which data flows:
 
-- `check_schedule`: when a probe checks the service.
-- `load_schedule`: when a load sends its requests.
 - `samples` and `traffic`: what the nodes send, and how requests are counted per second.
 - `baseline`: the responses, statuses and calls to dependencies before the first fault.
 - `windows` and `probe_series`: the fault windows, and the assignment of samples to them.
@@ -29,5 +27,6 @@ The main modules, in the order in which data flows:
 - `reach`: whether the faults on dependencies reached the judged requests.
 
 `assertions` evaluates a task's assertions, with the help of `retry_analysis` and `write_audit`. `bisection` finds the
-strength at which a fault breaks a service.
+strength at which a fault breaks a service. `active_intervals` and `response_times` compute when faults were active and
+how fast the service responded. `scan_verdict` has the verdict of a scan.
 """

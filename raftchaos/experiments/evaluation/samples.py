@@ -106,7 +106,7 @@ class ProbeSample(Record, frozen=True, array_like=True):
     statuses: StatusCounts = NO_STATUS_COUNTS
     """For the traffic through proxies, the redirects and client errors. `counts` treats them as good."""
     is_extra: bool = False
-    """Whether this is an extra check between a probe's regular ones (see `check_schedule`)."""
+    """Whether this is an extra check between a probe's regular ones (see `probes.spec.check_schedule`)."""
     host_load: HostLoad | None = None
     """For `HostLoadSource`, the load in the second before `at_ms`."""
     open_connections: Count | None = None

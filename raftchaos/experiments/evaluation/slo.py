@@ -16,8 +16,8 @@ significant.
 
 `Objective.inconclusive_reason` interprets them against the service, and reports whatever prevents a pass.
 
-The objective is met only if both return None. The statistics come from `raftchaos.experiments.evaluation.window_stats`, and
-the tests from `raftchaos.experiments.evaluation.sequential_test`.
+The objective is met only if both return None. The statistics come from `raftchaos.experiments.evaluation.window_stats`,
+and the tests from `raftchaos.experiments.evaluation.sequential_test`.
 """
 
 from __future__ import annotations
@@ -187,7 +187,7 @@ class Objective:
         self.stats.observe(measurement, interval)
 
     def observe_extra(self, measurement: Measurement) -> None:
-        """Record an extra check (see `check_schedule`). Only the objective of a polled probe has a use for it."""
+        """Record an extra check (see `probes.spec.check_schedule`). Only a polled probe's objective uses it."""
 
     def observe_partial(self, measurement: Measurement) -> None:
         """Count requests that lie only partly within the window.
@@ -432,9 +432,9 @@ def _counts_without(stats: WindowStats, burst: Burst) -> tuple[float, float]:
 class PolledObjective(Objective):
     """The objective of a probe that sends one request at a time.
 
-    `stats` holds the regular checks. After a failure, the probe may add extra checks (see `check_schedule`). These make
-    the share of errors more precise, but they overrepresent the time after failures, and leave out outages. Each use of
-    them therefore guards against the bias that would favor its conclusion.
+    `stats` holds the regular checks. After a failure, the probe may add extra checks (see
+    `probes.spec.check_schedule`). These make the share of errors more precise, but they overrepresent the time after
+    failures, and leave out outages. Each use of them therefore guards against the bias that would favor its conclusion.
     """
 
     def __init__(self, probe: ResolvedProbe, allowed_share: float) -> None:

@@ -1,8 +1,8 @@
 """Streaming statistics of one probe in one window: coverage, errors, outages, bursts and recovery.
 
-`WindowStats` consumes measurements in chronological order. It only describes them; `raftchaos.experiments.evaluation.slo`
-decides whether they meet an objective. A *window* is a period that is evaluated as a whole, and consists of one or more
-*intervals*. The module also uses these terms:
+`WindowStats` consumes measurements in chronological order. It only describes them;
+`raftchaos.experiments.evaluation.slo` decides whether they meet an objective. A *window* is a period that is evaluated
+as a whole, and consists of one or more *intervals*. The module also uses these terms:
 
 A request is *bad* if it failed or was too slow, and otherwise *good*. A measurement is *served* if at least half of its
 requests were good, and *unhealthy* if its share of bad requests exceeds the allowed share.

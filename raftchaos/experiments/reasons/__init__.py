@@ -2,11 +2,11 @@
 
 A *reason* is an immutable record with a stable `code` and the facts that support it, such as
 `OutageTooLong(errors, duration_ms)`. The code that evaluates an experiment returns reasons and never formats text. An
-*explanation* lists the reasons why a task ended, and has a `ReasonCategory` that callers can branch on.
+*explanation* lists the reasons why a task ended, and has a `ReasonCategory` that callers can branch on. The base class
+of reasons is in `raftchaos.common.schema.reason`.
 
 | module | content |
 |---|---|
-| `base` | the base class, and the fallback for a reason that is too large to store |
 | `observations` | what was observed at one probe, proxy or load |
 | `steady_state` | how the service behaved under faults and after them |
 | `assertions` | what was measured for an assertion |
@@ -14,7 +14,7 @@ A *reason* is an immutable record with a stable `code` and the facts that suppor
 | `scan` | the result of a scan, or why it has none |
 | `explanation` | the union of all reasons, and the explanation of a task |
 | `sentences` | the English text for each reason; no other module formats reasons |
-| `probe_failure_text` | the English text for the probe failures that are nested in reasons |
+| `job_text` | the English text for the findings of a job ledger |
 
 To add a reason, define its class, add it to the union at the end of its module, and add a `case` to `sentences`. mypy
 reports a missing case, and `tests/unit/experiments/test_reason_sentences.py` reports a missing example.

@@ -1,7 +1,8 @@
 """Diagnoses: why a request failed under a fault, as far as the evidence shows.
 
-`raftchaos.experiments.report.diagnosis` derives them from a report, and `raftchaos.experiments.report.diagnosis_text` words them. A
-*dependency* is a server that the service calls through a proxy, and is identified by the name of that proxy.
+`raftchaos.experiments.report.diagnosis` derives them from a report, and `raftchaos.experiments.report.diagnosis_text`
+words them. A *dependency* is a server that the service calls through a proxy, and is identified by the name of that
+proxy.
 """
 
 from __future__ import annotations

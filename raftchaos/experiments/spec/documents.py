@@ -1,7 +1,7 @@
 """The kinds of document that users write: ChaosOrchestration, ChaosScenario and Application.
 
-Validation, error messages and JSON schemas are all derived from these classes. Use `raftchaos.experiments.validation.loader` to parse a
-document: it reports all problems at once, with their locations.
+Validation, error messages and JSON schemas are all derived from these classes. Use
+`raftchaos.experiments.validation.loader` to parse a document: it reports all problems at once, with their locations.
 
 A node's peer is the raftchaos instance that runs there.
 """

@@ -21,7 +21,7 @@ class NodeIncident(Record, frozen=True, array_like=True):
     """A period in which a node was unhealthy, or the instant at which the node's peer restarted."""
 
     reason: str
-    """The reason why the node was degraded, or why its runs were ended (see `raftchaos.experiments.state.run_reasons`)."""
+    """The reason why the node was degraded, or why its runs were ended (see `run_reasons`)."""
     since_ms: Count
     """The time at which the cluster learned of the incident."""
     until_ms: Count = 0

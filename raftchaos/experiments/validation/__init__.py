@@ -5,14 +5,16 @@ checks that a single class cannot make: references to scenarios, probes and othe
 the type of a fault or probe, and settings with which an experiment could never reach a verdict. *Resolution* happens in
 the same pass. It looks up every reference and fills in every default, which yields a `ResolvedOrchestration`.
 
-The functions here do not raise errors. They add problems to a `ValidationContext` and continue, so that a user sees all
-problems at once. Many of them read the *raw* data of a document rather than its model, because a document with a
-structural error has no model. `raftchaos.experiments.validation.loader` is the public entry point, and raises the collected problems.
+Most functions here do not raise errors. They add problems to a `ValidationContext` and continue, so that a user sees
+all problems at once. Many of them read the *raw* data of a document rather than its model, because a document with a
+structural error has no model. `loader` is the public entry point, and raises the collected problems.
 
 - `document` drives the validation, and builds the resolved experiment. Start reading here.
 - `application` replaces an experiment's references to an Application document, before anything is validated.
 - `faults` resolves the faults of scenarios and steps, and defines `ValidationContext`.
 - `probes` resolves probes and hooks, and checks assertions.
 - `steps` handles conditions, nested experiments and pod targets.
-- `trial_faults` applies the rules for faults to those that a scan injects. It is the only module that raises errors.
+- `trial_faults` applies the rules for faults to those that a scan injects. Like `loader`, it raises errors.
+- `default_pods` supplies the default target in a Kubernetes resource.
+- `unsupported_formats` recognizes the documents of other chaos tools.
 """

@@ -1,6 +1,7 @@
 """The parameters of the faults that act on hosts and pods.
 
-Each module is named after one fault type, and defines that type's catalog entry as `FAULT`.
+Each module is named after one fault type, and defines that type's catalog entry as `FAULT`. Users see the docstring and
+the field descriptions of its parameter class in the JSON schema.
 """
 
 from __future__ import annotations

@@ -6,7 +6,5 @@ data plane.
 
 - `managed` handles the faults of experiments. The cluster's leader schedules them, and they are injected and reverted
   like any other fault.
-- `unmanaged` handles the faults that a caller sets directly through the toxiproxy API. They belong to no experiment.
-  They end when the main process dies or hangs, or when the node's *lease* (its time-limited permission to keep faults
-  active) expires.
+- `bypass` detects clients that also reach the upstream directly, and thereby escape the faults.
 """

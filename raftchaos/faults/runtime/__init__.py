@@ -6,6 +6,7 @@ what it did.
 
 - `executor` is the entry point. It injects and reverts runs, and writes the *undo journal*, the file that records how
   to revert each fault.
+- `interface` is what the agent of a peer sees of the executor.
 - `injection` holds the state of one injection, and has functions that inject or revert several concurrently.
 - `pulse` generates the *beats* (active periods) of a fault that is switched on and off, or repeated.
 - `counters` adds and merges effects.

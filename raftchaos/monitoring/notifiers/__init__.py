@@ -8,4 +8,5 @@ notice by its ID.
 - `dispatcher` runs on the leader. It delivers the pending notices to one receiver, retries, and records the deliveries.
 - `notifier` makes a single delivery attempt. The HTTP request runs in the sandboxed process that also runs probes.
 - `payloads` builds the request bodies and the signature of a webhook request.
+- `config` declares the receivers in a peer's configuration file.
 """

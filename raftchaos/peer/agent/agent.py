@@ -4,9 +4,9 @@ The node requests a run, and the cluster *grants* (permits) it. The run's faults
 a *lease*, a time-limited permission from the leader. An *epoch* identifies one uninterrupted lease. A *halt* is an
 emergency stop, and an *incarnation* is one start of the peer.
 
-In each iteration, `raftchaos.peer.agent.reconcile` decides what to do, and the agent carries it out: it requests runs from
-the cluster, injects and reverts their faults through the executor, and reports their progress. The agent never delays
-an injection or a revert to wait for the cluster to acknowledge a report.
+In each iteration, `raftchaos.peer.agent.reconcile` decides what to do, and the agent carries it out: it requests runs
+from the cluster, injects and reverts their faults through the executor, and reports their progress. The agent never
+delays an injection or a revert to wait for the cluster to acknowledge a report.
 """
 
 from __future__ import annotations

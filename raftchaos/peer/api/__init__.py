@@ -8,7 +8,8 @@ may be stale.
 
 A *route* binds a method and a path to a *handler* and to the *role* that a caller needs. The server and the OpenAPI
 document are both built from the same table of routes. A *view* is the form in which the API returns a piece of state;
-the types of views are defined in `raftchaos.experiments.results`.
+the types of views are defined in `raftchaos.cluster.messages`, `raftchaos.experiments.results` and
+`raftchaos.analytics.results`.
 
 - `server` listens on TCP and on a Unix socket, and `auth` authenticates and authorizes each request.
 - `routes` is the table of routes, `route_spec` defines its entries, and `openapi` builds the OpenAPI document.
@@ -16,5 +17,6 @@ the types of views are defined in `raftchaos.experiments.results`.
 - `views` and `task_views` build the responses. `fault_periods` finds the times at which a task's faults were active.
 - `events` streams the cluster's events as server-sent events.
 - `forward` passes a request to another peer.
-- `toxiproxy` serves a toxiproxy-compatible API on a separate port.
+- `fanout` queries the other peers, and `survey` collects their warnings and health scores.
+- `interface` and `scan_interface` declare what the API needs from its peer, and `backend` provides it.
 """

@@ -1,4 +1,4 @@
-"""Conversion of the peer's state into the response types of `raftchaos.experiments.results`, without side effects.
+"""Conversion of the peer's state into the API's response types, without side effects.
 
 A run is *live* while its faults may be active. An *observer* is a node that receives the Raft log but does not vote.
 """

@@ -6,8 +6,8 @@ experiment's seed, so it is reproducible.
 
 A pod can be targeted only if a peer runs on the pod's Kubernetes node.
 
-The *default rule* stands in for a missing target (`raftchaos.experiments.validation.default_pods`). Its author has asked for
-no pod in particular, so it passes over the pods that another rule would be refused for.
+The *default rule* stands in for a missing target (`raftchaos.experiments.validation.default_pods`). Its author has
+asked for no pod in particular, so it passes over the pods that another rule would be refused for.
 """
 
 from __future__ import annotations

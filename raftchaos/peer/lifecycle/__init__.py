@@ -1,0 +1,8 @@
+"""The start and the end of a peer.
+
+- `start` locks the data directory and starts the reaper. `main` then runs the event loop and handles signals.
+- `membership` founds or joins a cluster, or reopens the peer's Raft data. `join_hint` builds the startup message.
+- `address_book` keeps the addresses of the other members up to date.
+- `owned_tasks` cancels the tasks whose owner has ended, and `shutdown` detects when the peer must stop.
+- `recovery` restores a lost cluster from a backup or from the data of a stopped peer.
+"""

@@ -1,4 +1,4 @@
-"""Cancels the tasks of owners that have ended, such as a killed test process; see `raftchaos.common.identity.usage_lock`."""
+"""Cancels the tasks of owners that have ended, such as a killed test process; see `common.identity.usage_lock`."""
 
 from __future__ import annotations
 

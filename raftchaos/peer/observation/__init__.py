@@ -1,0 +1,6 @@
+"""The components that collect what a peer observes, and pass it on.
+
+- `probe_manager` connects probes, loads and the analyst to the users of their results.
+- `analytics_feed` sends traffic, events and active faults to the analyst.
+- `report_store` keeps the data for reports, and `reporting` writes the audit trail and delivers notifications.
+"""

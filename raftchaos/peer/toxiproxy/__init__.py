@@ -15,4 +15,6 @@ toxic's *stream* is the direction that it affects, and its *toxicity* is the pro
 - `toxics` parses toxics and translates them into faults.
 - `errors` defines toxiproxy's error messages and parses request bodies as toxiproxy does.
 - `metrics` exports toxiproxy's byte counters.
+- `interface` declares what this API needs from its peer, and `backend` provides it.
+- `unmanaged` injects and reverts its faults, which belong to no experiment.
 """

@@ -13,7 +13,7 @@ the existing requests that pass through the proxies.
 `base` holds the value types and base classes that the probe types share. The ways in which a check can fail are in
 `raftchaos.probes.results.probe_failures`.
 
-This package only describes probes. `raftchaos.probes` runs them.
+This package only describes probes. `raftchaos.probes.runtime` runs them.
 """
 
 from __future__ import annotations

@@ -73,8 +73,8 @@ class ProbeAccess(Protocol):
         """Perform the privileged operation of the probe or load with this key, and return its result.
 
         A privileged operation, such as reading a secret, needs the rights of the OS user that runs raftchaos.
-        `raftchaos.probes.runtime.privileged_ops` defines the operation for each probe type. Raises ProbeUnavailableError or
-        OSError.
+        `raftchaos.probes.runtime.privileged_ops` defines the operation for each probe type. Raises
+        ProbeUnavailableError or OSError.
         """
         ...
 

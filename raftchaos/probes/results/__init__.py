@@ -1,0 +1,6 @@
+"""What probes, loads and audits have found, as data. Nothing here performs I/O.
+
+- `probe_failures` defines the ways in which a check can fail, and `probe_failure_text` words them.
+- `response_shapes` describes what the good responses to a request have in common.
+- `write_audit` and `job_ledger` record what became of writes and of jobs.
+"""

@@ -14,8 +14,8 @@ reports. Their size is therefore bounded (see `FailureText`). They never hold th
 request, which may contain secrets.
 
 To add a kind, define its struct here, add it to `ProbeFailure`, and give it a message in
-`raftchaos.probes.results.probe_failure_text`; mypy reports an error if the message is missing. Codes and field names are
-part of the API and of the stored formats.
+`raftchaos.probes.results.probe_failure_text`; mypy reports an error if the message is missing. Codes and field names
+are part of the API and of the stored formats.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """The remote procedure calls through which the sandboxed probe process uses its helper processes.
 
 The probe process checks the health of services. The helpers perform the operations that the sandbox forbids
-(`raftchaos.probes.runtime.unprivileged_ops` and `raftchaos.probes.runtime.privileged_ops`). A request is one message with a function's
-name and arguments. Each request carries its own reply socket, so that no request waits for another. Closing the reply
-socket cancels the request.
+(`raftchaos.probes.runtime.unprivileged_ops` and `raftchaos.probes.runtime.privileged_ops`). A request is one message
+with a function's name and arguments. Each request carries its own reply socket, so that no request waits for another.
+Closing the reply socket cancels the request.
 
 A reply is a pair. For an error, the pair holds the error's class name and details. Otherwise it holds an empty string
 and the return value.

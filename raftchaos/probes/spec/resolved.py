@@ -37,7 +37,8 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     """A repeated check of the service.
 
     `parameters` and `expect` include all defaults, and use the camelCase keys of documents. `raftchaos.probes.catalog`
-    defines these keys for each probe type, and `raftchaos.experiments.evaluation` decides when the steady state is breached.
+    defines these keys for each probe type, and `raftchaos.experiments.evaluation` decides when the steady state is
+    breached.
     """
 
     name: BoundedName
@@ -98,8 +99,8 @@ class ResolvedLoad(Record, frozen=True, omit_defaults=True):
     def is_removed(self) -> bool:
         """Whether an earlier build stored this load, and its kind no longer exists.
 
-        `raftchaos.common.records.migrations` leaves such a load without a target. No node sends it, and its audit has no
-        result.
+        `raftchaos.common.records.migrations` leaves such a load without a target. No node sends it, and its audit has
+        no result.
         """
         return self.parameters.url is None and self.parameters.address is None
 

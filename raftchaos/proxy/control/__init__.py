@@ -10,12 +10,13 @@ new one. If the main process is replaced, the new one *adopts* (takes control of
 
 Used by both processes:
 
-- `messages` defines the requests, the responses and their payloads.
+- `messages` defines the requests, the responses and their payloads, and `scan_messages` those of a scan.
 - `protocol` describes how messages are sent, and provides a blocking client.
 - `client` provides the asyncio client, and the channel that carries messages and file descriptors.
 
 In the main process:
 
+- `interface` is how the other components control the proxy process.
 - `supervisor` starts or adopts the proxy process, pings it, and replaces it if it exits or hangs.
 
 In the proxy process:

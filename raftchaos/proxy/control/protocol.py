@@ -1,7 +1,8 @@
 """The control protocol, through which other processes manage the proxy process over a Unix socket.
 
-Each frame (`raftchaos.common.records.wire`) holds a `ControlRequest` or its `ControlResponse`, and may carry file descriptors
-(SCM_RIGHTS). `call_all` is a blocking client for callers that have no event loop. DESIGN.md lists the operations.
+Each frame (`raftchaos.common.records.wire`) holds a `ControlRequest` or its `ControlResponse`, and may carry file
+descriptors (SCM_RIGHTS). `call_all` is a blocking client for callers that have no event loop. DESIGN.md lists the
+operations.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Aggregates the counters of all proxies into one traffic bucket per second.
 
-A traffic bucket (`raftchaos.probes.traffic.traffic_bucket`) holds the request counts, errors and latency histograms of one
-second. The aggregator also keeps running totals since the start of the process. Buckets and totals both limit the
+A traffic bucket (`raftchaos.probes.traffic.traffic_bucket`) holds the request counts, errors and latency histograms of
+one second. The aggregator also keeps running totals since the start of the process. Buckets and totals both limit the
 number of distinct names, such as those of endpoints, and count the rest as `OTHER`.
 
 A bucket counts *events*: requests, connections that switch protocols, and actions of faults. It counts them by

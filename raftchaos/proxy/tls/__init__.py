@@ -5,4 +5,7 @@
 - `alpn` negotiates the HTTP version with an upstream server.
 - `starttls` terminates or refuses TLS that is negotiated inside PostgreSQL's or MySQL's protocol.
 - `mysql_upstream` encrypts such a connection again on its way to a MySQL server.
+- `termination` terminates the client's TLS, and `upstream` connects to the real service.
+- `mitm_ca` creates the certificates with which a proxy impersonates a service, and `pod_certificates` handles a pod's.
+- `database_tls` recognizes the database servers whose TLS a proxy can terminate without being asked to.
 """

@@ -1,6 +1,8 @@
-"""Turns the result of a scan into a `ScanReport`, which `raftchaos.experiments.report.scan` renders. Nothing here names a check.
+"""Turns the result of a scan into a `ScanReport`, which `raftchaos.experiments.report.scan` renders.
+
+Nothing here names a check.
 
 - `summary` builds the report, and `coverage` words the matrix and the gaps.
-- `wording` and `workers` have the phrases that several checks share.
+- `sentences` and `workers` have the phrases that several checks share.
 - `accepted` reads and writes the file of accepted findings.
 """

@@ -14,7 +14,7 @@ from raftchaos.common.system.clock import Clock
 
 
 class FakeAnalyst:
-    """Implements `core.ports.api_backend.AnalystServices`."""
+    """Implements `peer.api.interface.AnalystServices`."""
 
     def __init__(self, folder: Path, node: str, clock: Clock) -> None:
         self.desk = AnalystService(folder, node, clock)

@@ -10,7 +10,7 @@ from raftchaos.proxy.spec.proxy_spec import MAIN_LEASE, NODE_LEASE, FaultSpec, P
 
 
 class FakeDataPlane:
-    """Implements `core.ports.components.ProxyControl`. Use `faults` to inspect it and `touch` to simulate traffic."""
+    """Implements `proxy.control.interface.ProxyControl`. Use `faults` to inspect it and `touch` to simulate traffic."""
 
     def __init__(self, clock: Clock, socket_path: str = "/nonexistent/proxy.sock") -> None:
         self._clock = clock

@@ -97,7 +97,7 @@ class InMemoryNetwork:
 
 
 class InMemoryReplica:
-    """An in-memory replica. Implements `core.ports.components.ReplicatedLog`."""
+    """An in-memory replica. Implements `cluster.replicated_log.ReplicatedLog`."""
 
     def __init__(self, name: str, machine: StateMachine, network: InMemoryNetwork, *, voter: bool = True) -> None:
         self.name = name

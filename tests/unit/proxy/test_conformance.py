@@ -1,4 +1,4 @@
-"""Contract tests of `core.ports.components.ProxyControl`, run against the in-memory fake and a real process."""
+"""Contract tests of `proxy.control.interface.ProxyControl`, run against the in-memory fake and a real process."""
 
 from __future__ import annotations
 

@@ -2,7 +2,8 @@
 
 Each function or class states one rule and what the library does instead. Section numbers refer to the Raft paper, and
 "dissertation" refers to Ongaro's dissertation. Each correction has a test in
-`tests/unit/cluster/consensus/test_corrections.py`, and `make mutants` checks that the test fails without the correction.
+`tests/unit/cluster/consensus/test_corrections.py`, and `make mutants` checks that the test fails without the
+correction.
 
 The *journal* stores the log, and its `stable_index` is the last entry that is synced to disk. A *tick* is one call in
 which the library does its pending work. The `verified_index` is the last entry that is known to match the leader's log.

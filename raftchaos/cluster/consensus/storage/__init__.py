@@ -9,6 +9,6 @@
 - `snapshot.pysyncobj` is the working copy of the snapshot for the Raft library PySyncObj. It is never synced, and is
   replaced at each start.
 
-The first three files begin with a line that names their kind and format version (see `common.records.formats`). The module
-`journal` has the interface through which PySyncObj uses the storage.
+The first three files begin with a line that names their kind and format version (see `common.records.formats`). The
+module `journal` has the interface through which PySyncObj uses the storage.
 """

@@ -1,8 +1,8 @@
 """The durable Raft journal: a write-ahead log with group commit, and the snapshot that precedes the log.
 
-The file `log` holds a header and then one checksummed record (`common.records.checksummed`) for each *batch* of changes. A
-thread writes and syncs one batch at a time. Entries that are added meanwhile form the next batch, so the event loop
-never waits for the disk.
+The file `log` holds a header and then one checksummed record (`common.records.checksummed`) for each *batch* of
+changes. A thread writes and syncs one batch at a time. Entries that are added meanwhile form the next batch, so the
+event loop never waits for the disk.
 
 A *checkpoint* stores a new snapshot and replaces the log with the entries after that snapshot. Both files are written
 under temporary names and then renamed, so a crash at any moment leaves every acknowledged entry on disk.

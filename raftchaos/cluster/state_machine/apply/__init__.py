@@ -12,6 +12,6 @@ returns a refusal instead of raising an exception.
   delivered.
 - `restore` turns a backup into the initial state of a new cluster.
 
-To add a command, define it in `raftchaos.cluster.state_machine.commands`, write its handler, and register the handler in
-`dispatch.HANDLERS`.
+To add a command, define it in `raftchaos.cluster.state_machine.commands`, write its handler, and register the handler
+in `dispatch.HANDLERS`.
 """

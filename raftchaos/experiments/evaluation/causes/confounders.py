@@ -177,7 +177,7 @@ class _FinishedStepFields(Struct):
 
 
 class _FinishedTaskFields(Struct, rename="camel"):
-    """The fields of a finished task (see `raftchaos.cluster.state_machine.task_summary`) that are needed to find overlaps."""
+    """The fields of a finished task (see `cluster.state_machine.task_summary`) that are needed to find overlaps."""
 
     id: str
     status: TaskStatus

@@ -2,7 +2,7 @@
 
 The module `metric` defines the classes that describe a metric. Each of the other modules declares the metrics of one
 subject. To add a metric, declare it in the module for its subject, and compute its value in one of
-`telemetry/*_series.py`.
+`monitoring/metrics/*_series.py`.
 
 `make pages` generates docs/reference/metrics.md from the catalog. Tests check that this page and the output of
 `/metrics` both agree with the catalog.

@@ -40,8 +40,8 @@ METRICS: Final = (
         name="raftchaos_anomalies_total",
         type="counter",
         unit="anomalies",
-        description="Anomalies that this peer's analyst has found since it started; `expected` is true if a fault explains the "
-        "anomaly",
+        description="Anomalies that this peer's analyst has found since it started; `expected` is true if a fault "
+        "explains the anomaly",
         labels={"type": tuple(map(str, AnomalyType)), "severity": SEVERITIES, "expected": ("true", "false")},
     ),
     Metric(
@@ -61,7 +61,8 @@ METRICS: Final = (
         name="raftchaos_health_score",
         type="gauge",
         unit="0 to 100",
-        description="Health of this peer's node in the last minute, as a total and as points per component; NaN if unknown",
+        description="Health of this peer's node in the last minute, as a total and as points per component; NaN if "
+        "unknown",
         labels={"component": HEALTH_COMPONENTS},
     ),
     Metric(
@@ -123,16 +124,16 @@ METRICS: Final = (
         name="raftchaos_forecast_crossing_probability",
         type="gauge",
         unit="0 to 1",
-        description="Probability that a metric, of all traffic or of one endpoint, is beyond its limit now or within half an hour; "
-        "above 0.8 for a warning; NaN without an insight",
+        description="Probability that a metric, of all traffic or of one endpoint, is beyond its limit now or within "
+        "half an hour; above 0.8 for a warning; NaN without an insight",
         labels={"metric": FORECAST_METRICS},
     ),
     Metric(
         name="raftchaos_insight",
         type="gauge",
         unit="that of the metric; requests per minute",
-        description="The current insight of a metric, without injected faults: its present value, the value predicted up to half "
-        "an hour ahead with its 95 % interval, and its limit; NaN until five minutes are recorded",
+        description="The current insight of a metric, without injected faults: its present value, the value predicted "
+        "up to half an hour ahead with its 95 % interval, and its limit; NaN until five minutes are recorded",
         labels={"metric": FORECAST_METRICS, "statistic": INSIGHT_VALUES},
     ),
     Metric(
@@ -147,8 +148,8 @@ METRICS: Final = (
         name="raftchaos_recording_dropped_total",
         type="counter",
         unit="events or messages",
-        description="Data missing from this peer's recordings, by cause: `queue` if the main process or the analyst did not "
-        "keep up, `late` and `ahead` if an event's timestamp was too old or in the future",
+        description="Data missing from this peer's recordings, by cause: `queue` if the main process or the analyst "
+        "did not keep up, `late` and `ahead` if an event's timestamp was too old or in the future",
         labels={"reason": ("queue", "late", "ahead")},
     ),
 )

@@ -78,8 +78,8 @@ METRICS: Final = (
         name="raftchaos_fault_mismatches",
         type="gauge",
         unit="faults",
-        description=f"Faults for which the undo journal and the machine disagreed {_IN_TWO_CHECKS}: `missing` is not active, "
-        "`leftOver` is active without an undo record, `unreadable` could not be read",
+        description=f"Faults for which the undo journal and the machine disagreed {_IN_TWO_CHECKS}: `missing` is not "
+        "active, `leftOver` is active without an undo record, `unreadable` could not be read",
         labels={"kind": MISMATCH_KINDS},
     ),
     Metric(

@@ -18,8 +18,8 @@ METRICS: Final = (
         name="raftchaos_requests_total",
         type="counter",
         unit="requests",
-        description="HTTP requests and HTTP/2 calls through the proxies, by status; `broken` means that the response was "
-        "incomplete",
+        description="HTTP requests and HTTP/2 calls through the proxies, by status; `broken` means that the response "
+        "was incomplete",
         labels={"status": STATUSES},
     ),
     Metric(
@@ -53,16 +53,16 @@ METRICS: Final = (
         name="raftchaos_endpoint_affected_total",
         type="counter",
         unit="requests",
-        description="Requests that a fault has answered, changed or delayed, or whose connection had a byte-level fault, "
-        "by endpoint",
+        description="Requests that a fault has answered, changed or delayed, or whose connection had a byte-level "
+        "fault, by endpoint",
         labels={"endpoint": DynamicLabel.ENDPOINTS},
     ),
     Metric(
         name="raftchaos_protocol_events_total",
         type="counter",
         unit="requests, exchanges or connections",
-        description="Traffic by protocol: requests for HTTP, request-response exchanges for protocols that are not parsed (tcp), "
-        "and connections for TLS, WebSockets and HTTP/2",
+        description="Traffic by protocol: requests for HTTP, request-response exchanges for protocols that are not "
+        "parsed (tcp), and connections for TLS, WebSockets and HTTP/2",
         labels={"protocol": (*PROTOCOLS, OTHER)},
     ),
     Metric(

@@ -96,7 +96,7 @@ async def test_the_kernel_ends_a_fault_when_its_lease_expires(hosts: TwoHosts, m
     fault = make("partition", hosts=SERVER_IPV4)
     await fault.inject(lease=2.0)
     began = boot_time()
-    while boot_time() - began < 2.5:  # Renew as the lease keeper does.
+    while boot_time() - began < 2.5:  # Renew as `LeaseRenewer` does.
         await fault.fault.renew(boot_time() + 2.0)
         await asyncio.sleep(0.25)
     assert not await connects(hosts), "it was renewed"

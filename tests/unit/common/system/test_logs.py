@@ -90,7 +90,10 @@ def test_the_ring_buffer_is_bounded_and_drained_once() -> None:
 
 @pytest.mark.parametrize("style", ["json", "console"])
 def test_child_processes_log_in_the_format_of_the_main_process(style: str) -> None:
-    child_code = "from raftchaos.common.system import logs; import logging; logs.set_up_child('analyst'); logging.warning('well')"
+    child_code = (
+        "from raftchaos.common.system import logs; import logging; "
+        "logs.set_up_child('analyst'); logging.warning('well')"
+    )
     main_code = (
         "import subprocess, sys\nfrom raftchaos.common.system import logs\n"
         f"logs.set_up('warning', {style!r}, 'node-7')\n"
