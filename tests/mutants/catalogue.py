@@ -28,9 +28,7 @@ class Mutant:
         return f"raftchaos/{self.function.partition(':')[0].replace('.', '/')}.py"
 
 
-CORE = " ".join(
-    f"unit/cluster/state_machine/test_core_{part}.py" for part in ("nodes", "submit", "runs", "ends", "random")
-)
+CORE = " ".join(f"unit/cluster/state_machine/test_{part}.py" for part in ("nodes", "submit", "runs", "ends", "random"))
 LEASES = "unit/cluster/leases/test_leases_node.py unit/cluster/leases/test_leases_leader.py"
 SCHEDULES = f"{LEASES} unit/cluster/leases/test_leases_random.py"
 PEERS = "unit/peer/agent"
@@ -109,7 +107,7 @@ MUTANTS = (
     ),
     Mutant(
         "lease rule 5: the fencing delay includes the revert budget",
-        "limits",
+        "common.limits",
         "NODE_FAILURE_TIMEOUT",
         SCHEDULES,
         "NODE_FAILURE_TIMEOUT: Final = LEASE_SECONDS * CLOCK_DRIFT_FACTOR",
