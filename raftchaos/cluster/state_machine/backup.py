@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.common.records import checksummed, formats
+from raftchaos.common.records import formats
 from raftchaos.common.records.record import Count, Record, pack, unpack
 
 MAX_SNAPSHOT_BYTES: Final = 8 * 1024 * 1024
@@ -31,7 +31,7 @@ class Backup(Record, frozen=True):
 
 def encode(backup: Backup) -> bytes:
     """Return the contents of the backup file."""
-    return checksummed.seal(formats.BACKUP.header, pack(backup))
+    return formats.BACKUP.seal(pack(backup))
 
 
 def decode(data: bytes, source: str = "the backup") -> Backup:

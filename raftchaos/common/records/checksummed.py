@@ -23,9 +23,9 @@ _TORN_WRITE_ZEROS: Final = 16  # At least this many trailing zero bytes indicate
 _SECTOR_BYTES: Final = 512  # A disk writes a sector atomically.
 
 
-def encode_record(body: bytes) -> bytes:
-    """Prefix a body with its length and checksums."""
-    record_header = _RECORD_HEADER.pack(len(body), zlib.crc32(body))
+def encode_record(body: bytes, initial_crc: int = 0) -> bytes:
+    """Prefix a body with its length and checksums. The body's checksum continues from `initial_crc`."""
+    record_header = _RECORD_HEADER.pack(len(body), zlib.crc32(body, initial_crc))
     return record_header + _RECORD_HEADER_CHECKSUM.pack(zlib.crc32(record_header)) + body
 
 
@@ -76,13 +76,16 @@ def _record_header_checksum_at(data: bytes, record_offset: int) -> int:
     return int(checksum)
 
 
-def seal(header: bytes, body: bytes) -> bytes:
-    """Return the content of a sealed file: the file header `header`, followed by the body as one record."""
-    return header + encode_record(body)
+def seal(header: bytes, body: bytes, *, covers_header: bool = False) -> bytes:
+    """Return the content of a sealed file: the file header `header`, followed by the body as one record.
+
+    With `covers_header`, the checksum of the body includes the file header.
+    """
+    return header + encode_record(body, zlib.crc32(header) if covers_header else 0)
 
 
-def unseal(header: bytes, data: bytes) -> bytes:
-    """Verify a sealed file and return its body. `header` is the expected file header.
+def unseal(header: bytes, data: bytes, *, covers_header: bool = False) -> bytes:
+    """Verify a sealed file and return its body. `header` and `covers_header` are those that `seal` was given.
 
     Raises:
         ValueError: The file is damaged. The message describes the damage.
@@ -97,6 +100,6 @@ def unseal(header: bytes, data: bytes) -> bytes:
     length, checksum = _RECORD_HEADER.unpack(record_header)
     if len(body) != length:
         raise ValueError(f"its content has {len(body)} bytes instead of {length}: the file was truncated or extended")
-    if zlib.crc32(body) != checksum:
+    if zlib.crc32(body, zlib.crc32(header) if covers_header else 0) != checksum:
         raise ValueError("its checksum does not match its content")
     return body

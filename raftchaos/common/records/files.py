@@ -8,7 +8,6 @@ from typing import Any, TypeVar
 import msgspec
 
 from raftchaos.common.errors import HostEnvironmentError
-from raftchaos.common.records import checksummed
 from raftchaos.common.records.formats import DATA_DIRECTORY_FILES, MAX_HEADER_BYTES, Format
 from raftchaos.common.records.record import unpack
 from raftchaos.common.system.files import corruption_error, read_regular_file, write_atomically
@@ -18,7 +17,7 @@ T = TypeVar("T")
 
 def write_record(path: Path, file_format: Format, value: Any) -> None:
     """Atomically replace the file's content with `value`, which may consist of records and built-in types."""
-    write_atomically(path, checksummed.seal(file_format.header, msgspec.msgpack.encode(value)))
+    write_atomically(path, file_format.seal(msgspec.msgpack.encode(value)))
 
 
 def read_record(path: Path, file_format: Format, value_type: type[T]) -> T | None:

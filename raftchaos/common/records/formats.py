@@ -46,6 +46,15 @@ class Format:
     version: int
     remedy: str
     """The advice for a user who has a file of another version and cannot run the build that wrote it."""
+    header_checksum_since: int | None = None
+    """The first version whose checksum covers the header line, or None if none does.
+
+    Set this when the format gets its first migration. A damaged version number could otherwise select a migration.
+    """
+
+    @property
+    def _covers_header(self) -> bool:
+        return self.header_checksum_since is not None and self.version >= self.header_checksum_since
 
     @property
     def header(self) -> bytes:
@@ -76,6 +85,10 @@ class Format:
             build_phrase = "a later" if version > self.version else "an earlier"
             raise self._unsupported(source, build_phrase, f"version {version}")
 
+    def seal(self, body: bytes) -> bytes:
+        """Return the content of a file in this format that holds a single record."""
+        return checksummed.seal(self.header, body, covers_header=self._covers_header)
+
     def unseal(self, data: bytes, source: Path | str) -> bytes:
         """Verify a file that holds a single record, and return that record's bytes in the current version.
 
@@ -86,7 +99,7 @@ class Format:
         self.check_version(data, source)
         header = _HEADER.match(data)
         stored_format = self if header is None else replace(self, version=int(header[2]))
-        body = checksummed.unseal(stored_format.header, data)
+        body = checksummed.unseal(stored_format.header, data, covers_header=stored_format._covers_header)
         return migrations.migrate(self.name, stored_format.version, self.version, body)
 
     def _unsupported(self, source: Path | str, build_phrase: str, version_phrase: str) -> UnsupportedFormat:
@@ -103,6 +116,7 @@ DATA_DIRECTORY: Final = Format(
     12,
     "revert any faults left there with `raftchaos fault revert --all --data-dir DIR` and start with an empty data "
     "directory",
+    header_checksum_since=12,
 )
 """The format of the peer's identity file. Its version serves as the version of the whole data directory.
 
@@ -117,7 +131,9 @@ ADDRESS_BOOK: Final = Format("address-book", 1, "delete the file; the peer write
 PROXIES: Final = Format("proxies", 2, "move the file away and add the proxies again")
 CLUSTER_SERVERS: Final = Format("cluster-servers", 1, "move the file away; the servers then get new proxy ports")
 """The servers of a proxied cluster, in the order of the proxy ports that were assigned to them."""
-TASK_REPORT: Final = Format("task-report", 14, "do without this node's observations in the report")
+TASK_REPORT: Final = Format(
+    "task-report", 14, "do without this node's observations in the report", header_checksum_since=14
+)
 RECORDING: Final = Format("recording", 1, "start a new recording")
 """The metrics that this peer has recorded."""
 UNDO_JOURNAL: Final = Format("undo", 1, "revert its faults with that build and then move the file away")
@@ -131,7 +147,7 @@ RAFT_LOG: Final = Format("log", 2, _REJOIN)
 """The Raft log. Its version also covers the payloads of the entries, but not the commands inside those payloads."""
 RAFT_SNAPSHOT: Final = Format("raft-snapshot", 1, _REJOIN)
 RAFT_VOTE: Final = Format("raft-vote", 1, _REJOIN)
-BACKUP: Final = Format("backup", 13, "take a new backup from a cluster that runs this build")
+BACKUP: Final = Format("backup", 13, "take a new backup from a cluster that runs this build", header_checksum_since=13)
 
 DATA_DIRECTORY_FILES: Final = {
     "identity.msgpack": DATA_DIRECTORY,

@@ -282,3 +282,19 @@ def test_an_undo_journal_of_a_later_version_is_not_called_damaged(tmp_path: Path
     (tmp_path / "undo" / "journal").write_bytes(later(formats.UNDO_JOURNAL).header)
     with pytest.raises(UnsupportedFormat):
         revert_all(tmp_path)
+
+
+@pytest.mark.parametrize(
+    "file_format",
+    [
+        value
+        for value in vars(formats).values()
+        if isinstance(value, formats.Format) and (value.name, value.version - 1) in MIGRATIONS
+    ],
+    ids=lambda file_format: file_format.name,
+)
+def test_a_damaged_version_number_selects_no_migration(file_format: formats.Format) -> None:
+    earlier_header = f"raftchaos {file_format.name} {file_format.version - 1}\n".encode()
+    damaged = file_format.seal(b"content").replace(file_format.header, earlier_header)
+    with pytest.raises(ValueError, match="checksum"):
+        file_format.unseal(damaged, "the file")
