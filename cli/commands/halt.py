@@ -34,6 +34,8 @@ def command(reason: str, peers: str, output: str) -> int:
 
     Waits up to five seconds for each node to confirm its reverts. If one does not, it is named, and the exit code is 6.
 
+    Unless you name a peer, your scans and pytest runs on this machine are halted too.
+
     Works without a quorum too: the contacted peer reverts its own faults and notifies all peers that it reaches. If the
     network is split, name several peers with --peer. If the peer of this machine is down or frozen, the other members
     that it knew are called.
@@ -48,19 +50,21 @@ def command(reason: str, peers: str, output: str) -> int:
 
     running_peers = [] if is_peer_named(peers) else local_peers()
     addresses = [peer.address for peer in running_peers]
-    # The user has not chosen the addresses of scans, and may not know them. They are halted in parallel, so that no
-    # halt waits for the confirmation of another, and even if the choice of the user's peer is ambiguous.
-    scan_addresses = [peer.address for peer in running_peers if peer.is_temporary]
-    with ThreadPoolExecutor(max(len(scan_addresses), 1)) as pool:
-        scan_halts = {address: pool.submit(_halt_as_local_user, address, reason) for address in scan_addresses}
+    # The user has not chosen the addresses of scans and test runs, and may not know them. They are halted in parallel,
+    # so that no halt waits for the confirmation of another, and even if the choice of the user's peer is ambiguous.
+    temporary_addresses = [peer.address for peer in running_peers if peer.is_temporary]
+    with ThreadPoolExecutor(max(len(temporary_addresses), 1)) as pool:
+        temporary_halts = {
+            address: pool.submit(_halt_as_local_user, address, reason) for address in temporary_addresses
+        }
         try:
-            response = _halt_cluster(peers, reason, scan_halts, has_local_peer=bool(running_peers))
+            response = _halt_cluster(peers, reason, temporary_halts, has_local_peer=bool(running_peers))
         finally:
-            scan_exit_codes = [_report_scan(address, halt) for address, halt in scan_halts.items()]
+            temporary_exit_codes = [_report_temporary_peer(address, halt) for address, halt in temporary_halts.items()]
     show(output, response, *_halt_parts(response))
     if len(addresses) > 1:
         print_note(f"note: you run peers at {', '.join(addresses)}; halt those of other clusters with --peer")
-    return max([revert_exit_code(response.reverts), *scan_exit_codes])
+    return max([revert_exit_code(response.reverts), *temporary_exit_codes])
 
 
 def _halt_parts(response: HaltResponse) -> list[str]:
@@ -81,9 +85,9 @@ def _halt_parts(response: HaltResponse) -> list[str]:
 
 
 def _halt_cluster(
-    peers: str, reason: str, scan_halts: dict[str, Future[HaltResponse]], *, has_local_peer: bool
+    peers: str, reason: str, temporary_halts: dict[str, Future[HaltResponse]], *, has_local_peer: bool
 ) -> HaltResponse:
-    """Halt the user's cluster. If its peer is that of a scan, take over that entry of `scan_halts`."""
+    """Halt the user's cluster. If its peer is temporary, take over that entry of `temporary_halts`."""
     from raftchaos.cli.contexts import local_address
     from raftchaos.cli.other_members import call_peer_or_members
 
@@ -92,7 +96,9 @@ def _halt_cluster(
             return call_peer(peers, lambda client: client.halt(reason))
         address = local_address()
         _mention_other_logins(address)
-        return scan_halts.pop(address).result() if address in scan_halts else _halt_local_peer(address, reason)
+        return (
+            temporary_halts.pop(address).result() if address in temporary_halts else _halt_local_peer(address, reason)
+        )
 
     try:
         # A halt is meant for the cluster, and hints and RAFTCHAOS_PEER name the very peer that has just died.
@@ -128,8 +134,8 @@ def _with_undo_journal(response: HaltResponse, peer: AbsentPeer) -> HaltResponse
     return replace(response, reverts=with_undo_journal(response.reverts, peer.book.node, runs))
 
 
-def _report_scan(address: str, halt: Future[HaltResponse]) -> int:
-    """Print the outcome of halting a scan, and return its exit code."""
+def _report_temporary_peer(address: str, halt: Future[HaltResponse]) -> int:
+    """Print the outcome of halting a scan or test run, and return its exit code."""
     from raftchaos.cluster.reverts.wording import describe_unconfirmed
 
     try:
@@ -152,7 +158,7 @@ def _mention_other_logins(address: str) -> None:
 
     try:
         logins = read_contexts()
-    except RaftchaosError:  # `_halt_local_peer` reports this, and a scan's peer needs no login.
+    except RaftchaosError:  # `_halt_local_peer` reports this, and a temporary peer needs no login.
         return
     for login in logins.values():
         if address not in login.peers:
