@@ -12,9 +12,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Coroutine
-from typing import Any
+from typing import Any, Final
 
 from raftchaos.common.counters.interface import Meter
+from raftchaos.common.identity.usage_lock import TaskOwners
 from raftchaos.common.network.kubernetes import NODE_LABEL
 from raftchaos.common.system.clock import Clock
 from raftchaos.faults.base import Host
@@ -29,6 +30,9 @@ from raftchaos.peer.toxiproxy.server import ToxiproxyServer
 from raftchaos.peer.toxiproxy.unmanaged import UnmanagedFaults
 from raftchaos.proxy.control.interface import ProxyControl
 from raftchaos.proxy.control.supervisor import ProxySupervisor
+
+_TEST_RUN_ORPHAN_SECONDS: Final = 10.0
+"""The killed peer of a test run is never restarted, so its proxy process must free its ports for the next run."""
 
 
 class DataPlane:
@@ -57,14 +61,16 @@ class DataPlane:
             DataCorrupt: If the undo journal, which records how to revert faults, is damaged.
         """
         data_dir = settings.data_dir
-        reaper_arguments = (
+        proxy_arguments: tuple[str, ...] = (
             "--reaper-command",
             json.dumps(reaper_command(data_dir)),
             "--reaper-lock",
             str(reaper_lock_path(data_dir)),
         )
+        if TaskOwners(data_dir).is_enabled:
+            proxy_arguments += ("--orphan-seconds", str(_TEST_RUN_ORPHAN_SECONDS))
         self.proxy = ProxySupervisor(
-            data_dir / "proxy", clock, arguments=reaper_arguments, on_ready=lambda ready: agent().wake()
+            data_dir / "proxy", clock, arguments=proxy_arguments, on_ready=lambda ready: agent().wake()
         )
         self.reaper = ReaperSupervisor(data_dir, clock, on_change=lambda: agent().wake())
         host = Host(

@@ -5,11 +5,12 @@ The first process that needs the peer starts it, and writes its address to a fol
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
-import time
 import zlib
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -27,7 +28,6 @@ NODE_NAME: Final = "tests"
 """The name of the shared peer, which experiments use to target it."""
 _DETACH_SCRIPT: Final = "import os, sys; os.fork() or os.execv(sys.argv[1], sys.argv[1:])"
 """Runs a command outside of the process tree. The peer must revert faults even if pytest's whole tree is killed."""
-_EXIT_POLL_SECONDS: Final = 0.05
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,13 +53,14 @@ class _UsedPeer(NamedTuple):
     mark: str
     """The mark of its processes, after which its data directory is named."""
     usage_lock: UsageLock
+    owners_lock: UsageLock
 
 
 @contextlib.contextmanager
 def join_shared_peer(folder: Path) -> Iterator[Member]:
     """Use the shared peer for the duration of the block, starting it if necessary.
 
-    `folder` holds the peer's files. If this process is the last user of the peer, exiting the block waits until the
+    `folder` holds the peer's files. If this process is the last one of the run, exiting the block waits until the
     peer has stopped.
 
     Raises:
@@ -73,6 +74,7 @@ def join_shared_peer(folder: Path) -> Iterator[Member]:
         with startup_lock(folder):
             peer = _use_running_peer(folder) or _start_peer(folder)
             locks.callback(peer.usage_lock.close)
+            locks.callback(peer.owners_lock.close)
             owners = TaskOwners(folder / peer.mark)
             member = Member(peer.address, owners.count() + 1)
             locks.callback(owners.register(member.task_id_prefix).close)
@@ -83,9 +85,9 @@ def join_shared_peer(folder: Path) -> Iterator[Member]:
         if os.getpid() != member_pid:
             return
         with startup_lock(folder):  # Nobody may join a peer whose exit is awaited.
-            is_last_user = peer.usage_lock.try_exclude()
+            is_last_owner = peer.owners_lock.try_exclude()
             locks.close()
-            if is_last_user:
+            if is_last_owner:
                 _wait_for_exit(peer)
 
 
@@ -94,8 +96,11 @@ def _use_running_peer(folder: Path) -> _UsedPeer | None:
         address = address_file.read_text()
         mark = address_file.stem
         if usage_lock := use_temporary_peer(address):
-            if is_locked(folder / mark / "lock"):  # Otherwise it has ended, and another peer may have its address.
-                return _UsedPeer(address, mark, usage_lock)
+            owners_lock = TaskOwners(folder / mark).open_lock()
+            # The peer may be stopping. Or it has ended, and another peer has its address.
+            if owners_lock.try_share() and is_locked(folder / mark / "lock"):
+                return _UsedPeer(address, mark, usage_lock, owners_lock)
+            owners_lock.close()
             usage_lock.close()
     return None
 
@@ -104,17 +109,21 @@ def _start_peer(folder: Path) -> _UsedPeer:
     mark = local_peer.new_mark()
     data_dir = folder.absolute() / mark
     data_dir.mkdir(mode=0o700)
-    TaskOwners(data_dir).enable()
+    owners = TaskOwners(data_dir)
+    owners.enable()
     address, raft_address = (f"127.0.0.1:{port}" for port in free_ports(2))
     command = spawn.python_command(
         *("-m", "raftchaos.cli.main", "peer", "--name", NODE_NAME, "--data-dir", str(data_dir)),
         *("--listen", address, "--raft-listen", raft_address),
     )
     log_path = data_dir.with_suffix(".log")
-    launcher, usage_lock = local_peer.start_temporary_peer(
-        spawn.python_command("-c", _DETACH_SCRIPT, *command), address, log_path, cwd=Path("/"), mark=mark
-    )
     with contextlib.ExitStack() as on_error:
+        owners_lock = owners.open_lock()
+        on_error.callback(owners_lock.close)
+        owners_lock.try_share()  # This succeeds, because nobody else knows the folder yet.
+        launcher, usage_lock = local_peer.start_temporary_peer(
+            spawn.python_command("-c", _DETACH_SCRIPT, *command), address, log_path, cwd=Path("/"), mark=mark
+        )
         on_error.callback(usage_lock.close)
         on_error.callback(local_peer.kill_marked, mark)
         launcher.wait()
@@ -123,13 +132,11 @@ def _start_peer(folder: Path) -> _UsedPeer:
             raise local_peer.peer_startup_error(NODE_NAME, log_path)
         data_dir.with_suffix(".address").write_text(address)
         on_error.pop_all()
-    return _UsedPeer(address, mark, usage_lock)
+    return _UsedPeer(address, mark, usage_lock, owners_lock)
 
 
 def _wait_for_exit(peer: _UsedPeer) -> None:
-    """Wait for an unused peer and its helpers, and kill what remains, such as the proxy process of a killed peer."""
-    deadline = time.monotonic() + local_peer.STOP_TIMEOUT + local_peer.HELPER_GRACE_SECONDS
-    while local_peer.find_marked(peer.mark) and time.monotonic() < deadline:
-        time.sleep(_EXIT_POLL_SECONDS)
-    local_peer.kill_marked(peer.mark)
+    """Wait for an unused peer and its helpers, and stop what remains, such as the proxy process of a killed peer."""
+    with ThreadPoolExecutor(1) as pool:  # The calling thread may already run an event loop.
+        pool.submit(asyncio.run, local_peer.terminate_marked(peer.mark)).result()
     remove_stale_socket(peer.address)

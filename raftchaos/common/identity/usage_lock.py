@@ -4,7 +4,8 @@ Each user holds a shared lock on a file beside the peer's socket. The kernel rel
 stops once it has no task and gets the exclusive lock, which it holds until it exits. A permanent peer has no such file.
 
 The processes of a test run are also *owners* of tasks, and each locks a file of its own. The peer cancels the tasks of
-an owner that has ended. No task may outlast a test run, so a peer with owners stops without waiting for its tasks.
+an owner that has ended. No task may outlast a test run, so a peer with owners waits neither for its tasks nor for other
+users. A second usage lock, on the folder of those files, counts only the owners.
 """
 
 from __future__ import annotations
@@ -98,6 +99,10 @@ class TaskOwners:
         """Let a peer that is about to start have owners."""
         self._folder.mkdir()
         self.is_enabled = True
+
+    def open_lock(self) -> UsageLock:
+        """Open the lock that all owners share, without locking it."""
+        return UsageLock(self._folder, os.open(self._folder, os.O_RDONLY))
 
     def count(self) -> int:
         """Return the number of owners, including those that have ended."""

@@ -104,7 +104,11 @@ async def _run(
             tls_identity = PeerIdentity(settings, directory.path, stored_identity.directory_id, clock, token_text)
         state_machine = ReplicatedState()
         if usage_lock is not None:
-            _stop_when_unused(usage_lock, TaskOwners(directory.path), state_machine, stop_requested)
+            owners = TaskOwners(directory.path)
+            if owners.is_enabled:
+                _stop_without_owners(usage_lock, owners.open_lock(), stop_requested)
+            else:
+                _stop_when_unused(usage_lock, state_machine, stop_requested)
         log_clock = LogClock(clock, state_machine)
         replica = await _run_unless_stopped(
             stop_requested, open_replica(settings, directory, state_machine, tls_identity, log_clock)
@@ -117,19 +121,27 @@ async def _run(
         LOGGER.info("%s was stopped during startup", settings.name)
 
 
-def _stop_when_unused(
-    lock: UsageLock, owners: TaskOwners, machine: ReplicatedState, stop_requested: asyncio.Event
-) -> None:
+def _stop_when_unused(lock: UsageLock, machine: ReplicatedState, stop_requested: asyncio.Event) -> None:
     """Request a shutdown as soon as a temporary peer has no user and no task to wait for."""
-    is_unused = (owners.is_enabled or not machine.state.tasks) and lock.try_exclude()
+    is_unused = not machine.state.tasks and lock.try_exclude()
     if lock.is_permanent:  # This is checked second, because the last user may have set it just before leaving.
         lock.try_share()
     elif is_unused:
         LOGGER.info("no command uses this temporary peer any more: shutting down")
         stop_requested.set()
     else:
+        asyncio.get_running_loop().call_later(_USAGE_POLL_SECONDS, _stop_when_unused, lock, machine, stop_requested)
+
+
+def _stop_without_owners(usage_lock: UsageLock, owners_lock: UsageLock, stop_requested: asyncio.Event) -> None:
+    """Request a shutdown as soon as all processes of a test run have ended, even if clients or tasks remain."""
+    if owners_lock.try_exclude():
+        usage_lock.try_exclude()  # If no client remains, this tells new ones that the peer is stopping.
+        LOGGER.info("the test run has ended: shutting down")
+        stop_requested.set()
+    else:
         asyncio.get_running_loop().call_later(
-            _USAGE_POLL_SECONDS, _stop_when_unused, lock, owners, machine, stop_requested
+            _USAGE_POLL_SECONDS, _stop_without_owners, usage_lock, owners_lock, stop_requested
         )
 
 

@@ -19,9 +19,10 @@ import pytest
 
 from raftchaos import Client
 from raftchaos.common.errors import InjectionFailed, InvalidDocument, OutcomeUnknown, UsageError
+from raftchaos.common.identity.usage_lock import TaskOwners
 from raftchaos.common.network.address import parse_address
 from raftchaos.experiments.state.statuses import TaskStatus
-from raftchaos.peer.local_peer import responds_ok
+from raftchaos.peer.local_peer import find_marked, responds_ok
 from raftchaos.proxy.catalog import PROXY_FAULTS, proxy_fault_type
 from raftchaos.testing.chaos import Chaos, NoEffectWarning, Proxy
 from raftchaos.testing.shared_peer import join_shared_peer
@@ -287,7 +288,9 @@ def test_a_forked_child_keeps_neither_faults_nor_the_peer(suite: pytest.Pytester
         assert psutil.Process(victim.pid).status() != psutil.STATUS_STOPPED
 
 
-def test_the_last_user_ends_the_peer_despite_a_task_without_an_owner(suite: pytest.Pytester) -> None:
+async def test_the_last_owner_ends_the_peer_despite_an_open_client_and_a_task_without_an_owner(
+    suite: pytest.Pytester,
+) -> None:
     step = {"name": "slow", "scenario": "latency", "durationSeconds": 600, "parameters": {"proxy": "web"}}
     document = {
         "apiVersion": "raftchaos.io/v1",
@@ -295,13 +298,48 @@ def test_the_last_user_ends_the_peer_despite_a_task_without_an_owner(suite: pyte
         "metadata": {"name": "unowned"},
         "spec": {"steps": [step]},
     }
-    with join_shared_peer(suite.path / "peer") as member:
-        chaos = Chaos(member)
-        chaos.call_api(lambda client: client.add_proxy("web", "127.0.0.1:0", "127.0.0.1:9"))
-        chaos.call_api(lambda client: client.submit(document))
-    assert remaining_processes(suite.path) == []
+    async with contextlib.AsyncExitStack() as stack:
+        with join_shared_peer(suite.path / "peer") as member:
+            client = await stack.enter_async_context(Client([member.peer]))
+            await client.add_proxy("web", "127.0.0.1:0", "127.0.0.1:9")
+            await client.submit(document)
+        assert remaining_processes(suite.path) == []
     (log,) = suite.path.glob("peer*/*.log")
+    assert "the test run has ended" in log.read_text(), "the peer did not stop by itself"
     assert "tests has ended" in log.read_text(), "the peer had to be killed"
+
+
+def test_a_frozen_peer_is_stopped_gracefully(suite: pytest.Pytester) -> None:
+    with join_shared_peer(suite.path / "peer"):
+        (log,) = suite.path.glob("peer*/*.log")
+        for process in find_marked(log.stem):
+            process.suspend()
+    assert remaining_processes(suite.path) == []
+    assert "tests has ended" in log.read_text(), "the peer had to be killed"
+
+
+def test_the_helpers_of_a_killed_peer_end_by_themselves(tmp_path: Path) -> None:
+    with join_shared_peer(tmp_path / "peer") as member:
+        Chaos(member).call_api(lambda client: client.add_proxy("web", "127.0.0.1:0", "127.0.0.1:9"))
+        (log,) = tmp_path.glob("peer*/*.log")
+        next(process for process in find_marked(log.stem) if "--temporary" in process.cmdline()).kill()
+        wait_until(lambda: not find_marked(log.stem), 30, "the proxy process has ended")
+
+
+def test_nobody_joins_a_peer_that_is_stopping(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with contextlib.ExitStack() as stack:
+        with monkeypatch.context() as patch, join_shared_peer(tmp_path / "peer") as first:
+            patch.setattr("raftchaos.testing.shared_peer._wait_for_exit", lambda peer: None)
+            (log,) = tmp_path.glob("peer*/*.log")
+            stack.callback(wait_until, lambda: not find_marked(log.stem), 30, "the first peer has ended")
+            for process in find_marked(log.stem):
+                process.suspend()
+                stack.callback(process.resume)
+        # Take the lock as the peer does when it begins to stop.
+        lock = stack.enter_context(contextlib.closing(TaskOwners(log.with_suffix("")).open_lock()))
+        assert lock.try_exclude()
+        with join_shared_peer(tmp_path / "peer") as second:
+            assert second.peer != first.peer
 
 
 @pytest.mark.servers
