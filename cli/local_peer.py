@@ -62,7 +62,9 @@ The setting `cluster` is the port range for proxying a clustered service, such a
 """
 
 
-def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "", for_capture: bool = False) -> str:
+def ensure_peer(
+    peers: str, files: Sequence[Path], *, no_start_reason: str | None = None, for_capture: bool = False
+) -> str:
     """Return the API addresses to call, starting a local peer if necessary.
 
     If the user passed `--peer` or has credentials for a cluster, return `peers` unchanged. Otherwise return the address
@@ -71,7 +73,7 @@ def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "",
     Args:
         peers: The value of `--peer`.
         files: The experiment files, if any. The peer's configuration file is searched for near the first one.
-        no_start_reason: If not empty, starting a peer is forbidden, and this text gives the reason in the error.
+        no_start_reason: If given, starting a peer is forbidden, and this text gives the reason in the error.
         for_capture: Whether a captured command follows, which is not pointed at the addresses of proxies.
 
     Raises:
@@ -83,11 +85,11 @@ def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "",
     with startup_lock(runtime_directory()):
         if plan.config is None and (address := _permanent_peer(include_projects=True)):
             return address
-        if not no_start_reason and (usage_lock := use_temporary_peer(plan.settings.listen)):
+        if no_start_reason is None and (usage_lock := use_temporary_peer(plan.settings.listen)):
             click.get_current_context().call_on_close(usage_lock.close)
         if _is_listening(plan.settings.listen):
             _check_running_peer(plan)
-            if no_start_reason and usage_lock_path(server_socket_path(plan.settings.listen)).exists():
+            if no_start_reason is not None and usage_lock_path(server_socket_path(plan.settings.listen)).exists():
                 raise Unreachable(
                     f"only the peer of a scan is running, and {no_start_reason}",
                     hint=f"start one after the scan: {plan.start_command}",
@@ -209,12 +211,12 @@ def _use_or_start_peer(plan: _PeerPlan, stack: contextlib.ExitStack) -> str:
     return plan.settings.listen
 
 
-def _check_may_start(plan: _PeerPlan, no_start_reason: str = "") -> None:
+def _check_may_start(plan: _PeerPlan, no_start_reason: str | None = None) -> None:
     """Raise an error if only the user may start this peer."""
     settings = plan.settings
     if was_killed(settings.listen):
         raise Unreachable(f"your peer at {settings.listen} was killed", hint=f"start it again: {plan.start_command}")
-    if no_start_reason:
+    if no_start_reason is not None:
         raise Unreachable(f"no peer is running, and {no_start_reason}", hint=f"start one: {plan.start_command}")
     if reason := manual_start_reason(settings, plan.config_values):
         raise Refused(

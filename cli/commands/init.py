@@ -495,7 +495,7 @@ class _Step(NamedTuple):
     """Something that the user should do next."""
 
     instruction: str
-    command: str = ""
+    command: str | None = None
     details: Sequence[str] = ()
 
 

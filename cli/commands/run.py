@@ -98,7 +98,9 @@ def command(
     scheduled_experiments = [document for document in experiments if document.data["spec"].get("schedule") is not None]
     check_reports(reports, len(experiments) - len(scheduled_experiments))
     reason_not_to_start_peer = (
-        f"{scheduled_experiments[0].name} has a schedule, which needs a permanent peer" if scheduled_experiments else ""
+        f"{scheduled_experiments[0].name} has a schedule, which needs a permanent peer"
+        if scheduled_experiments
+        else None
     )
     # The peer of the application's project holds the secrets that the application refers to.
     peers = ensure_peer(

@@ -53,8 +53,8 @@ class PlannedProxy(NamedTuple):
     name: str
     listen: str
     upstream: str
-    cluster: str = ""
-    """The range of proxy ports for the servers that a clustered dependency announces. Empty for other dependencies."""
+    cluster: str | None = None
+    """The range of proxy ports for the servers that a clustered dependency announces. None for other dependencies."""
 
     def to_config(self) -> Json:
         """Return the proxy as an entry of the raftchaos configuration file."""
@@ -164,7 +164,7 @@ def plan_proxies(
             )
             reserved_ports.update(range(port, port + cluster_port_count + 1))
             cluster_port_range = (
-                f"{format_address(host, port + 1)}-{port + cluster_port_count}" if cluster_port_count else ""
+                f"{format_address(host, port + 1)}-{port + cluster_port_count}" if cluster_port_count else None
             )
             candidate_names = itertools.chain([name], (f"{name}-{number}" for number in itertools.count(2)))
             used_names = {
@@ -180,7 +180,7 @@ def plan_proxies(
     return list(proxies_by_name.values())
 
 
-def _reserved_names(name: str, cluster: str) -> list[str]:
+def _reserved_names(name: str, cluster: str | None) -> list[str]:
     """Return the names that a proxy occupies: its own, and one for each port in the port range `cluster`."""
     server_count = len(parse_port_range(cluster)[1]) if cluster else 0
     return [name, *(f"{name}-{number}" for number in range(1, server_count + 1))]

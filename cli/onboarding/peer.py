@@ -61,7 +61,7 @@ def plan_peer(
     existing_settings: Mapping[str, Any] = read_config(config) if config.exists() else {}
     existing_proxy_configs = existing_settings.get("proxies", [])
     existing_proxies = [
-        PlannedProxy(proxy["name"], proxy["listen"], proxy["upstream"], proxy.get("cluster", ""))
+        PlannedProxy(proxy["name"], proxy["listen"], proxy["upstream"], proxy.get("cluster"))
         for proxy in existing_proxy_configs
     ]
     container_host = container_address(service.port, process_command_lines()) if service.is_local else None

@@ -137,7 +137,8 @@ def detect_protections() -> Protections:
         except subprocess.TimeoutExpired:
             process.kill()
             raise
-    return {name: reason or None for name, reason in json.loads(output).items()}
+    protections: Protections = json.loads(output)
+    return protections
 
 
 def _apply_protections(steps: dict[str, Callable[[], None]]) -> Protections:
@@ -230,6 +231,6 @@ def _call_libc(name: str, *arguments: object) -> int:
 
 if __name__ == "__main__":
     all_protections = drop_privileges() | seal()
-    sys.stdout.write(json.dumps({name: reason or "" for name, reason in all_protections.items()}))
+    sys.stdout.write(json.dumps(all_protections))
     sys.stdout.flush()
     os._exit(0)

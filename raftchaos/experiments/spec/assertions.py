@@ -22,9 +22,9 @@ SUBJECT_FIELDS: Final = {
     AssertionKind.MAX_RECOVERY_SECONDS: "probe",
     AssertionKind.MAX_RETRY_AMPLIFICATION: "proxy",
     AssertionKind.MAX_BREAKER_TRIP_SECONDS: "proxy",
-    AssertionKind.MAX_UNEXPECTED_ANOMALIES: "",
+    AssertionKind.MAX_UNEXPECTED_ANOMALIES: None,
 }
-"""For each kind of assertion, the field that names its subject, or "" if that kind has no subject."""
+"""For each kind of assertion, the field that names its subject, or None if that kind has no subject."""
 
 
 class Assertion(SpecModel):

@@ -100,8 +100,8 @@ class NestedExperiment(NamedTuple):
 
     steps: tuple[ResolvedStep, ...]
     """The experiment's steps. Empty if the experiment is invalid, in which case its problems are already reported."""
-    forbidden_fields: str = ""
-    """The comma-separated names of the fields that this experiment sets but that a nested experiment must not set."""
+    forbidden_fields: tuple[str, ...] = ()
+    """The names of the fields that this experiment sets but that a nested experiment must not set."""
 
 
 NestedExperiments = Mapping[str, NestedExperiment]
@@ -113,7 +113,7 @@ def as_nested_experiment(spec: Mapping[str, Any], resolved: ResolvedOrchestratio
         return NestedExperiment(())
     forbidden_keys = [key for key in spec if key not in _NESTED_SPEC_FIELDS]
     condition_keys = ["when"] if any(step.when for step in resolved.steps) else []
-    return NestedExperiment(resolved.steps, ", ".join([*forbidden_keys, *condition_keys]))
+    return NestedExperiment(resolved.steps, (*forbidden_keys, *condition_keys))
 
 
 def nested_experiment_names(spec: Mapping[str, Any]) -> set[str]:
@@ -145,7 +145,7 @@ def expand_nested_step(
         return None
     experiment = nested[name]
     if experiment.forbidden_fields:
-        actual = f"{name}, which sets {experiment.forbidden_fields}"
+        actual = f"{name}, which sets {', '.join(experiment.forbidden_fields)}"
         context.problems.add(
             context.origin,
             path,

@@ -26,7 +26,7 @@ class DnsFailure(NftFault[DnsFailureParameters]):
     A target's name starts with `network:` and identifies the network namespace, the interface and the DNS servers.
     """
 
-    def packet_match(self, parameters: DnsFailureParameters, interface: str) -> PacketMatch:
+    def packet_match(self, parameters: DnsFailureParameters, interface: str | None) -> PacketMatch:
         """Match incoming responses if the mode is `timeout`, and outgoing queries otherwise.
 
         To cause a timeout, the fault drops responses rather than queries. If a query were dropped locally, its sender

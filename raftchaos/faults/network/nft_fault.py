@@ -110,7 +110,7 @@ class NftFault(CatalogFault[P], Generic[P]):
     # ---- Hooks for subclasses
 
     @abstractmethod
-    def packet_match(self, parameters: P, interface: str) -> PacketMatch:
+    def packet_match(self, parameters: P, interface: str | None) -> PacketMatch:
         """Return the conditions that select packets. The caller adds the condition on remote hosts."""
 
     @abstractmethod
@@ -245,7 +245,7 @@ class NftFault(CatalogFault[P], Generic[P]):
         cluster: Sequence[tuple[self_isolation_check.Address, int]],
     ) -> PacketMatch:
         """Return the complete packet match, including hosts. Raises `Refused` if it would isolate the peer."""
-        packet_match = self.packet_match(parameters, location.interface)
+        packet_match = self.packet_match(parameters, location.interface or None)
         if parameters.remote_hosts is not None:
             packet_match = replace(packet_match, hosts=tuple(networks))
         # The check is skipped for pods, because isolating a pod completely is allowed.
@@ -409,7 +409,7 @@ class PacketFilterFault(NftFault[NetworkParametersT], Generic[NetworkParametersT
         super().__init__(catalog, parameters, host)
         self._make_action = make_action
 
-    def packet_match(self, parameters: NetworkParametersT, interface: str) -> PacketMatch:
+    def packet_match(self, parameters: NetworkParametersT, interface: str | None) -> PacketMatch:
         """Return the conditions that the parameters specify."""
         return build_packet_match(parameters, interface, getattr(parameters, "direction", "outgoing"))
 
@@ -418,7 +418,7 @@ class PacketFilterFault(NftFault[NetworkParametersT], Generic[NetworkParametersT
         return self._make_action(parameters)
 
 
-def build_packet_match(parameters: NetworkParameters, interface: str, direction: str) -> PacketMatch:
+def build_packet_match(parameters: NetworkParameters, interface: str | None, direction: str) -> PacketMatch:
     """Convert parameters into the conditions that select packets. The condition on remote hosts is left unset."""
     return PacketMatch(
         interface=interface,

@@ -72,7 +72,7 @@ _REJECT_STATEMENTS: Final = {
 class PacketMatch:
     """The conditions that select packets. A packet must meet all of them."""
 
-    interface: str = ""
+    interface: str | None = None
     protocol: str | None = None
     """The protocol ("tcp", "udp" or "icmp"), or None for any protocol."""
     ports: Ports = ()
@@ -313,7 +313,7 @@ def _matching_rules(builder: NftScriptBuilder, packet_match: PacketMatch, direct
     is_outgoing = direction == OUTGOING
     conditions = [f"meta nfproto @{builder.qualified_name('live')}"]
     interface_field = "oifname" if is_outgoing else "iifname"
-    if packet_match.interface:
+    if packet_match.interface is not None:
         conditions.append(f'{interface_field} "{packet_match.interface}"')
     elif packet_match.hosts is None and not packet_match.loopback:
         conditions.append(f'{interface_field} != "lo"')

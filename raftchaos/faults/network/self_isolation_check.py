@@ -119,7 +119,7 @@ def _matches_address(packet_match: PacketMatch, address: Address) -> bool:
         network.version == address.version and address in network for network in packet_match.hosts
     ):
         return False
-    if packet_match.interface:
+    if packet_match.interface is not None:
         return (packet_match.interface == "lo") is address.is_loopback
     return packet_match.hosts is not None or packet_match.loopback or not address.is_loopback
 

@@ -50,7 +50,7 @@ class TcFault(NftFault[P], Generic[P]):
     def install_classes(self, namespace: NetNamespace, interface: str, parameters: P) -> None:
         """Add this fault's classes to the qdisc. The call blocks."""
 
-    def packet_match(self, parameters: P, interface: str) -> PacketMatch:
+    def packet_match(self, parameters: P, interface: str | None) -> PacketMatch:
         """Return the conditions that the parameters specify, restricted to one interface."""
         return build_packet_match(parameters, interface, self.direction(parameters))
 

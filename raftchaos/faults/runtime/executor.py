@@ -462,13 +462,13 @@ class FaultExecutor:
         pod_counters = self._pod_watcher.end(run)
         self._effects[run] = counters.max_per_fault(self._effects.get(run, (pod_counters,)), total_effects(injections))
         problem = problem or await self._mark_done(run)
-        return RevertResult(problem is None, self._effects[run], problem or "")
+        return RevertResult(self._effects[run], problem)
 
     def _revert_result_from_journal(self, run: str) -> RevertResult:
         record = self._journal.contents.records.get(run)
         if record is None or record.done:
-            return RevertResult(True, () if record is None else record.effects)
-        return RevertResult(False, (), "the run was started before the peer restarted, so the reaper reverts it")
+            return RevertResult(() if record is None else record.effects)
+        return RevertResult((), "the run was started before the peer restarted, so the reaper reverts it")
 
     async def _mark_done(self, run: str) -> str | None:
         try:

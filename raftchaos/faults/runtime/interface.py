@@ -13,15 +13,18 @@ from raftchaos.faults.spec.resolved import ResolvedStep
 class RevertResult:
     """The result of reverting a run."""
 
-    ok: bool
-    """Whether all faults are reverted and are marked as reverted in the undo journal."""
     effects: tuple[dict[str, int], ...]
     """The effects of each fault, in the step's order.
 
     The counter `affected` is the number of requests, processes or resources that the fault affected.
     """
-    error: str = ""
-    """The reason why some faults are not reverted."""
+    error: str | None = None
+    """The reason why some faults are not reverted, or None on success."""
+
+    @property
+    def ok(self) -> bool:
+        """Whether all faults are reverted and are marked as reverted in the undo journal."""
+        return self.error is None
 
 
 DryRunDetails = Sequence[Mapping[str, str]]

@@ -25,8 +25,8 @@ class StressorProgress:
     """The state and counters of a stressor at one moment."""
 
     is_running: bool = False
-    error: str = ""
-    """The reason why the stressor failed, or an empty string."""
+    error: str | None = None
+    """The reason why the stressor failed, or None."""
     effect: Mapping[str, int] = field(default_factory=dict)
     """The counters that record what the stressor has consumed."""
 
@@ -42,7 +42,7 @@ class ProgressWriter:
         text = json.dumps(
             {
                 "on": progress.is_running,
-                "problem": progress.error[: _FILE_SIZE_BYTES // 2],
+                "problem": (progress.error or "")[: _FILE_SIZE_BYTES // 2],
                 "effect": dict(progress.effect),
             }
         )
@@ -60,5 +60,6 @@ def read_progress(folder: Path) -> StressorProgress:
         with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
             document = json.loads((folder / _FILE_NAME).read_bytes())
             effect = {str(name): int(count) for name, count in document["effect"].items()}
-            return StressorProgress(is_running=bool(document["on"]), error=str(document["problem"]), effect=effect)
+            error = str(document["problem"]) or None
+            return StressorProgress(is_running=bool(document["on"]), error=error, effect=effect)
     return StressorProgress()

@@ -98,7 +98,7 @@ class Agent:
     def active_faults(self) -> tuple[ActiveFault, ...]:
         """Return the faults that are, or may still be, active on this node."""
         return tuple(
-            ActiveFault(str(run), fault, target, local.problem)
+            ActiveFault(str(run), fault, target, local.problem or "")
             for run, local in sorted(self._runs.items())
             if local.may_be_active
             for fault, target in self._executor.injections(str(run))
@@ -113,7 +113,8 @@ class Agent:
         problems = {str(run): local.problem for run, local in self._runs.items() if local.may_be_active}
         faults = []
         for run in sorted(self._executor.unfinished_runs() | problems.keys()):
-            problem = problems.get(run, "")[: limits.MAX_REASON_LENGTH] or None
+            error = problems.get(run)
+            problem = error[: limits.MAX_REASON_LENGTH] if error else None
             injections = self._executor.injections(run)
             faults += [UnrevertedFault(run, fault, target, problem) for fault, target in injections]
             if not injections:
@@ -363,7 +364,7 @@ class Agent:
             raise Refused("the lease is about to end")
         return self._lease.end
 
-    def _revert(self, local: LocalRun, status: RunStatus, reason: str) -> None:
+    def _revert(self, local: LocalRun, status: RunStatus, reason: str | None) -> None:
         local.phase = LocalRunPhase.REVERTING
         local.status = status
         local.reason = reason
@@ -376,7 +377,7 @@ class Agent:
         while True:
             revert_result = await self._try_to_revert(local, started_at)
             local.effects = revert_result.effects or local.effects
-            if revert_result.ok:
+            if revert_result.error is None:
                 break
             self._record_revert_failure(local, revert_result.error, started_at)
             await asyncio.sleep(backoff.next())
@@ -387,7 +388,7 @@ class Agent:
         else:
             succeeded = local.status in (RunStatus.SUCCEEDED, RunStatus.DONE)
             reason = self._executor.describe_ineffective_faults(str(local.id)) if succeeded else local.reason
-            self._finish(local, local.status, reason or "")
+            self._finish(local, local.status, reason)
         self.wake()
 
     async def _try_to_revert(self, local: LocalRun, started_at: float) -> RevertResult:
@@ -410,7 +411,7 @@ class Agent:
             local.stuck = True
             self.wake()
 
-    def _finish(self, local: LocalRun, status: RunStatus, reason: str) -> None:
+    def _finish(self, local: LocalRun, status: RunStatus, reason: str | None) -> None:
         local.phase = LocalRunPhase.REVERTED
         local.status = status
         local.reason = reason
@@ -474,7 +475,7 @@ class Agent:
             node=self._peer.name,
             incarnation=self._peer.incarnation,
             status=str(action.status),
-            reason=action.reason[: limits.MAX_REASON_LENGTH],
+            reason=(action.reason or "")[: limits.MAX_REASON_LENGTH],
             effects=[dict(effect) for effect in action.effects],
         )
         was_answered = await self._report(action.run, command)

@@ -65,7 +65,7 @@ class Revert:
 
     run: RunId
     status: RunStatus
-    reason: str = ""
+    reason: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +74,7 @@ class ReportFinished:
 
     run: RunId
     status: RunStatus
-    reason: str = ""
+    reason: str | None = None
     effects: Effects = ()
 
 
@@ -287,7 +287,7 @@ def _reconcile_untracked(view: View, run: Run, grant_epochs: Mapping[RunId, int]
     if run_id in view.one_shot_injected:
         was_injected = view.one_shot_injected[run_id]
         status = RunStatus.DONE if was_injected else RunStatus.FAILED
-        yield ReportFinished(run.id, status, "" if was_injected else run_reasons.ONE_SHOT_OUTCOME_UNKNOWN, effects)
+        yield ReportFinished(run.id, status, None if was_injected else run_reasons.ONE_SHOT_OUTCOME_UNKNOWN, effects)
     elif run.incarnation != view.incarnation:
         yield ReportFinished(run.id, RunStatus.INTERRUPTED, str(InterruptReason.RESTART), effects)
     elif run.status is not RunStatus.GRANTED or run_id in view.reverted_runs:

@@ -58,14 +58,14 @@ class LocalRun:
     """The time, in seconds since boot, at which the injection of the last fault completed."""
     status: RunStatus | None = None
     """The final status, which is set when reverting begins."""
-    reason: str = ""
+    reason: str | None = None
     """The reason for the final status, if any."""
     effects: tuple[Effect, ...] = field(default_factory=tuple)
     """Counters of what each fault has affected, such as the number of affected requests."""
     stuck: bool = False
     """Whether reverting has kept failing for `limits.REVERT_FAILURE_TIMEOUT` seconds. It is still being retried."""
-    problem: str = ""
-    """The error of the latest failed attempt to revert."""
+    problem: str | None = None
+    """The error of the latest failed attempt to revert, or None if none has failed."""
     end_reported: bool = False
     """Whether the cluster has answered the final report.
 

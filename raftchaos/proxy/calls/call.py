@@ -32,7 +32,7 @@ class CallDescription(NamedTuple):
 class CallFault(Protocol):
     """A fault, as far as the calls that it selects or affects know it."""
 
-    trial_id: str
+    trial_id: str | None
 
 
 class CallObserver(Protocol):

@@ -82,13 +82,13 @@ class Engine:
     # ---- Events
 
     def on_open(
-        self, faults: Iterable[TrafficFault], now: float, client: str = "", host: str | None = None
+        self, faults: Iterable[TrafficFault], now: float, client: str | None = None, host: str | None = None
     ) -> list[Command]:
         """Handle a new connection.
 
         Args:
             faults: The faults that are active on the proxy.
-            client: The IP address of the client.
+            client: The IP address of the client, or None if it is unknown.
             host: The server name from the client's TLS handshake with the proxy, or None if there was no handshake.
         """
         out: list[Command] = []

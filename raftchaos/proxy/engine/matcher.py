@@ -62,13 +62,13 @@ class Matcher:
         self.needs_response = bool(statuses)
         """Whether the matcher has a condition on the status. If so, it can decide only when the response arrives."""
 
-    def matches_connection(self, client: str, host: str) -> bool:
+    def matches_connection(self, client: str | None, host: str | None) -> bool:
         """Return whether a connection matches, given the client's IP address and its TLS server name."""
         if self.hosts and not (host and _any_matches(self.hosts, [host])):
             return False
         if not self._networks:
             return True
-        address = _parse_ip_address(client)
+        address = None if client is None else _parse_ip_address(client)
         return address is not None and any(
             address.version == network.version and address in network for network in self._networks
         )
@@ -195,10 +195,11 @@ class ClientKey:
     def __init__(self, by: str) -> None:
         self.kind, _, self._name = by.partition(":")
 
-    def extract(self, client: str, connection_number: int, head: RequestHead | None = None) -> str | None:
+    def extract(self, client: str | None, connection_number: int, head: RequestHead | None = None) -> str | None:
         """Return the value that identifies the client of a connection or request, or None if that value is missing."""
         if self.kind == "clientAddress":
-            return str(_parse_ip_address(client) or client)
+            # Clients without an address, such as those on a Unix socket, share one key.
+            return "" if client is None else str(_parse_ip_address(client) or client)
         if self.kind == "connection":
             return f"#{connection_number}"
         if head is None:
@@ -221,7 +222,7 @@ class ClientSampler:
         # seed. This does not select the same users in every experiment, because trace IDs are random.
         self._seed = 0 if self.key.kind == "trace" else seed
 
-    def contains(self, client: str, connection_number: int, head: RequestHead | None = None) -> bool:
+    def contains(self, client: str | None, connection_number: int, head: RequestHead | None = None) -> bool:
         """Return whether a connection or request is in the sample."""
         key = self.key.extract(client, connection_number, head)
         return key is not None and draw(self._seed, "sample", key) < self._fraction

@@ -74,12 +74,12 @@ class ConnectionCalls(Protocol):
 class ClientInfo(NamedTuple):
     """The properties of a connection by which a fault selects it."""
 
-    address: str
-    """The IP address of the client."""
+    address: str | None
+    """The IP address of the client, or None if it has disconnected or uses a Unix socket."""
     is_new: bool = True
     """Whether the connection is just opening. It is false if the connection was open before the fault's injection."""
-    host: str = ""
-    """The server name that the client sent in its TLS handshake (SNI)."""
+    host: str | None = None
+    """The server name that the client sent in its TLS handshake (SNI), if any."""
     in_sample_by_fault: dict[TrafficFault, bool] | None = None
     """An output parameter: each fault with a `sample` records here whether this connection is in its sample."""
     calls: ConnectionCalls | None = None
@@ -324,8 +324,8 @@ class TrafficFault(ABC):
     """The effect counter that holds the number of events of `event_type`."""
     exempt_probes: Sequence[KubeletProbe] = ()
     """The Kubernetes health probes that the fault must not affect."""
-    trial_id = ""
-    """The ID under which the trace of a scan lists this fault, or "" if the fault is not part of a scan."""
+    trial_id: str | None = None
+    """The ID under which the trace of a scan lists this fault, or None if the fault is not part of a scan."""
     spares_new_connections = False
     """Whether a scan has limited the fault to the connections that were open at its injection."""
 

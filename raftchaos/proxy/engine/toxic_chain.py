@@ -43,7 +43,7 @@ class ToxicChain:
     def __init__(self, tracker: Http1Tracker, calls: CallTracker) -> None:
         self._calls = calls
         self._tracker = tracker
-        self._client_address = ""
+        self._client_address: str | None = None
         self._toxic_by_fault: dict[TrafficFault, Toxic | None] = {}
         # For each fault that affects only a sample of the clients: whether this connection is in that sample.
         self._in_sample: dict[TrafficFault, bool] = {}
@@ -66,7 +66,7 @@ class ToxicChain:
         self.awaits_server_name = False
         """Whether a fault is waiting for the client's TLS server name."""
 
-    def open(self, faults: Iterable[TrafficFault], address: str, now: float) -> None:
+    def open(self, faults: Iterable[TrafficFault], address: str | None, now: float) -> None:
         """Initialize the chain for a new connection from an IP address, given the faults on the proxy."""
         self._client_address = address
         self.proxy_faults = list(faults)
@@ -143,7 +143,7 @@ class ToxicChain:
 
     def _new_toxic(self, fault: TrafficFault, now: float) -> Toxic | None:
         tracker = self._tracker
-        client = ClientInfo(self._client_address, self.is_new, tracker.host or "", self._in_sample, self._calls)
+        client = ClientInfo(self._client_address, self.is_new, tracker.host or None, self._in_sample, self._calls)
         toxic = fault.attach(client, now)
         if toxic is not None:
             # A connection that is skipped because of an ambiguous HTTP message is counted separately.

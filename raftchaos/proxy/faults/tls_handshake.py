@@ -23,10 +23,10 @@ class TlsHandshake(ConnectionFault):
 
     def __init__(self, parameters: TlsHandshakeParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self.certificate_problem = parameters.problem if parameters.needs_issued_certificate else ""
-        """The defect of the certificate, such as "expired", or "" if the regular certificate is used."""
+        self.certificate_problem = parameters.problem if parameters.needs_issued_certificate else None
+        """The defect of the certificate, such as "expired", or None if the regular certificate is used."""
         self.delay_seconds = (_DEFAULT_DELAY_MS if parameters.delay_ms is None else parameters.delay_ms) / 1000
-        """The delay before the handshake begins. It applies only if `certificate_problem` is empty."""
+        """The delay before the handshake begins. It applies only if `certificate_problem` is None."""
 
     def selects_client(self, address: str) -> bool:
         """Return whether the fault affects a new client with this IP address, and update the fault's counters."""

@@ -128,11 +128,11 @@ class SocketEndpoint(asyncio.Protocol):
         """The write method of the opposite transport, or None while that is not connected."""
 
     @property
-    def address(self) -> str:
-        """The IP address of the remote end, or an empty string if it has disconnected or uses a Unix socket."""
+    def address(self) -> str | None:
+        """The IP address of the remote end, or None if it has disconnected or uses a Unix socket."""
         peer = None if self.transport is None else self.transport.get_extra_info("peername")
         if not isinstance(peer, tuple):
-            return ""
+            return None
         address = str(peer[0])  # A dual-stack socket reports IPv4 clients as ::ffff:192.0.2.1.
         return address.removeprefix("::ffff:") if "." in address else address
 

@@ -248,7 +248,7 @@ class ProxyServer:
         handshake_faults = [
             fault
             for fault in faults
-            if isinstance(fault, TlsHandshake) and (terminates_tls or not fault.certificate_problem)
+            if isinstance(fault, TlsHandshake) and (terminates_tls or fault.certificate_problem is None)
         ]
         if any(fault not in handshake_faults for fault in self._handshake_overrides):
             for listener in self._listeners:
@@ -300,7 +300,7 @@ class ProxyServer:
             fault.effect.add("refused")
             self._record_unserved(1)
 
-        if not fault.certificate_problem:
+        if fault.certificate_problem is None:
             return fault.delay_seconds, None
         certificate_path = str(defective_certificate_path(self.spec.certificate, fault.certificate_problem))
         return 0.0, TlsTermination(certificate_path, certificate_path, on_rejected)

@@ -97,7 +97,7 @@ LOCAL_ACTIVE = local(LocalRunPhase.ACTIVE, started_at=90.0)
 LOCAL_ONE_SHOT = local(LocalRunPhase.ACTIVE, started_at=90.0, irreversible=True)
 LOCAL_REVERTED = local(LocalRunPhase.REVERTED, status=RunStatus.SUCCEEDED, effects=EFFECT)
 INTERRUPTED = RunStatus.INTERRUPTED
-REPORT_SUCCEEDED = ReportFinished(RUN, RunStatus.SUCCEEDED, "", EFFECT)
+REPORT_SUCCEEDED = ReportFinished(RUN, RunStatus.SUCCEEDED, None, EFFECT)
 
 TABLE: list[tuple[str, View, list[object]]] = [
     ("a planned run is asked for", view(PLANNED), [RequestRun(RUN)]),
@@ -147,7 +147,7 @@ TABLE: list[tuple[str, View, list[object]]] = [
         view(
             run(RunStatus.GRANTED, incarnation=6), reverted_runs={str(RUN): EFFECT}, one_shot_injected={str(RUN): True}
         ),
-        [ReportFinished(RUN, RunStatus.DONE, "", EFFECT)],
+        [ReportFinished(RUN, RunStatus.DONE, None, EFFECT)],
     ),
     (
         "one that it may have done has failed, so that it is not attempted again",
