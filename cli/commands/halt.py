@@ -68,7 +68,7 @@ def command(reason: str, peers: str, output: str) -> int:
 
 
 def _halt_parts(response: HaltResponse) -> list[str]:
-    from raftchaos.experiments.results.explanations import format_names
+    from raftchaos.common.text import format_names
 
     reverts = response.reverts
     parts = revert_parts("halted", reverts, "every fault is reverted")

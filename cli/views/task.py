@@ -13,13 +13,8 @@ from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.output import colorize, escape, format_age, table
 from raftchaos.cluster.reverts.wording import describe_lost_nodes
-from raftchaos.experiments.results.explanations import (
-    explain_run_reason,
-    explain_task,
-    explain_verdict,
-    format_names,
-    status_label,
-)
+from raftchaos.common.text import format_names
+from raftchaos.experiments.results.explanations import explain_run_reason, explain_task, explain_verdict, status_label
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, InterruptReason, TaskStatus, Verdict, exit_code
 from raftchaos.proxy.results.coverage import Coverage
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from raftchaos.analytics.results.recorded_metrics import base_name
 from raftchaos.analytics.results.views import InsightStatus, InsightWarning, UncheckedCause, UncheckedNode
 from raftchaos.cli.views.output import escape, format_duration
-from raftchaos.experiments.results.explanations import format_names
+from raftchaos.common.text import format_names
 
 _MAX_SEPARATE_WARNINGS: Final = 6
 """If there are more warnings than this, those with the same metric and urgency are shown as one."""

@@ -1,7 +1,8 @@
-"""Bounds on the length of texts and of lists of names."""
+"""Texts of bounded length, and lists of names for messages."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 _ELLIPSIS: Final = "…"
@@ -24,3 +25,8 @@ def join_names(names: list[str], limit: int = 10) -> str:
     """Join the first `limit` names for a message, and say how many were left out."""
     joined = ", ".join(names[:limit])
     return joined if len(names) <= limit else f"{joined} and {len(names) - limit} more"
+
+
+def format_names(names: Sequence[str]) -> str:
+    """Join up to four names. A longer list is shortened to three names and a count of the rest."""
+    return ", ".join(names) if len(names) <= 4 else f"{', '.join(names[:3])} and {len(names) - 3} more"

@@ -30,13 +30,12 @@ import math
 import os
 from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from raftchaos.cluster.client.access import AccessCalls
 from raftchaos.cluster.client.analytics import AnalyticsCalls
 from raftchaos.cluster.client.base import OWN_STATUS_QUERY, READ_TIMEOUT_SECONDS, Json, path_segment, random_id
 from raftchaos.cluster.client.endpoints import Credentials
-from raftchaos.cluster.client.scans import ScanSession
 from raftchaos.cluster.client.schedules import ScheduleCalls
 from raftchaos.cluster.client.tasks import TaskCalls, new_task_id
 from raftchaos.cluster.client.temporary_proxies import TemporaryProxies
@@ -55,11 +54,15 @@ from raftchaos.cluster.messages.cluster import (
 )
 from raftchaos.cluster.messages.faults import FaultTypes, FaultTypeView, ObservedFaults, Proxies, ProxyBody, ProxyView
 from raftchaos.cluster.messages.reverts import RevertConfirmation
-from raftchaos.cluster.messages.scans import ScanBody
 from raftchaos.cluster.reverts.confirmation import merge
 from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.faults.results.observed_faults import ObservedFault
+
+# `start_scan` imports this when it is called, because `status` and `halt` must start quickly.
+if TYPE_CHECKING:
+    from raftchaos.cluster.client.scans import ScanSession
+
 
 HALT_GRACE_SECONDS = 1.0
 """The time that `Client.halt` waits for the remaining peers after the first peer has responded."""
@@ -70,7 +73,7 @@ BACKUP_TIMEOUT_SECONDS = 30.0
 MEMBERSHIP_TIMEOUT_SECONDS = limits.MEMBERSHIP_TIMEOUT + ATTEMPT_TIMEOUT_SECONDS
 """The timeout for requests that change the cluster's membership. It exceeds the peer's own limit for such a change."""
 
-__all__ = ["Client", "Credentials", "Json", "ScanSession", "new_task_id"]
+__all__ = ["Client", "Credentials", "Json", "new_task_id"]
 
 
 class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
@@ -308,6 +311,9 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
             Refused: The cluster does not accept the scan, or another task has a fault on one of the proxies.
             ScanEnded: The task was ended while it was starting.
         """
+        from raftchaos.cluster.client.scans import ScanSession
+        from raftchaos.cluster.messages.scans import ScanBody
+
         body = ScanBody(
             name=name,
             proxies=tuple(proxies),

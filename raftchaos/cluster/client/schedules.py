@@ -6,13 +6,19 @@ A *schedule* starts tasks automatically, and a *freeze* is a period in which no 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from raftchaos.cluster.client.base import ClientBase, path_segment, random_id
 from raftchaos.cluster.messages.cluster import RemovalResponse
-from raftchaos.cluster.messages.schedules import FreezeBody, Freezes, FreezeView, Schedules, ScheduleView, TriggerBody
 from raftchaos.common.identity.impersonation import Impersonation
-from raftchaos.experiments.results.tasks import PreviewBody, TaskView
+
+# The methods import these when they are called, because `status` and `halt` need none of them and must start quickly.
+if TYPE_CHECKING:
+    from raftchaos.cluster.messages.schedules import (
+        FreezeView,
+        ScheduleView,
+    )
+    from raftchaos.experiments.results.tasks import TaskView
 
 
 class ScheduleCalls(ClientBase):
@@ -32,28 +38,42 @@ class ScheduleCalls(ClientBase):
             scenarios: The parsed `ChaosScenario` documents that `document` refers to.
             impersonation: The user on whose behalf the caller saves the schedule.
         """
+        from raftchaos.cluster.messages.schedules import ScheduleView
+        from raftchaos.experiments.results.tasks import PreviewBody
+
         return await self._post_document(
             "/schedules", ScheduleView, PreviewBody(document, list(scenarios), impersonation)
         )
 
     async def schedules(self) -> tuple[ScheduleView, ...]:
         """Return all schedules, sorted by name."""
+        from raftchaos.cluster.messages.schedules import Schedules
+
         return (await self._get("/schedules", Schedules, fresh=True)).schedules
 
     async def schedule(self, name: str, *, strong: bool = False) -> ScheduleView:
         """Return a schedule with its upcoming and recent start times. If `strong` is true, the read is linearizable."""
+        from raftchaos.cluster.messages.schedules import ScheduleView
+
         return await self._get(f"/schedules/{path_segment(name)}", ScheduleView, strong=strong, fresh=True)
 
     async def suspend_schedule(self, name: str) -> ScheduleView:
         """Suspend a schedule, so that it starts no tasks."""
+        from raftchaos.cluster.messages.schedules import ScheduleView
+
         return await self._post(f"/schedules/{path_segment(name)}/suspend", ScheduleView)
 
     async def resume_schedule(self, name: str) -> ScheduleView:
         """Resume a schedule. Start times that it missed while suspended are skipped."""
+        from raftchaos.cluster.messages.schedules import ScheduleView
+
         return await self._post(f"/schedules/{path_segment(name)}/resume", ScheduleView)
 
     async def trigger_schedule(self, name: str) -> TaskView:
         """Run the experiment of a schedule now, in addition to its regular times. Return the task."""
+        from raftchaos.cluster.messages.schedules import TriggerBody
+        from raftchaos.experiments.results.tasks import TaskView
+
         return await self._post(f"/schedules/{path_segment(name)}/trigger", TaskView, TriggerBody(random_id(name)))
 
     async def remove_schedule(self, name: str) -> None:
@@ -62,11 +82,15 @@ class ScheduleCalls(ClientBase):
 
     async def freeze(self, from_ms: int, to_ms: int, *, reason: str = "") -> tuple[FreezeView, ...]:
         """Block new tasks during a period, given in milliseconds since the epoch. Return all freezes."""
+        from raftchaos.cluster.messages.schedules import FreezeBody, Freezes
+
         body = FreezeBody(from_ms=from_ms, to_ms=to_ms, reason=reason, id=random_id("freeze"))
         return (await self._post("/freezes", Freezes, body)).freezes
 
     async def freezes(self) -> tuple[FreezeView, ...]:
         """Return the current and future freezes."""
+        from raftchaos.cluster.messages.schedules import Freezes
+
         return (await self._get("/freezes", Freezes, fresh=True)).freezes
 
     async def remove_freeze(self, freeze: str) -> None:

@@ -23,19 +23,16 @@ from raftchaos.common.errors import Busy, OutcomeUnknown, RaftchaosError, Unreac
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.network.sse import ServerSentEvent
-from raftchaos.experiments.results.tasks import (
-    CancelBody,
-    PreviewBody,
-    PreviewResponse,
-    RerunBody,
-    TaskBody,
-    Tasks,
-    TaskView,
-)
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, TaskStatus
 
+# The methods import these when they are called, because `status` and `halt` need none of them and must start quickly.
 if TYPE_CHECKING:
     from raftchaos.experiments.results.report import TaskReport
+    from raftchaos.experiments.results.tasks import (
+        PreviewResponse,
+        Tasks,
+        TaskView,
+    )
 
 FINAL_EVENTS_TIMEOUT_SECONDS = 1.0
 """The time to wait for the last events of a finished task."""
@@ -74,6 +71,8 @@ class TaskCalls(ClientBase):
             Conflict: The id belongs to a task with a different document.
             OutcomeUnknown: The task may have been accepted. The error's details contain its id.
         """
+        from raftchaos.experiments.results.tasks import TaskBody, TaskView
+
         submitted_id = task_id or new_task_id(document)
         try:
             return await self._post_document(
@@ -94,6 +93,8 @@ class TaskCalls(ClientBase):
         Raises:
             Refused: The complete experiment is no longer stored on any node.
         """
+        from raftchaos.experiments.results.tasks import RerunBody, TaskView
+
         experiment_name, _, _ = task.rpartition("-")  # A generated id is the experiment's name plus a random suffix.
         body = RerunBody("new" if new_seed else "same", task_id or random_id(experiment_name or task))
         return await self._post(f"/tasks/{path_segment(task)}/rerun", TaskView, body)
@@ -102,6 +103,8 @@ class TaskCalls(ClientBase):
         self, document: Mapping[str, Any], *, scenarios: Sequence[Mapping[str, Any]] = ()
     ) -> PreviewResponse:
         """Return what the experiment would do now and whether it would be accepted, without running it."""
+        from raftchaos.experiments.results.tasks import PreviewBody, PreviewResponse
+
         return await self._post_document("/tasks/preview", PreviewResponse, PreviewBody(document, list(scenarios)))
 
     async def tasks(self, *, limit: int = limits.DEFAULT_PAGE_SIZE, after: str = "") -> Tasks:
@@ -109,6 +112,8 @@ class TaskCalls(ClientBase):
 
         To get the next page, pass the result's `next` field as `after`.
         """
+        from raftchaos.experiments.results.tasks import Tasks
+
         return await self._get("/tasks", Tasks, {"limit": str(limit), "after": after}, fresh=True)
 
     async def task(self, task: str, *, strong: bool = False) -> TaskView:
@@ -116,6 +121,8 @@ class TaskCalls(ClientBase):
 
         If `strong` is true, the read is linearizable.
         """
+        from raftchaos.experiments.results.tasks import TaskView
+
         return await self._get(f"/tasks/{path_segment(task)}", TaskView, strong=strong, fresh=True)
 
     async def report(self, task: str, *, so_far: bool = False, anomalies: bool = True) -> TaskReport:
@@ -129,7 +136,6 @@ class TaskCalls(ClientBase):
             NotFound: The task does not exist.
             Refused: The task has not ended, and `so_far` is false.
         """
-        # Importing the types of a report would delay the start of every command.
         from raftchaos.experiments.results.report import TaskReport
 
         attempt_timeout = limits.FANOUT_TIMEOUT + ATTEMPT_TIMEOUT_SECONDS
@@ -143,10 +149,14 @@ class TaskCalls(ClientBase):
 
     async def cancel(self, task: str, *, reason: str = "") -> TaskView:
         """Cancel a task and begin to revert its faults (see `confirm_reverts`). Return the task."""
+        from raftchaos.experiments.results.tasks import CancelBody, TaskView
+
         return await self._post(f"/tasks/{path_segment(task)}/cancel", TaskView, CancelBody(reason))
 
     async def pause(self, task: str) -> TaskView:
         """Pause a task, and return it. Its faults are reverted and stay inactive until the task is resumed."""
+        from raftchaos.experiments.results.tasks import TaskView
+
         return await self._post(f"/tasks/{path_segment(task)}/pause", TaskView)
 
     async def confirm_reverts(self, task: str | None = None, *, peer: str | None = None) -> RevertConfirmation:
@@ -167,10 +177,14 @@ class TaskCalls(ClientBase):
 
     async def resume_task(self, task: str) -> TaskView:
         """Resume a paused task for its remaining time. Return the task."""
+        from raftchaos.experiments.results.tasks import TaskView
+
         return await self._post(f"/tasks/{path_segment(task)}/resume", TaskView)
 
     async def approve(self, task: str) -> TaskView:
         """Approve a task that another user has submitted, so that it can start. Return the task."""
+        from raftchaos.experiments.results.tasks import TaskView
+
         return await self._post(f"/tasks/{path_segment(task)}/approve", TaskView)
 
     async def wait(

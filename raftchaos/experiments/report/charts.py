@@ -21,9 +21,9 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from raftchaos.common.text import format_names
 from raftchaos.experiments.report.markup import Markup, join, tag
 from raftchaos.experiments.report.text import all_runs, format_duration
-from raftchaos.experiments.results.explanations import format_names
 from raftchaos.experiments.results.report import ProbeState, TaskReport
 from raftchaos.experiments.results.tasks import RunView
 

@@ -9,6 +9,7 @@ from typing import Final
 import msgspec
 import yaml
 
+from raftchaos.common.text import format_names
 from raftchaos.experiments.report import charts, tables
 from raftchaos.experiments.report import text as report_text
 from raftchaos.experiments.report.advice import advice_for
@@ -21,7 +22,7 @@ from raftchaos.experiments.report.html_page import (
     with_code_spans,
 )
 from raftchaos.experiments.report.markup import Markup, tag
-from raftchaos.experiments.results.explanations import explain_run_reason, format_names
+from raftchaos.experiments.results.explanations import explain_run_reason
 from raftchaos.experiments.results.report import ProbeState, ReportedProbe, TaskReport
 from raftchaos.experiments.state.statuses import Verdict
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 from raftchaos.analytics.results.recorded_metrics import metric_label
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.base import document_fields
-from raftchaos.experiments.results.explanations import format_names
+from raftchaos.common.text import format_names
 from raftchaos.experiments.results.report import ReportedProbe, TaskPeriod, TaskReport
 from raftchaos.experiments.results.tasks import AssertionOutcome, FaultView, RunView, StepView
 from raftchaos.experiments.state.statuses import InterruptReason, ReasonCategory, Verdict

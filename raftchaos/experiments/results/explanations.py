@@ -9,7 +9,6 @@ keyword into plain words.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
 
 from raftchaos.experiments.results.tasks import TaskRow
@@ -46,11 +45,6 @@ CATEGORY_HEADINGS: Final = {
     ReasonCategory.HOOK: "hook",
 }
 """The heading that introduces a task's reasons, for each category of reasons."""
-
-
-def format_names(names: Sequence[str]) -> str:
-    """Join up to four names. A longer list is shortened to three names and a count of the rest."""
-    return ", ".join(names) if len(names) <= 4 else f"{', '.join(names[:3])} and {len(names) - 3} more"
 
 
 def status_label(task: TaskRow) -> str:

@@ -19,7 +19,7 @@ from raftchaos.cluster.planning.blast_radius import nodes_of, runs_in_blast_radi
 from raftchaos.cluster.replicated_log import ReplicaStatus
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.schema.json_schema import schema_of
-from raftchaos.experiments.results.explanations import format_names
+from raftchaos.common.text import format_names
 from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.peer.api.interface import PeerServices, ProxyRecord

@@ -7,8 +7,8 @@ from dataclasses import replace
 from typing import Final
 
 from raftchaos.common.records.record import Count, Finite, Text, Texts
+from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import count_of, format_duration
-from raftchaos.experiments.results.explanations import format_names
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.cases import NotApplicable, NotTested

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Final
 
 from raftchaos.common.records.record import Count, Finite, Texts
-from raftchaos.experiments.results.explanations import format_names
+from raftchaos.common.text import format_names
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import Gap, NotTested
 from raftchaos.scan.check import SERVICE_EXITED, WHOLE_DEPENDENCY, Check, Evidence, Judgment, Plan, Weakness

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.common.records.record import Texts
-from raftchaos.experiments.results.explanations import format_names
+from raftchaos.common.text import format_names
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness

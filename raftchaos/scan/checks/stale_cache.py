@@ -10,8 +10,8 @@ from http import HTTPStatus
 from typing import Final
 
 from raftchaos.common.records.record import Finite, Texts
+from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import format_duration
-from raftchaos.experiments.results.explanations import format_names
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested

@@ -5,8 +5,8 @@ The service may wait for the dependency, or exit so that its supervisor tries ag
 
 from __future__ import annotations
 
+from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import format_duration
-from raftchaos.experiments.results.explanations import format_names
 from raftchaos.experiments.results.scan_report import Criticality, Severity
 from raftchaos.scan.check import DeploymentCheck, Judgment, Weakness
 from raftchaos.scan.history.deployments import DeploymentEvent, StartHistory

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.experiments.results.explanations import format_names
+from raftchaos.common.text import format_names
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import NotApplicable, NotTested
 from raftchaos.scan.check import JobCheck, Judgment, Weakness

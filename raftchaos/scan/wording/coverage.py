@@ -6,9 +6,9 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
+from raftchaos.common.text import format_names
 from raftchaos.experiments.report.scan.findings import check_label
 from raftchaos.experiments.report.text import count_of, format_duration, format_latency
-from raftchaos.experiments.results.explanations import format_names
 from raftchaos.experiments.results.scan_report import (
     CaseStatus,
     CheckOutcome,

@@ -7,9 +7,9 @@ from typing import Final
 
 import msgspec
 
+from raftchaos.common.text import format_names
 from raftchaos.experiments.evaluation.scan_verdict import ScanCounts
 from raftchaos.experiments.report.text import as_sentence, count_of, format_count, format_duration
-from raftchaos.experiments.results.explanations import format_names
 from raftchaos.experiments.results.finding_details import DetailedFinding
 from raftchaos.experiments.results.scan_report import (
     FORMAT_VERSION,

@@ -9,7 +9,8 @@ import psutil
 import pytest
 
 from raftchaos.cli.views.task import task_parts
-from raftchaos.cluster.client import Client, Credentials, ScanSession
+from raftchaos.cluster.client import Client, Credentials
+from raftchaos.cluster.client.scans import ScanSession
 from raftchaos.common.errors import Forbidden, Halted, Refused, ScanEndCause, ScanEnded, UsageError
 from raftchaos.common.identity.roles import Role
 from raftchaos.experiments.report import FORMATS, render_reports
