@@ -68,6 +68,12 @@ def test_a_frozen_or_killed_node_is_never_shown_as_active(cluster: Cluster) -> N
 def test_a_new_leader_does_not_claim_that_a_silent_voter_lacks_the_whole_log(cluster: Cluster) -> None:
     cluster.start(3)
     former_leader = cluster.leader()
+    index_before_kill = former_leader.get("/api/v1/nodes")["index"]
     former_leader.kill()
-    nodes = cluster.leader().get("/api/v1/nodes")["nodes"]
-    assert next(node["lagEntries"] for node in nodes if node["name"] == former_leader.name) is None
+
+    def lags_only_by_later_entries() -> bool:
+        response = cluster.leader().get("/api/v1/nodes")
+        lag = next(node["lagEntries"] for node in response["nodes"] if node["name"] == former_leader.name)
+        return lag is not None and 0 < lag <= response["index"] - index_before_kill
+
+    wait_until(lags_only_by_later_entries, 20, "the lag counts only the entries since the kill")
