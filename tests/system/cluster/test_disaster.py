@@ -217,7 +217,7 @@ def _submit(peer: PeerProcess, number: int) -> str:
     targets = {"selector": {"no": "node"}, "onNoTargets": "skip"}
     document = orchestration("parallel", [outage("one", 1)], targets)
     try:
-        return str(peer.post("/api/v1/tasks", {"document": document, "id": f"task-{number}"})["id"])
+        return str(peer.post("/api/v1/tasks", {"document": document, "id": f"task-{number}"}, timeout=30)["id"])
     except ApiError as error:
         if error.status != 503:
             raise

@@ -166,12 +166,12 @@ def test_a_task_that_one_node_cannot_run_is_refused_entirely(stage: TwoPeers) ->
         "spec": {"steps": [{**step, "scenario": "custom", "parameters": {"plugin": "maintenance-page"}}]},
     }
     with pytest.raises(ApiError, match="node-2: this node cannot inject the fault custom: ") as refused:
-        stage.other.post("/api/v1/tasks", {"document": document})
+        stage.other.post("/api/v1/tasks", {"document": document}, timeout=30)
     assert refused.value.status == 409
     document["spec"]["targetNodes"] = {"names": ["node-1"]}  # type: ignore[index]
     document["spec"]["steps"][0]["parameters"] = {"plugin": "nobody"}  # type: ignore[index]
     with pytest.raises(ApiError, match="node-1 cannot run the step 's': the node node-1 has no plug-in nobody"):
-        stage.other.post("/api/v1/tasks", {"document": document})
+        stage.other.post("/api/v1/tasks", {"document": document}, timeout=30)
     preview = stage.other.post("/api/v1/tasks/preview", {"document": document})
     assert not preview["accepted"]
     assert "no plug-in nobody" in preview["refusals"][0]["error"]
