@@ -119,10 +119,11 @@ class NamedSession:
         self._session = session
         self._proxies = proxies
 
-    async def exchange(self, faults: Sequence[TrialFault]) -> Trace:
+    async def exchange(self, faults: Sequence[TrialFault], sought_values: Sequence[str] = ()) -> Trace:
         """Make exactly these faults active, and return the trace since the previous exchange."""
         proxies_by_name = {entry.name: entry.proxy for entry in self._proxies.current()}
-        trace = await self._session.exchange([replace(fault, proxy=proxies_by_name[fault.proxy]) for fault in faults])
+        proxy_faults = [replace(fault, proxy=proxies_by_name[fault.proxy]) for fault in faults]
+        trace = await self._session.exchange(proxy_faults, sought_values)
         if trace.calls and not self._has_checked_clock:
             self._has_checked_clock = True
             check_clock(max(call.started_at for call in trace.calls), self._started_at)

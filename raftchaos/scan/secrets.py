@@ -61,8 +61,8 @@ class MaskingSession:
         self._redactor = Redactor(secret for secret in secrets if len(secret) >= _MIN_VALUE_LENGTH)
         self._real_names: dict[str, str] = {}
 
-    async def exchange(self, faults: Sequence[TrialFault]) -> Trace:
-        trace = await self._session.exchange([self._with_real_names(fault) for fault in faults])
+    async def exchange(self, faults: Sequence[TrialFault], sought_values: Sequence[str] = ()) -> Trace:
+        trace = await self._session.exchange([self._with_real_names(fault) for fault in faults], sought_values)
         calls = (
             replace(call, name=self._mask(call.name), previous_name=self._mask(call.previous_name))
             for call in trace.calls

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import Final, Protocol, runtime_checkable
 
 from msgspec.structs import replace
@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.experiments.results.finding_details import TimelineEvent
 from raftchaos.proxy.results.calls import Call, CallProtocol, ProxyClient
-from raftchaos.proxy.spec.trials import TrialFault
+from raftchaos.proxy.spec.trials import MAX_SOUGHT_VALUE_LENGTH, MAX_SOUGHT_VALUES, MIN_SOUGHT_VALUE_LENGTH, TrialFault
 from raftchaos.scan.evidence.timeline import Milestone, timeline
 from raftchaos.scan.planning.background import BackgroundLog
 from raftchaos.scan.session import ScanSession
@@ -42,6 +42,7 @@ class Tracer:
         self._session = session
         self._fault_numbers = itertools.count(1)
         self._faults: list[TrialFault] = []
+        self._sought_values: tuple[str, ...] = ()
         self._calls: dict[int, Call] = {}
         self._milestones: list[Milestone] = []
         self._started_at = now()
@@ -72,9 +73,17 @@ class Tracer:
     async def revert_all(self) -> None:
         await self.revert(self._faults)
 
+    async def look_for(self, values: Collection[str]) -> None:
+        """Replace the values that give a call `has_request_data`, from the next `inject` or `refresh` on.
+
+        Only the first `MAX_SOUGHT_VALUES` of a suitable length count. No values end the search.
+        """
+        suitable = (value for value in values if MIN_SOUGHT_VALUE_LENGTH <= len(value) <= MAX_SOUGHT_VALUE_LENGTH)
+        self._sought_values = tuple(itertools.islice(suitable, MAX_SOUGHT_VALUES))
+
     async def refresh(self) -> None:
         """Fetch the calls that have started or changed."""
-        trace = await self._session.exchange(self._faults)
+        trace = await self._session.exchange(self._faults, self._sought_values)
         self._affected.update(trace.affected)
         self._effective_faults.update(trace.effective_faults)
         self.dropped_calls += trace.dropped_calls

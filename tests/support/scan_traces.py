@@ -50,6 +50,7 @@ def call(dependency: str, name: str, **fields: Any) -> Call:
         "outcome": CallOutcome.ANSWERED,
         "digest": name,
         "is_idempotent": name in ("SET", "HSET"),
+        "is_message": name == "LPUSH",
     }
     return Call(proxy=dependency, name=name, **(defaults | fields))
 

@@ -54,9 +54,15 @@ class Dependencies:
             self._plane.inject(FaultSpec(f"{RUN}@{name}", "scan", name, {}, 1, self._plane.clock.boot() + 1000))
         self._plane.exchange_scan(ScanCommand(RUN, self._plane.clock.boot(), True))
 
-    async def exchange(self, faults: Sequence[TrialFault]) -> Trace:
+    async def exchange(self, faults: Sequence[TrialFault], sought_values: Sequence[str] = ()) -> Trace:
         self.faults = tuple(replace(fault, parameters=encode_for_proxy(parse_trial_fault(fault))) for fault in faults)
-        command = ScanCommand(RUN, self._plane.clock.boot(), sequence=next(self._sequence), faults=self.faults)
+        command = ScanCommand(
+            RUN,
+            self._plane.clock.boot(),
+            sequence=next(self._sequence),
+            faults=self.faults,
+            sought_values=tuple(sought_values),
+        )
         return self._plane.exchange_scan(command).trace
 
     async def call(self, name: str, timeout: float | None = CLIENT_TIMEOUT_SECONDS, query: str = "") -> bool:

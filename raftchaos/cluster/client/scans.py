@@ -72,7 +72,7 @@ class ScanSession(ClientBase):
         if not self._has_ended:
             await self._cancel_task()
 
-    async def exchange(self, faults: Sequence[TrialFault]) -> Trace:
+    async def exchange(self, faults: Sequence[TrialFault], sought_values: Sequence[str] = ()) -> Trace:
         """Make exactly these faults active, and return the trace since the previous exchange once they are in effect.
 
         If the call is cancelled, the faults may or may not have been replaced, and the next call returns the trace.
@@ -87,7 +87,7 @@ class ScanSession(ClientBase):
                     await self._send_exchange(self._cancelled_exchange)
             for _ in range(_MAX_PAGES):
                 self._sequence += 1
-                answer = await self._send_exchange(ExchangeBody(self._sequence, tuple(faults)))
+                answer = await self._send_exchange(ExchangeBody(self._sequence, tuple(faults), tuple(sought_values)))
                 if not answer.has_more:
                     break
             trace = merge_traces(self._undelivered_traces)

@@ -15,7 +15,13 @@ from raftchaos.common.records.record import MAX_INT64
 from raftchaos.common.schema.api_body import ApiRequestBody, ApiResponse, Name, ShortText
 from raftchaos.experiments.results.scan_report import ScanReport
 from raftchaos.experiments.results.tasks import TaskId
-from raftchaos.proxy.spec.trials import Trace, TrialFault
+from raftchaos.proxy.spec.trials import (
+    MAX_SOUGHT_VALUE_LENGTH,
+    MAX_SOUGHT_VALUES,
+    MIN_SOUGHT_VALUE_LENGTH,
+    Trace,
+    TrialFault,
+)
 
 MAX_SCAN_FAULTS: Final = 128
 """The maximum number of faults that are active in one scan at the same time."""
@@ -55,6 +61,15 @@ class ExchangeBody(ApiRequestBody, frozen=True):
             description=f"a list of at most {MAX_SCAN_FAULTS} faults, each with id, proxy, type and parameters",
         ),
     ] = ()
+    sought_values: Annotated[
+        tuple[Annotated[str, Meta(min_length=MIN_SOUGHT_VALUE_LENGTH, max_length=MAX_SOUGHT_VALUE_LENGTH)], ...],
+        Meta(
+            max_length=MAX_SOUGHT_VALUES,
+            description=f"a list of at most {MAX_SOUGHT_VALUES} strings of {MIN_SOUGHT_VALUE_LENGTH} to "
+            f"{MAX_SOUGHT_VALUE_LENGTH} characters",
+        ),
+    ] = ()
+    """Until the next exchange, a call that contains one of these values is marked. They are not stored or logged."""
 
 
 class ExchangeResponse(ApiResponse, frozen=True):

@@ -118,11 +118,15 @@ class ScanRelay:
         await self._send(task_id, is_first=not client.has_opened)
         client.has_opened = True
 
-    async def exchange(self, task_id: str, sequence: int, faults: Sequence[TrialFault]) -> ExchangeResponse:
+    async def exchange(
+        self, task_id: str, sequence: int, faults: Sequence[TrialFault], sought_values: Sequence[str] = ()
+    ) -> ExchangeResponse:
         await self._authorize(task_id)
         validated_faults = self._validate(self._client_of(task_id), faults)
         try:
-            reply = await self._send(task_id, sequence=sequence, faults=validated_faults)
+            reply = await self._send(
+                task_id, sequence=sequence, faults=validated_faults, sought_values=tuple(sought_values)
+            )
         except Refused as error:
             raise UsageError(error.message) from None
         return ExchangeResponse(reply.trace, reply.has_more)
@@ -172,7 +176,13 @@ class ScanRelay:
         return replace(fault, parameters=encode_for_proxy(parameters))
 
     async def _send(
-        self, task_id: str, *, is_first: bool = False, sequence: int | None = None, faults: tuple[TrialFault, ...] = ()
+        self,
+        task_id: str,
+        *,
+        is_first: bool = False,
+        sequence: int | None = None,
+        faults: tuple[TrialFault, ...] = (),
+        sought_values: tuple[str, ...] = (),
     ) -> ScanReply:
         """Send a `ScanCommand` to the proxy process, or raise `ScanEnded` if the scan cannot continue."""
         run = self._run_of(task_id)
@@ -181,7 +191,9 @@ class ScanRelay:
         now = self._peer.clock.boot()
         self._client_of(task_id).expires_at = now + limits.SCAN_LEASE
         # The key `RUN#0` identifies the run's first and only fault.
-        reply = await self._proxy.exchange_scan(ScanCommand(f"{run.id}#0", now, is_first, sequence, faults))
+        reply = await self._proxy.exchange_scan(
+            ScanCommand(f"{run.id}#0", now, is_first, sequence, faults, sought_values)
+        )
         if reply.obstacle is not None:
             await self._abandon(task_id, reply.obstacle)
             raise _ended_error(task_id, TaskStatus.FAILED, Explanation.of(None, reply.obstacle))

@@ -34,7 +34,9 @@ class ScanServices(Protocol):
         """
         ...
 
-    async def exchange(self, task_id: str, sequence: int, faults: Sequence[TrialFault]) -> ExchangeResponse:
+    async def exchange(
+        self, task_id: str, sequence: int, faults: Sequence[TrialFault], sought_values: Sequence[str] = ()
+    ) -> ExchangeResponse:
         """Carry out an exchange; see `ScanSession.exchange`. Repeating the latest `sequence` repeats its response."""
         ...
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 from typing import Any, Final, NamedTuple, Protocol
 
+from raftchaos.proxy.calls.value_search import ValueSearch
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.protocols.http1.parser import RequestHead
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
@@ -27,6 +28,7 @@ class CallDescription(NamedTuple):
     """The direction of the reply, or None if there is none. It is UPSTREAM for a consumer's acknowledgment."""
     sql: bytes = b""
     """The start of an SQL statement, with its literals."""
+    is_message: bool = False
 
 
 class CallFault(Protocol):
@@ -66,6 +68,7 @@ class ActiveCall:
         "status",
         "toxics",
         "undelivered_bytes",
+        "value_search",
     )
 
     def __init__(
@@ -81,6 +84,7 @@ class ActiveCall:
         self.outcome = CallOutcome.PENDING
         self.content_hash = hashlib.blake2b(digest_size=_CONTENT_HASH_BYTES)
         """The hash of the request so far. Filters leave out what differs in a repetition, such as a sequence number."""
+        self.value_search: ValueSearch | None = None
         self.is_reply_complete = False
         """Whether the proxy has the whole reply. The client may not have it yet."""
         self.undelivered_bytes = 0
@@ -95,3 +99,9 @@ class ActiveCall:
         """The faults that have acted on this call, with or without selecting it."""
         self.toxics: dict[CallObserver, Any] = {}
         """For each `CallToxic` that has selected this call, the toxic that acts on the bytes of the call."""
+
+    def add_content(self, data: bytes) -> None:
+        """Hash and search the next part of the request."""
+        self.content_hash.update(data)
+        if self.value_search is not None:
+            self.value_search.feed(data)

@@ -8,6 +8,7 @@ from typing import Final
 
 from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.calls.sql_literals import without_literals
+from raftchaos.proxy.calls.value_search import ValueSearch
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, ProxyClient, RecordedCalls
 from raftchaos.proxy.spec.fault_parameters import ProxyParameters
@@ -54,6 +55,8 @@ class CallRecorder(TrafficFault):
         self._protocol: CallProtocol | None = None
         self._client_library = b""
         self.open_connections: set[int] = set()
+        self.sought_patterns: frozenset[bytes] = frozenset()
+        """The byte strings for which the calls that begin from now on are searched."""
 
     @property
     def needs_calls(self) -> bool:
@@ -64,6 +67,11 @@ class CallRecorder(TrafficFault):
             return None
         self.open_connections.add(client.calls.connection)
         return _RecordingToxic(client.calls.connection, self.open_connections)
+
+    def on_call_begin(self, call: ActiveCall) -> None:
+        # A login is not searched, so that the scan's client cannot test guesses of a password.
+        if self.sought_patterns and call.description.kind is not CallKind.HANDSHAKE:
+            call.value_search = ValueSearch(self.sought_patterns)
 
     def on_call_changed(self, call: ActiveCall) -> None:
         description = call.description
@@ -119,6 +127,8 @@ class CallRecorder(TrafficFault):
             idempotency_key_digest=self._digest(description.idempotency_key) if description.idempotency_key else "",
             in_transaction=description.in_transaction,
             rows_changed=call.rows_changed,
+            is_message=description.is_message,
+            has_request_data=call.value_search is not None and call.value_search.has_found,
             fault_ids=tuple(fault.trial_id for fault in call.affected_by if fault.trial_id),
         )
 

@@ -17,6 +17,7 @@ class _NamePattern:
     """
 
     def __init__(self, pattern: str) -> None:
+        self.text = pattern
         self._glob = Glob(pattern.lower())
         first_segment, *segments = pattern.split("/")
         has_partial_wildcard = "*" in first_segment or any("*" in segment and segment != "*" for segment in segments)
@@ -24,10 +25,6 @@ class _NamePattern:
 
     def matches(self, name: str) -> bool:
         return self._slash_count in (None, name.count("/")) and self._glob.matches(name.lower())
-
-
-def _any_matches(patterns: Sequence[_NamePattern], name: str) -> bool:
-    return not patterns or any(pattern.matches(name) for pattern in patterns)
 
 
 class CallSelector:
@@ -40,12 +37,14 @@ class CallSelector:
         self._last_number = math.inf if selection.count is None else selection.number + selection.count - 1
         self.has_names = bool(self._names)
         """Whether the calls are selected by name."""
+        self.is_literal = False
+        """Whether the names are taken from a trace and are no patterns. `PUT /a/*` then does not select `PUT /a/b`."""
         self.matched_count = 0
         """The number of calls that have matched `name` and `after`."""
 
     def matches_name(self, name: str) -> bool:
         """Return whether a call with this name could be selected."""
-        return _any_matches(self._names, name)
+        return self._any_matches(self._names, name)
 
     def selects(self, name: str, previous_name: str = "") -> bool:
         """Count a call, and return whether it is selected. Call this exactly once for each call.
@@ -53,7 +52,12 @@ class CallSelector:
         Args:
             previous_name: The name of the previous call on the same connection, or "" if there is none.
         """
-        if not (self.matches_name(name) and _any_matches(self._previous_names, previous_name)):
+        if not (self.matches_name(name) and self._any_matches(self._previous_names, previous_name)):
             return False
         self.matched_count += 1
         return self._first_number <= self.matched_count <= self._last_number
+
+    def _any_matches(self, patterns: Sequence[_NamePattern], name: str) -> bool:
+        if not patterns:
+            return True
+        return any(pattern.text == name if self.is_literal else pattern.matches(name) for pattern in patterns)

@@ -2,7 +2,7 @@
 
 While `CallTracker.is_active` is true, a protocol filter does three things:
 
-1. It calls `begin` before it emits the first byte of a request, and adds the request to the call's `content_hash`.
+1. It calls `begin` before it emits the first byte of a request, and adds the request to the call's content.
 2. It sets `current[DOWNSTREAM]` to the call whose reply it is about to emit, and emits each reply separately.
 3. It calls `complete` when it has the whole reply.
 
@@ -78,7 +78,7 @@ class CallTracker:
         """Start a call, let the faults select it, and make it the current call of the direction UPSTREAM.
 
         Args:
-            content: The first part of the request, for the call's `content_hash`.
+            content: The first part of the request, for the call's `add_content`.
 
         Returns:
             The call, or None if the connection has too many open calls to track another one.
@@ -92,13 +92,14 @@ class CallTracker:
             return None
         call = ActiveCall(next(_CALL_IDS), self.connection, description, previous_name, now)
         call.client_library = self.client_library
-        call.content_hash.update(content)
         self.current[UPSTREAM] = call
         self._open_calls[call] = None
         for toxic, fault in self._fault_by_toxic.items():
+            fault.on_call_begin(call)
             if fault.selects_call(call):
                 call.selected_by.append(fault)
                 toxic.on_call_selected(call, now)
+        call.add_content(content)
         self._report_change(call)
         return call
 

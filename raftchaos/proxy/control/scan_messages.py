@@ -23,6 +23,8 @@ class ScanCommand(Record, frozen=True, forbid_unknown_fields=False):
     """The number of the exchange, or None if the message only renews the lease."""
     faults: tuple[TrialFault, ...] = ()
     """The faults of the exchange, with parameters as in a `FaultSpec`."""
+    sought_values: tuple[str, ...] = ()
+    """The values for which calls are searched until the next exchange."""
 
 
 class ScanReply(Record, frozen=True, forbid_unknown_fields=False):

@@ -511,6 +511,9 @@ class TrafficFault(ABC):
         if self.effect.counts_calls:
             self.effect.add_affected("calls")
 
+    def on_call_begin(self, call: ActiveCall) -> None:  # noqa: B027 - only the recorder needs it
+        """Prepare a new call, which has no content yet."""
+
     def on_call_changed(self, call: ActiveCall) -> None:  # noqa: B027 - only the recorder needs it
         """Handle a call that has started, was affected by a fault, or has ended."""
 

@@ -19,6 +19,7 @@ from typing import ClassVar, Final
 from raftchaos.common import limits
 from raftchaos.common.errors import FaultRefused
 from raftchaos.proxy.calls.recorder import CallRecorder
+from raftchaos.proxy.calls.value_search import spellings
 from raftchaos.proxy.catalog.scan import ScanParameters
 from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
 from raftchaos.proxy.engine.delay_queue import NEVER
@@ -56,6 +57,7 @@ class Scan(TrafficFault):
         self._expires_at = NEVER  # The lease begins with the first command.
         # The key never leaves this process, so a digest cannot be used to guess the content of a request.
         self._digest_key = os.urandom(_DIGEST_KEY_BYTES)
+        self._sought_patterns: frozenset[bytes] = frozenset()
         self._recorders: dict[str, CallRecorder] = {}  # By proxy.
         self._hosted: dict[str, HostedFault] = {}  # By ID, in the order of their injection.
         self._reverted: list[HostedFault] = []  # The faults whose final counts have not been reported.
@@ -65,6 +67,7 @@ class Scan(TrafficFault):
             return ()
         if proxy not in self._recorders:
             self._recorders[proxy] = CallRecorder(proxy, self._digest_key)
+            self._recorders[proxy].sought_patterns = self._sought_patterns
         trial_faults = (hosted.fault for hosted in self._hosted.values() if hosted.definition.proxy == proxy)
         return [self._recorders[proxy], *trial_faults]
 
@@ -114,6 +117,8 @@ class Scan(TrafficFault):
             raise FaultRefused(f"the fault {definition.id!r} cannot be injected: {error}") from None
         fault.trial_id = definition.id
         fault.spares_new_connections = definition.spares_new_connections
+        if fault.call_selector is not None:
+            fault.call_selector.is_literal = True
         fault.effect.delays = self.effect.delays
         return HostedFault(definition, fault)
 
@@ -123,6 +128,12 @@ class Scan(TrafficFault):
         if new_ids := prepared.keys() - self._hosted.keys():
             self.effect.add(TRIAL_FAULTS_COUNTER, len(new_ids))
         self._hosted = prepared
+
+    def look_for(self, values: Collection[str]) -> None:
+        """Replace the values for which new calls are searched."""
+        self._sought_patterns = spellings(values)
+        for recorder in self._recorders.values():
+            recorder.sought_patterns = self._sought_patterns
 
     def complete_exchange(self, sequence: int, max_calls: int, proxies: Collection[str]) -> None:
         """Move up to `max_calls` of the recorded calls into `reply`. `proxies` is the same as for `prepare`."""

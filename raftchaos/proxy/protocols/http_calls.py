@@ -31,7 +31,7 @@ _GRPC_CREATE_VERB: Final = re.compile(r"(?:Batch)?(?:Create|Add|Insert)(?![a-z])
 
 
 def begin_http_call(calls: CallTracker, head: RequestHead, protocol: CallProtocol, now: float) -> ActiveCall | None:
-    """Start the call for a request. The caller adds the request's body to the call's `content_hash`."""
+    """Start the call for a request. The caller adds the request's body to the call's content."""
     idempotency_key = b""
     for name, value in head.headers:
         if name.lower() == b"user-agent":

@@ -34,7 +34,7 @@ def report_opaque_request(calls: CallTracker, data: bytes, now: float) -> None:
     """Start a call for data from the client, unless the data continues a request. Call this before emitting it."""
     current_call = calls.current[UPSTREAM]
     if current_call is not None and not current_call.is_reply_complete:
-        current_call.content_hash.update(data)
+        current_call.add_content(data)
     elif not _TLS_RECORD.match(data):
         calls.begin(_TCP_EXCHANGE, now, data)
     elif _CLIENT_HELLO.match(data):

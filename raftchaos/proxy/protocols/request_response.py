@@ -303,7 +303,7 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         if fragment.request is not None:
             self.report_request(fragment.request, fragment.data, now)
         elif (call := self.calls.current[UPSTREAM]) is not None:
-            call.content_hash.update(fragment.data)
+            call.add_content(fragment.data)
 
     def flush_partial(self, direction: int, now: float, out: list[Command]) -> None:
         if direction == UPSTREAM and not self._discarding_request:

@@ -116,6 +116,10 @@ class Call(Record, frozen=True, kw_only=True, omit_defaults=True):
     """Whether the call was made within a transaction. This is true for COMMIT, and false for BEGIN."""
     rows_changed: Count | None = None
     """The number of rows that an SQL statement changed, if the server has reported it."""
+    is_message: bool = False
+    """Whether the call hands a message, a job or a mail to somebody else."""
+    has_request_data: bool = False
+    """Whether the content has one of the values that the scan was looking for when the call began."""
     fault_ids: tuple[Text, ...] = ()
     """The IDs of the trial faults that have affected the call."""
 

@@ -71,3 +71,4 @@ def _replace_faults(targets: Sequence[ScanTarget], command: ScanCommand) -> None
             )
     for target, prepared in zip(targets, prepared_faults, strict=True):
         target.scan.host(prepared)
+        target.scan.look_for(command.sought_values)

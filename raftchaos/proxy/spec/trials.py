@@ -6,13 +6,19 @@ A *trial* is one request, or one run of a test command, with a chosen set of fau
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, Any
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, field
 
 from raftchaos.common import limits
 from raftchaos.common.records.record import Count, Record
 from raftchaos.proxy.results.calls import Call, ProxyClient
+
+MAX_SOUGHT_VALUES: Final = 8
+"""The number of values for which a scan can have calls searched. Each costs a pass over all content."""
+MIN_SOUGHT_VALUE_LENGTH: Final = 6
+"""A shorter value would occur by chance."""
+MAX_SOUGHT_VALUE_LENGTH: Final = 200
 
 _Name = Annotated[str, Meta(min_length=1, max_length=limits.MAX_PROXY_NAME_LENGTH)]
 
@@ -25,7 +31,10 @@ class TrialFault(Record, frozen=True):
     proxy: _Name
     type: _Name
     parameters: dict[str, Any] = field(default_factory=dict)
-    """The parameters as in an experiment document, but without `proxy` and `pulse`."""
+    """The parameters as in an experiment document, but without `proxy` and `pulse`.
+
+    The names in `call` are not patterns: each selects only the calls that have exactly this name in the trace.
+    """
     spares_new_connections: bool = False
     """Whether the fault affects only the connections that are open at its injection."""
 

@@ -14,7 +14,7 @@ from typing import Final
 
 from raftchaos.common.records.record import Text
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.proxy.results.calls import AMQP_PUBLISH_CALL, Call, CallKind, CallProtocol
+from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import Effects, count_calls, names_of
@@ -28,9 +28,6 @@ from raftchaos.scan.planning.trials import Stage, Trial
 from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.results import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import request_label, without_backticks
-
-_MESSAGE_CALLS: Final = frozenset({AMQP_PUBLISH_CALL, "produce", "lpush", "rpush", "xadd", "publish", "spublish"})
-"""The calls that hand a message to AMQP, Kafka or Redis, in lower case."""
 
 MAY_BE_HARMLESS: Final = NotTested(
     "may_be_harmless",
@@ -95,11 +92,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 def _may_be_effect(call: Call) -> bool:
     if traits_of(call.protocol).is_database or not may_write(call):
         return False
-    return call.protocol is not CallProtocol.REDIS or call.kind is CallKind.UNKNOWN or _is_message(call)
-
-
-def _is_message(call: Call) -> bool:
-    return call.name.lower() in _MESSAGE_CALLS
+    return call.protocol is not CallProtocol.REDIS or call.kind is CallKind.UNKNOWN or call.is_message
 
 
 def _is_sure_effect(call: Call, profile: RequestProfile) -> bool:
@@ -107,12 +100,12 @@ def _is_sure_effect(call: Call, profile: RequestProfile) -> bool:
     key = call.idempotency_key_digest
     if key and any(key == earlier.idempotency_key_digest for earlier in profile.last_calls):
         return False
-    return profile.writes and surely_writes(call, profile) and (_is_message(call) or not call.is_idempotent)
+    return profile.writes and surely_writes(call, profile) and (call.is_message or not call.is_idempotent)
 
 
 def _creates(call: Call) -> bool:
     has_created = call.status in (HTTPStatus.CREATED, HTTPStatus.ACCEPTED)
-    return has_created or bool(call.idempotency_key_digest) or _is_message(call) or call.protocol is CallProtocol.GRPC
+    return has_created or bool(call.idempotency_key_digest) or call.is_message or call.protocol is CallProtocol.GRPC
 
 
 def _has_record(effects: Effects, profile: RequestProfile, knowledge: Knowledge) -> bool:

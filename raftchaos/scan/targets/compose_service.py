@@ -186,8 +186,8 @@ class RelayedSession:
     async def verify(self) -> None:
         await self._service.verify()
 
-    async def exchange(self, faults: Sequence[TrialFault]) -> Trace:
-        trace = await self._session.exchange(faults)
+    async def exchange(self, faults: Sequence[TrialFault], sought_values: Sequence[str] = ()) -> Trace:
+        trace = await self._session.exchange(faults, sought_values)
         with contextlib.suppress(SidecarFailed):  # The faults must still be reverted. `verify` reports the failure.
             await self._capture.router.apply_refusals()
         return trace

@@ -114,7 +114,9 @@ class FakeScans:
     async def open(self, task_id: str) -> None:
         pass
 
-    async def exchange(self, task_id: str, sequence: int, faults: Sequence[TrialFault]) -> ExchangeResponse:
+    async def exchange(
+        self, task_id: str, sequence: int, faults: Sequence[TrialFault], sought_values: Sequence[str] = ()
+    ) -> ExchangeResponse:
         return ExchangeResponse(Trace(affected={fault.id: 0 for fault in faults}))
 
     async def renew(self, task_id: str) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import random
 from dataclasses import dataclass
 
@@ -520,3 +521,68 @@ def test_a_query_of_a_function_may_write(sql: bytes, kind: CallKind) -> None:
 )
 def test_http_names_have_no_values(path: str, expected: str) -> None:
     assert http_call_name("GET", path) == f"GET {expected}"
+
+
+# ---- What a call reveals about its effect
+
+
+def send_bytewise(driver: EngineDriver, data: bytes) -> None:
+    for index in range(len(data)):
+        driver.client(data[index : index + 1])
+
+
+@pytest.mark.parametrize("conversation", [HTTP, REDIS, POSTGRESQL, MYSQL], ids=lambda entry: entry.protocol)
+@pytest.mark.parametrize("value", [b"secret", b"absent"])
+def test_a_value_is_found_across_reads(conversation: Conversation, value: bytes, recorder: CallRecorder) -> None:
+    recorder.sought_patterns = frozenset({value})
+    send_bytewise(conversation.connect(recorder), conversation.requests[0])
+    assert recorder.take().calls[-1].has_request_data == (value == b"secret")
+
+
+@pytest.mark.parametrize(
+    ("conversation", "data"),
+    [
+        (HTTP, http_request("POST /notes", body=b"a needle")),
+        (HTTP, b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nnee\r\n3\r\ndle\r\n0\r\n\r\n"),
+        (REDIS, redis_command(b"set", b"key", bytes(5000) + b"needle")),
+        (POSTGRESQL, postgresql_message(b"B", b"\0s1\0\0\0\0\1" + (5006).to_bytes(4) + bytes(5000) + b"needle\0\0")),
+    ],
+    ids=["body", "chunks", "argument", "parameter"],
+)
+def test_a_value_is_found_late_in_a_request(conversation: Conversation, data: bytes, recorder: CallRecorder) -> None:
+    recorder.sought_patterns = frozenset({b"needle"})
+    send_bytewise(conversation.connect(recorder), data)
+    assert recorder.take().calls[-1].has_request_data
+
+
+def test_a_login_is_not_searched(recorder: CallRecorder) -> None:
+    recorder.sought_patterns = frozenset({b"secret"})
+    REDIS.connect(recorder).client(redis_command(b"auth", b"secret"))
+    assert not recorder.take().calls[-1].has_request_data
+
+
+@every_protocol
+def test_only_a_publish_is_a_message(conversation: Conversation, recorder: CallRecorder) -> None:
+    conversation.call(conversation.connect(recorder), 0)
+    assert recorder.take().calls[-1].is_message == (conversation is AMQP)
+
+
+@pytest.mark.parametrize("loading", [(b"eval",), (b"SCRIPT", b"LOAD")], ids=["eval", "load"])
+@pytest.mark.parametrize(
+    ("body", "is_message"),
+    [
+        (b'rcall("XADD", KEYS[1], "*", "event", "added")', True),
+        (b"redis.call('lpush', KEYS[1], redis.call('rpop', KEYS[2]))", False),
+        (b"redis.call('incr', KEYS[1])", False),
+    ],
+    ids=["producer", "worker", "counter"],
+)
+def test_a_script_that_only_pushes_is_a_message_on_every_connection(
+    loading: tuple[bytes, ...], body: bytes, is_message: bool, recorder: CallRecorder
+) -> None:
+    source = b"-- %s\n%s%s" % (loading[0], b" " * 20_000, body)
+    send_bytewise(REDIS.connect(recorder), redis_command(*loading, source))
+    assert recorder.take().calls[-1].is_message == (is_message and loading == (b"eval",))
+    REDIS.connect(recorder).client(redis_command(b"evalsha", hashlib.sha1(source).hexdigest().encode(), b"0"))
+    call = recorder.take().calls[-1]
+    assert (call.is_message, call.kind) == (is_message, CallKind.WRITE if is_message else CallKind.UNKNOWN)

@@ -188,3 +188,26 @@ async def test_calls_that_do_not_fit_follow_in_the_next_reply(
     await scanned.get("cache")
     replies = [scanned.exchange(), scanned.exchange()]
     assert [(len(reply.trace.calls), reply.has_more) for reply in replies] == [(3, True), (1, False)]
+
+
+@pytest.mark.parametrize(
+    ("selection", "statuses"),
+    [({"name": ["GET /objects/*"]}, [200, 503, 200]), ({"name": ["GET /objects/notes"]}, [503, 200, 200])],
+)
+async def test_a_trial_fault_selects_only_the_call_with_exactly_its_name(
+    scanned: ScannedPlane, selection: dict[str, list[str]], statuses: list[int]
+) -> None:
+    scanned.exchange(replace(UNAVAILABLE, parameters={"statusCode": 503, "call": selection}))
+    paths = ("/objects/notes", "/objects/17", "/objects/Notes")
+    assert [await get_status(scanned.addresses["web"], path) for path in paths] == statuses
+
+
+async def test_values_are_sought_until_the_next_exchange_and_also_at_new_proxies(scanned: ScannedPlane) -> None:
+    scanned.sequence += 1
+    scanned.plane.exchange_scan(ScanCommand(RUN, scanned.clock.now, sequence=1, sought_values=("ann@example.com",)))
+    await scanned.add_proxy("late", OWNER)
+    for proxy, user in (("web", "ann"), ("web", "bob"), ("late", "ann")):
+        await get_status(scanned.addresses[proxy], f"/users?mail={user}%40example.com")
+    assert [call.has_request_data for call in requests_in(scanned.exchange())] == [True, False, True]
+    await get_status(scanned.addresses["web"], "/users?mail=ann%40example.com")
+    assert [call.has_request_data for call in requests_in(scanned.exchange())] == [False]

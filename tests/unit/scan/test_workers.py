@@ -65,7 +65,7 @@ class RecordedTrials(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
         self._settings = settings
         self._results = {result.trial.site: result for result in results}
 
-    async def exchange(self, faults: Sequence[TrialFault]) -> Trace:
+    async def exchange(self, faults: Sequence[TrialFault], sought_values: Sequence[str] = ()) -> Trace:
         return Trace(clients=(ProxyClient("queue", CallProtocol.REDIS),))
 
     async def learn(self) -> None:

@@ -46,7 +46,7 @@ async def exchange(context: Context, request: web.Request) -> web.StreamResponse
     """Replace the active faults of a scan, and return the calls since the last exchange. Only its submitter may."""
     body = await parse_body(request, ExchangeBody)
     task_id = validate_task_id(request.match_info["id"])
-    return json_response(await context.services.scans.exchange(task_id, body.sequence, body.faults))
+    return json_response(await context.services.scans.exchange(task_id, body.sequence, body.faults, body.sought_values))
 
 
 async def renew(context: Context, request: web.Request) -> web.StreamResponse:

@@ -49,4 +49,5 @@ def describe_method(method_class: type[Method], *, has_reply: bool, in_transacti
         is_idempotent=method_class is not Basic.Publish,
         in_transaction=in_transaction and kind in (CallKind.WRITE, CallKind.COMMIT, CallKind.ROLLBACK),
         reply_direction=UPSTREAM if method_class in ACKNOWLEDGMENTS else reply_direction,
+        is_message=method_class is Basic.Publish,
     )

@@ -116,7 +116,7 @@ class FrameWriter:
         self._is_within_frame = not fragment.is_last
         if call is not None and self._direction == UPSTREAM:
             # The channel is left out, because a repetition may use another one.
-            call.content_hash.update(fragment.data[constants.FRAME_HEADER_SIZE if fragment.is_first else 0 :])
+            call.add_content(fragment.data[constants.FRAME_HEADER_SIZE if fragment.is_first else 0 :])
         if out is not None and not disposition.is_dropped:
             self._emit(fragment.data[fragment.relayed_bytes :], call, now, out)
         if fragment.is_last and disposition.missing_body_bytes == 0:

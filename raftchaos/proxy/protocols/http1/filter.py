@@ -25,6 +25,7 @@ from raftchaos.proxy.protocols.http1.content_coding import DecodingBudget
 from raftchaos.proxy.protocols.http1.framing import HEAD, RAW, Exchange, MessageFragment
 from raftchaos.proxy.protocols.http1.parser import (
     REQUEST_LINES,
+    ChunkedBody,
     CloseDelimitedBody,
     FixedLengthBody,
     certainly_begins_request,
@@ -51,6 +52,7 @@ class Http1Filter(Http1Tracker):
         "_client_close_pending",
         "_decoding_budget",
         "_has_byte_toxic",
+        "_reported_chunks",
         "_response_toxics",
         "close_mode",
         "is_closing",
@@ -62,6 +64,7 @@ class Http1Filter(Http1Tracker):
         super().__init__(stats, pipeline, notify_engine)
         self._response_toxics: list[Toxic] = []
         self._decoding_budget = DecodingBudget()
+        self._reported_chunks: ChunkedBody | None = None  # The body of the latest call, if that is chunked.
         self._has_byte_toxic = False  # Whether a toxic acts on all bytes, regardless of protocol.
         # Whether the client's EOF arrived while request parsing was paused.
         self._client_close_pending = False
@@ -209,8 +212,10 @@ class Http1Filter(Http1Tracker):
             exchange.call = begin_http_call(self._calls, exchange.head, CallProtocol.HTTP, now)
             # HTTP/1.1 data is labeled by its exchange. Data without one, such as the next partial head, has no call.
             self._calls.current[UPSTREAM] = None
+            self._reported_chunks = ChunkedBody() if exchange.head.chunked else None
         elif exchange.call is not None:
-            exchange.call.content_hash.update(fragment.data)
+            chunks = self._reported_chunks
+            exchange.call.add_content(fragment.data if chunks is None else chunks.decode(fragment.data))
 
     def _intercept(self, exchange: Exchange, now: float) -> None:
         """Offer the request to the toxics until one of them provides a local reply."""

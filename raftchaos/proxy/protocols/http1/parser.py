@@ -452,6 +452,12 @@ class ChunkedBody:
             self._parse_line(line)
         return start
 
+    def decode(self, data: bytes) -> bytes:
+        """Consume the next bytes, which another parser has found valid, and return the content without its framing."""
+        self.data_spans = []
+        self.consume(data, 0)
+        return b"".join(data[start:end] for start, end in self.data_spans)
+
     def _consume_chunk_data(self, data: bytes, start: int) -> int:
         consumed_bytes = min(self._remaining, len(data) - start)
         remaining_before = self._remaining

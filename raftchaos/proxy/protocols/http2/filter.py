@@ -245,7 +245,7 @@ class Http2Filter(ProtocolFilter):
         if stream is None or call is None:
             return
         if direction == UPSTREAM and frame.kind == http2_codec.DATA:
-            call.content_hash.update(frame.payload)
+            call.add_content(frame.payload)
         if frame.kind == http2_codec.RST_STREAM and direction == UPSTREAM:
             calls.now = now
             calls.abandon(call, CallOutcome.CLIENT_CLOSED)

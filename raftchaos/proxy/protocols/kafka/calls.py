@@ -27,7 +27,8 @@ def describe_request(header: RequestHeader, frame: bytes) -> CallDescription:
     """Return the description of a request, given the start of its frame."""
     name = api_name(header.key)
     is_idempotent = name != "Produce" or _NO_PRODUCER_ID not in frame
-    return CallDescription(CallProtocol.KAFKA, name, _KIND_BY_API.get(name, CallKind.CONTROL), is_idempotent)
+    kind = _KIND_BY_API.get(name, CallKind.CONTROL)
+    return CallDescription(CallProtocol.KAFKA, name, kind, is_idempotent, is_message=name == "Produce")
 
 
 def client_software(header: RequestHeader, frame: bytes) -> bytes:

@@ -23,6 +23,7 @@ _NON_IDEMPOTENT_WRITES: Final = command_set(
     " lpush lpushx lrem ltrim publish rpop rpoplpush rpush rpushx spop spublish swapdb xadd xreadgroup zincrby zmpop"
     " zpopmax zpopmin arinsert arring increx"
 )
+_MESSAGE_COMMANDS: Final = command_set("lpush publish rpush spublish xadd")
 _READ_COMMANDS: Final = command_set(
     "bitcount bitfield_ro bitpos dbsize dump eval_ro evalsha_ro exists expiretime fcall_ro geodist geohash geopos"
     " geosearch get getbit getrange hexists hget hgetall hkeys hlen hmget hrandfield hscan hstrlen httl hvals keys"
@@ -63,4 +64,5 @@ def describe_command(name: str, data: bytes, *, in_transaction: bool) -> CallDes
         kind=kind,
         is_idempotent=not may_accumulate,
         in_transaction=in_transaction,
+        is_message=command in _MESSAGE_COMMANDS,
     )

@@ -32,13 +32,20 @@ from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.protocols.redis import misses, scripts, unblocking
 from raftchaos.proxy.protocols.redis.calls import describe_command
 from raftchaos.proxy.protocols.redis.codec import CommandReader, RedisCommand, ReplyReader
+from raftchaos.proxy.protocols.redis.message_scripts import ScriptSourceReader, runs_message_script
 from raftchaos.proxy.protocols.redis.subscriptions import (
     SUBSCRIPTION_COMMANDS,
     ExpectedConfirmations,
     SubscriberReplyReader,
 )
 from raftchaos.proxy.protocols.redis.toxic import RedisToxic, ReplyRewrite
-from raftchaos.proxy.protocols.request_response import ProtocolError, RequestEdit, RequestResponseFilter
+from raftchaos.proxy.protocols.request_response import (
+    ProtocolError,
+    RequestEdit,
+    RequestFragment,
+    RequestResponseFilter,
+)
+from raftchaos.proxy.results.calls import CallKind
 from raftchaos.proxy.results.coverage import SUBSCRIBED_COUNTER
 
 _DISCARD_COMMAND: Final = b"*1\r\n$7\r\nDISCARD\r\n"
@@ -110,6 +117,7 @@ class RedisFilter(RequestResponseFilter):
         "_redis_toxics",
         "_reply_buffer",
         "_reply_reader",
+        "_script_sources",
         "_transaction_failed",
         "_unanswered_queries",
         "_unblock_at",
@@ -140,6 +148,7 @@ class RedisFilter(RequestResponseFilter):
         self._held_data = b""  # The client's bytes that wait for the answers to queries.
         self._latest_client_subcommand: str | None = None
         self._awaiting_calls = ReplyQueue()
+        self._script_sources = ScriptSourceReader()
         self._library_name = b""
         self._library_version = b""
         self._fault_began_at = 0.0
@@ -199,6 +208,19 @@ class RedisFilter(RequestResponseFilter):
             name = _display_name(request.name.encode())
             description = describe_command(name, data, in_transaction=self._transaction_failed is not None)
             self._awaiting_calls.append(self.calls.begin(description, now, data))
+            if runs_message_script(request):
+                self._mark_as_message()
+
+    def _report_fragment(self, fragment: RequestFragment, now: float) -> None:
+        super()._report_fragment(fragment, now)
+        if self._script_sources.feed(fragment.request, fragment.data):
+            self._mark_as_message()
+
+    def _mark_as_message(self) -> None:
+        """Record that the script of the current call adds a message, unless the call only loads it."""
+        call = self.calls.current[UPSTREAM]
+        if call is not None and call.description.kind is CallKind.UNKNOWN:
+            call.description = call.description._replace(kind=CallKind.WRITE, is_message=True)
 
     # ---- Fault injection
 

@@ -108,7 +108,7 @@ async def test_an_outage_without_effect_passes_nothing(dependencies: Dependencie
     class BypassedProxies:
         """A session whose faults never meet the service's traffic."""
 
-        async def exchange(self, faults: Sequence[TrialFault]) -> Trace:
+        async def exchange(self, faults: Sequence[TrialFault], sought_values: Sequence[str] = ()) -> Trace:
             return await dependencies.exchange(())
 
     async def cart() -> int:
