@@ -23,7 +23,7 @@ from raftchaos.experiments.results.finding_details import FindingDetails, detail
 from raftchaos.experiments.results.scan_report import Criticality, Severity
 from raftchaos.scan import progress
 from raftchaos.scan.wording.coverage import describe_destinations
-from raftchaos.scan.wording.sentences import site_label
+from raftchaos.scan.wording.sentences import describe_damage, site_label
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -88,8 +88,8 @@ class ScanDisplay:
                 self._print_status()
             case progress.FindingConfirmed(finding):
                 self.print_line(_one_line(f"Found: {finding.description.title}"))
-            case progress.ServiceRestarting():
-                self.print_line("Restarting the service.")
+            case progress.ServiceRestarting(request, recovery):
+                self.print_line(_one_line(f"Restarting the service, because {describe_damage(request, recovery)}."))
             case _:
                 assert_never(event)
 

@@ -67,6 +67,8 @@ class Gap(StrEnum):
     """The service had exited or had not recovered, and could not be restarted."""
     SERVICE_EXITED = "service_exited"
     """The service exited instead of responding."""
+    STORED_DAMAGE = "stored_damage"
+    """A request does not work as before even after a restart, so the cause is outside the service's process."""
     REQUEST_REJECTED = "request_rejected"
     """The service keeps answering with 4xx, and no restart has shown that a fault is the cause."""
     UNEXPLAINED_DAMAGE = "unexplained_damage"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from raftchaos.scan.cases import Site
+from raftchaos.scan.history.requests import Recovery
 from raftchaos.scan.results import Dependency, Finding, ScannedRequest
 
 
@@ -45,6 +46,10 @@ class FindingConfirmed:
 @dataclass(frozen=True)
 class ServiceRestarting:
     """The service has exited or has not recovered, and the scan restarts it."""
+
+    request: str
+    recovery: Recovery
+    """How that request fared, which is the reason for the restart."""
 
 
 @dataclass(frozen=True)

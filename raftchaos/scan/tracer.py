@@ -149,6 +149,11 @@ class Tracer:
         """Return whether a fault has affected anything, even if that was only an idle connection."""
         return fault.id in self._effective_faults
 
+    @property
+    def has_any_effect(self) -> bool:
+        """Whether any fault since `forget` has affected anything."""
+        return bool(self._effective_faults)
+
     def forget(self) -> None:
         """Discard the trace so far."""
         self._started_at = now()

@@ -88,6 +88,7 @@ class Endpoint:
     handler: Callable[[], Awaitable[int]]
     writes: bool = False
     is_concurrent: bool = True
+    good_statuses: tuple[int, ...] = (200,)
 
     async def prepare(self) -> None:
         """Do nothing, because there is no login."""
@@ -97,7 +98,7 @@ class Endpoint:
             status = await asyncio.wait_for(self.handler(), timeout)
         except TimeoutError:
             return Outcome(OutcomeKind.NO_RESPONSE)
-        return Outcome(OutcomeKind.GOOD if status == 200 else OutcomeKind.BAD_STATUS, status)
+        return Outcome(OutcomeKind.GOOD if status in self.good_statuses else OutcomeKind.BAD_STATUS, status)
 
 
 class FragileService:

@@ -75,6 +75,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return Weakness(Severity.HIGH, ConnectionsLeaked(totals.failed_calls, totals.added_connections))
     if recovery.is_complete:
         return None if totals.is_exhaustive else TOO_FEW_FAILURES
+    if recovery.survives_restart:  # A restart refills every pool.
+        return Gap.STORED_DAMAGE
     if recovery.is_rate_limited:
         return TOO_FEW_FAILURES
     if recovery.seconds < knowledge.settings.recovery_seconds:

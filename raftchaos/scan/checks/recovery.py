@@ -10,12 +10,14 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.common.records.record import Count, Finite, Integer, Text
+from raftchaos.common.text import format_names
 from raftchaos.experiments.report import fixes
 from raftchaos.experiments.report.text import count_of, format_duration
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallOutcome
 from raftchaos.scan.cases import Gap, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.aftermath import SkippedWork
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning import faults
@@ -47,6 +49,7 @@ STILL_RECONNECTING: Final = NotTested(
 _CAUSES: Final = {
     "never_reconnected": "no new connection",
     "never_recovered": "requests keep failing",
+    "work_skipped": "requests skip their work",
     "half_open": "silent connections stay in use",
     "later_requests_failed": "later requests fail",
 }
@@ -62,6 +65,7 @@ _PAST_FAULTS: Final = {
 
 class _Aftermath(Evidence, frozen=True, kw_only=True):
     fault_type: Text = "reset_peer"
+    survives_restart: bool = False
 
 
 class LaterRequestsFailed(_Aftermath, frozen=True, tag="later_requests_failed"):
@@ -83,6 +87,21 @@ class NeverRecovered(_Aftermath, frozen=True, tag="never_recovered"):
     outcome: Outcome
     damaged_request: Text = ""
     """The request, if it may differ from that of the trial."""
+    waits_in_process: bool = False
+    """Whether the request got no response, although it neither called the dependency nor connected to it."""
+
+
+class WorkSkipped(_Aftermath, frozen=True, tag="work_skipped"):
+    """The request succeeded, but with an unusual status and without its usual calls, until the scan stopped waiting."""
+
+    waited_seconds: Finite
+    outcome: Outcome
+    usual_outcome: Outcome
+    missing_calls: tuple[tuple[Text, Text], ...]
+    """The dependency and the name of each."""
+    lock_dependency: Text | None = None
+    """The dependency that seems to hold a lock."""
+    damaged_request: Text = ""
 
 
 class ServiceExited(_Aftermath, frozen=True, tag="service_exited"):
@@ -129,17 +148,22 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if not recovery.is_complete:
         if recovery.seconds < knowledge.settings.recovery_seconds:
             return Gap.SIMILAR_FINDING  # The scan waits less once it knows that the service does not recover.
+        if recovery.skipped_work is not None:
+            return _judge_skipped_work(history, recovery.skipped_work, knowledge)
         if recovery.succeeds or recovery.last_failure is None:
             evidence = NeverRecovered(
                 0, recovery.seconds, profile.outcome, recovery.damaged_request, fault_type=fault_type
             )
             return Weakness(Severity.MEDIUM, evidence, "never_reconnected")
+        is_waiting = recovery.last_failure.kind is OutcomeKind.NO_RESPONSE
         evidence = NeverRecovered(
-            recovery.failed_requests,
-            recovery.seconds,
-            recovery.last_failure,
-            recovery.damaged_request,
+            failed_requests=recovery.failed_requests,
+            waited_seconds=recovery.seconds,
+            outcome=recovery.last_failure,
+            damaged_request=recovery.damaged_request,
+            waits_in_process=is_waiting and history.trial.dependency not in recovery.called_dependencies,
             fault_type=fault_type,
+            survives_restart=recovery.survives_restart,
         )
         return Weakness(Severity.HIGH, evidence, "never_recovered")
     judgment: Judgment = _NOT_CALLED_AGAIN if recovery.skips_dependency else None
@@ -162,10 +186,28 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     return judgment
 
 
+def _judge_skipped_work(history: History, skipped: SkippedWork, knowledge: Knowledge) -> Judgment:
+    recovery = history.recovery
+    # Such damage cannot be reproduced, so it must at least be new. The scan may have emptied a queue before the trial.
+    if recovery.survives_restart and history.outcome.status == skipped.outcome.status:
+        return Gap.STORED_DAMAGE
+    evidence = WorkSkipped(
+        waited_seconds=recovery.seconds,
+        outcome=skipped.outcome,
+        usual_outcome=knowledge.profiles[recovery.damaged_request or history.trial.request].outcome,
+        missing_calls=skipped.missing_calls,
+        lock_dependency=skipped.lock_dependency,
+        damaged_request=recovery.damaged_request,
+        fault_type=history.trial.faults[0].type,
+        survives_restart=recovery.survives_restart,
+    )
+    return Weakness(Severity.MEDIUM, evidence, "work_skipped")
+
+
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request) if finding.site.request else "a pause between requests"
     name = without_backticks(dependency.name)
-    evidence: LaterRequestsFailed | NeverRecovered | ServiceExited = finding.evidence
+    evidence: LaterRequestsFailed | NeverRecovered | WorkSkipped | ServiceExited = finding.evidence
     fault = _PAST_FAULTS.get(evidence.fault_type, "{} failed for a while").format(name)
     if evidence.fault_type == "reset_peer" and not finding.site.call:
         fault = f"a short outage of {name}"
@@ -179,20 +221,46 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
             else fixes.keep_running(name),
             problem=Problem.UNHANDLED_ERROR_EVENT if lacks_listener else None,
         )
-    if isinstance(evidence, NeverRecovered) and evidence.damaged_request:
+    if isinstance(evidence, NeverRecovered | WorkSkipped) and evidence.damaged_request:
         fault += f" during {request}"
         request = request_label(evidence.damaged_request)
-    fix = fixes.reconnect(name)
-    if evidence.fault_type == "half_open":  # Only a timeout reveals that a connection has gone silent.
-        fix = f"Close a connection to {name} when a call on it times out, and open a new one."
+    text = f"After {fault}, {_symptom(evidence, request, name)}."
+    if evidence.survives_restart:
+        text += " A restart of the service did not help."
     return Description(
         title=f"Poor recovery from a fault at {name}: {_CAUSES[finding.cause]}",
-        text=f"After {fault}, {_symptom(evidence, request, name)}.",
-        fix=fix,
+        text=text,
+        fix=_fix(evidence, name),
     )
 
 
-def _symptom(evidence: LaterRequestsFailed | NeverRecovered, request: str, dependency: str) -> str:
+def _fix(evidence: LaterRequestsFailed | NeverRecovered | WorkSkipped, dependency: str) -> str:
+    if isinstance(evidence, WorkSkipped) and evidence.lock_dependency is not None:
+        store = without_backticks(evidence.lock_dependency)
+        return (
+            f"Look for a lock in {store} that the failed request has left behind. Release it on every path, even if "
+            "the call that takes it fails, since that may have taken effect. Remove the lock before you scan again."
+        )
+    if evidence.survives_restart:
+        return (
+            "Look for what the failed request has stored, such as a lock or an incomplete record, and undo that on "
+            "every path. Remove it before you scan again."
+        )
+    if evidence.fault_type == "half_open":  # Only a timeout reveals that a connection has gone silent.
+        return f"Close a connection to {dependency} when a call on it times out, and open a new one."
+    if isinstance(evidence, WorkSkipped):
+        return (
+            "Look for a lock or a flag that the failed request has left set. Reset it on every path, as with `finally`."
+        )
+    if isinstance(evidence, NeverRecovered) and evidence.waits_in_process:
+        return (
+            f"The request waits without calling {dependency}, so look for a lock in the process, or a slot of a pool, "
+            "that the failed request still holds. Release it on every path, as with `finally`."
+        )
+    return fixes.reconnect(dependency)
+
+
+def _symptom(evidence: LaterRequestsFailed | NeverRecovered | WorkSkipped, request: str, dependency: str) -> str:
     failure = f"{request} {describe_outcome(evidence.outcome)}"
     if isinstance(evidence, LaterRequestsFailed):
         return (
@@ -200,6 +268,10 @@ def _symptom(evidence: LaterRequestsFailed | NeverRecovered, request: str, depen
             f"It worked again after {precise_duration(evidence.recovery_seconds)}"
         )
     waited = format_duration(evidence.waited_seconds)
+    if isinstance(evidence, WorkSkipped):
+        calls = without_backticks(format_names([f"{name} at {proxy}" for proxy, name in evidence.missing_calls]))
+        statuses = f"{evidence.outcome.status} instead of {evidence.usual_outcome.status}"
+        return f"the service did not recover within {waited}: {request} kept returning {statuses}, and left out {calls}"
     if evidence.outcome.is_good:
         return f"the service did not reconnect within {waited}: {request} still succeeded, but without {dependency}"
     failures = count_of(evidence.failed_requests, "failure")

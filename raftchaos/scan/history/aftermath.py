@@ -17,6 +17,17 @@ class ChangedResponse:
 
 
 @dataclass(frozen=True)
+class SkippedWork:
+    """A send that succeeded, but with another status than usual and without some of its usual calls."""
+
+    outcome: Outcome
+    missing_calls: tuple[tuple[str, str], ...]
+    """The dependency and the name of each."""
+    lock_dependency: str | None = None
+    """The dependency at which it made only some of its writes to one place, as if it could not take a lock there."""
+
+
+@dataclass(frozen=True)
 class IdleAftermath:
     """The differences that remained when the scan stopped waiting after a fault of the idle service."""
 

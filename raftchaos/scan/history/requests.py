@@ -7,7 +7,7 @@ from http import HTTPStatus
 
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.cases import Gap
-from raftchaos.scan.history.aftermath import IdleAftermath, RepeatedFailures
+from raftchaos.scan.history.aftermath import IdleAftermath, RepeatedFailures, SkippedWork
 from raftchaos.scan.history.content import Content
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.verification import Verification
@@ -28,8 +28,8 @@ class Response:
 class Recovery:
     """How a request fared when it was sent again and again after the faults had been reverted.
 
-    The service has exited, keeps failing, works without a dependency, or has recovered completely. The default stands
-    for a request that succeeded at once, and is also the value until the recovery has been measured.
+    The service has exited, keeps failing, works without a dependency, skips its work, or has recovered completely. The
+    default stands for a request that succeeded at once, and is also the value until the recovery has been measured.
     """
 
     seconds: float = 0.0
@@ -48,6 +48,12 @@ class Recovery:
     """The content of the last response."""
     skips_dependency: bool = False
     """Whether the request has not called a disturbed dependency again."""
+    skipped_work: SkippedWork | None = None
+    """The last success, if none had the usual status or all usual calls."""
+    called_dependencies: frozenset[str] = frozenset()
+    """The dependencies that the request has called or connected to, in any of these sends."""
+    survives_restart: bool = False
+    """Whether the request fared no better after a restart of the service."""
 
     @property
     def is_rate_limited(self) -> bool:
@@ -56,7 +62,7 @@ class Recovery:
 
     @property
     def is_complete(self) -> bool:
-        return self.succeeds and not self.is_disconnected and self.exit_code is None
+        return self.succeeds and not self.is_disconnected and self.skipped_work is None and self.exit_code is None
 
 
 @dataclass(frozen=True)

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from raftchaos.common.system.clock import Backoff
-from raftchaos.proxy.results.calls import CallOutcome
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.cases import Gap, ScanStopped
+from raftchaos.scan.history.aftermath import SkippedWork
 from raftchaos.scan.history.content import Content
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import Recovery
+from raftchaos.scan.history.transactions import may_write
+from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import RequestProfile
+from raftchaos.scan.planning.learning import RequestProfile, call_key
 from raftchaos.scan.planning.trials import Stage, Trial
 from raftchaos.scan.procedures.in_flight import send_once
 from raftchaos.scan.procedures.request import ScanRequest, set_up_fixtures
@@ -58,14 +62,19 @@ class Health:
         """For each request that has not succeeded since the last fault, the dependencies that have had faults."""
         self._bypassed: set[tuple[str, str]] = set()
         """The requests that have stopped calling a dependency without failing, each with that dependency."""
+        self._changed_requests: set[str] = set()
+        """The requests that skip work for a reason that no fault need have caused, such as an empty queue."""
         self._may_have_opened_breaker = False
         self._is_broken = False
         self._restarts = 0
         self.has_restarted = False
         self._runs_tests = not any(request.is_concurrent for request in requests.values())
+        self._last_request = ""
         self._last_recovery = Recovery()
         self.was_ever_down = False
         """Whether the service has exited, or a request has kept failing, at any time."""
+        self.has_stored_damage = False
+        """Whether a request has stayed broken through a restart, so that another one is of no use."""
         self.fatal_dependencies: set[str] = set()
         """The dependencies from whose faults the service is known not to recover."""
 
@@ -105,7 +114,7 @@ class Health:
             raise ScanStopped(self._why_broken())
         self._restarts += 1
         if not self._runs_tests:
-            self._on_event(ServiceRestarting())
+            self._on_event(ServiceRestarting(self._last_request, self._last_recovery))
         await self.restart()
         await self.wait_for_start(names)
 
@@ -128,8 +137,14 @@ class Health:
         """Wait until these requests work after a restart, or raise `ScanStopped`."""
         for name in names:
             await self._requests[name].prepare()
-            if not (await self._probe(name, self._knowledge.settings.startup_seconds, 1)).is_complete:
-                raise ScanStopped(self._why_broken())
+            recovery = await self._probe(name, self._knowledge.settings.startup_seconds, 1)
+            if recovery.skipped_work is not None and recovery.skipped_work.lock_dependency is None:
+                self._changed_requests.add(name)
+                self._is_broken = False
+            elif not recovery.is_complete:
+                reason = self._why_broken()
+                self.has_stored_damage = reason is Gap.STORED_DAMAGE
+                raise ScanStopped(reason)
 
     def _why_broken(self) -> Gap:
         """Return the reason to end the scan if the service stays as it was last seen."""
@@ -140,7 +155,12 @@ class Health:
         # An expired token, or a stock that the scan has used up, looks the same as damage.
         if keeps_failing and recovery.last_failure is not None and recovery.last_failure.blames_client:
             return Gap.REQUEST_REJECTED
-        return Gap.SERVICE_DOWN
+        is_new_process = self.can_restart and self._restarts < _MAX_RESTARTS and recovery.exit_code is None
+        # A new process whose calls all get replies is held up by what is stored, and not by a server that is down.
+        calls = self._tracer.calls_since(now() - recovery.seconds)
+        outcomes = {call.outcome for call in calls if call.kind is not CallKind.CONNECT}
+        has_replies = bool(outcomes) and CallOutcome.CONNECTION_LOST not in outcomes
+        return Gap.STORED_DAMAGE if is_new_process and has_replies else Gap.SERVICE_DOWN
 
     def _recovery_seconds(self, name: str) -> float:
         seconds = self._knowledge.settings.recovery_seconds
@@ -152,10 +172,14 @@ class Health:
         return CIRCUIT_BREAKER_FACTOR * seconds if has_breaker else seconds
 
     async def _probe(self, name: str, limit: float, good_responses: int) -> Recovery:
-        """Send a request until it succeeds several times in a row, and calls the disturbed dependencies again."""
+        """Send a request until it succeeds repeatedly, does its work, and calls the disturbed dependencies again."""
         profile = self._knowledge.profiles[name]
         disturbed = self._disturbances.get(name, set()).intersection(profile.dependencies)
         unused = {dependency for dependency in disturbed if (name, dependency) not in self._bypassed}
+        must_do_work = name not in self._changed_requests
+        if not must_do_work:
+            unused.clear()
+        skipped_work: SkippedWork | None = None
         pauses = Backoff(_FIRST_PAUSE_SECONDS, _MAX_PAUSE_SECONDS)
         started_at = now()
         failures = 0
@@ -164,29 +188,38 @@ class Health:
         content = Content()
         lacks_content = False
         while (exit_code := self.exit_code()) is None:
+            sent_at = now()
             outcome = await self._send(profile, max(started_at + limit - now(), profile.response_timeout_seconds))
             content = outcome.content
             lacks_content = outcome.lacks_content
             if outcome.is_good:
                 streak += 1
                 unused = await self._still_unused(profile, unused, started_at)
+                if must_do_work:  # One usual send is enough, since a status may rightly vary.
+                    skipped_work = await self._skipped_work(profile, outcome, sent_at)
+                    must_do_work = skipped_work is not None
             else:
                 streak = 0
                 failures += 1
                 last_failure = outcome
                 good_responses = _GOOD_RESPONSES_AFTER_FAILURE
-            has_recovered = streak >= (good_responses if profile.is_concurrent else 1) and not unused
+            is_unusual = not streak or bool(unused) or skipped_work is not None
+            has_recovered = streak >= (good_responses if profile.is_concurrent else 1) and not is_unusual
             # Only an outcome that would be a finding is worth the long wait for a circuit breaker.
-            is_damaged = not streak or self._is_disconnected(profile, unused, started_at, lacks_content)
+            is_damaged = not streak or skipped_work is not None
+            is_damaged = is_damaged or self._is_disconnected(profile, unused, started_at, lacks_content)
             wait = limit if is_damaged else min(limit, self._knowledge.settings.recovery_seconds)
-            if has_recovered or (now() - started_at >= wait and (unused or not streak)):
+            if has_recovered or (now() - started_at >= wait and is_unusual):
                 break
             if not streak and failures in _FAILURES_BEFORE_LOGIN:
                 await self._requests[name].prepare()
-            if unused or not streak:
+            if is_unusual:
                 await asyncio.sleep(pauses.next())
 
         is_disconnected = streak > 0 and self._is_disconnected(profile, unused, started_at, lacks_content)
+        if not streak:
+            await self._tracer.refresh()
+        calls = profile.own_calls(self._tracer.calls_since(started_at), self._knowledge.background)
         recovery = Recovery(
             seconds=now() - started_at,
             failed_requests=failures,
@@ -196,20 +229,41 @@ class Health:
             exit_code=exit_code,
             content=content,
             skips_dependency=bool(unused),
+            skipped_work=skipped_work if streak and exit_code is None else None,
+            called_dependencies=frozenset(call.proxy for call in calls),
         )
+        self._bypassed.update((name, dependency) for dependency in unused)
+        self._note_recovery(name, recovery)
+        return recovery
+
+    def _note_recovery(self, name: str, recovery: Recovery) -> None:
+        self._last_request = name
         self._last_recovery = recovery
         if not (self._runs_tests or recovery.is_rate_limited):
-            self.was_ever_down |= not recovery.succeeds or exit_code is not None
-        self._bypassed.update((name, dependency) for dependency in unused)
+            self.was_ever_down |= not recovery.succeeds or recovery.exit_code is not None
+        if recovery.skipped_work is not None and self._service is None:
+            self._changed_requests.add(name)
         # Without a restart, a service that merely does without an optional dependency can still be scanned.
         self._is_broken = not recovery.is_complete and (self._service is not None or not recovery.succeeds)
         if not self._is_broken:
             self.note_success(name)
-        return recovery
 
     async def _send(self, profile: RequestProfile, timeout: float) -> Outcome:
         await set_up_fixtures(self._requests[profile.name])
         return (await send_once(self._tracer, self._requests[profile.name], timeout)).outcome
+
+    async def _skipped_work(self, profile: RequestProfile, outcome: Outcome, sent_at: float) -> SkippedWork | None:
+        """Return what a good send has left out, if its status is unusual too. A cache saves calls, but keeps that."""
+        if outcome.status == profile.outcome.status:
+            return None
+
+        def skipped_work() -> SkippedWork | None:
+            calls = profile.own_calls(self._tracer.calls_since(sent_at), self._knowledge.background)
+            return _compare_calls(profile, outcome, calls)
+
+        await self._tracer.refresh()
+        await self._tracer.wait_until(lambda: skipped_work() is None, 2 * profile.linger_seconds)
+        return skipped_work()
 
     async def _still_unused(self, profile: RequestProfile, dependencies: set[str], since: float) -> set[str]:
         """Return those of the dependencies that have not replied to any of the request's calls."""
@@ -236,3 +290,19 @@ class Health:
         http_dependencies = {call.dependency for call in profile.calls if traits_of(call.protocol).is_http}
         silent_dependencies = dependencies - {call.proxy for call in self._tracer.calls_since(since)}
         return bool(silent_dependencies if lacks_content else silent_dependencies - http_dependencies)
+
+
+def _compare_calls(profile: RequestProfile, outcome: Outcome, calls: Iterable[Call]) -> SkippedWork | None:
+    """Return the usual calls that a send has not made, or None if it has made them all."""
+    counts = Counter(map(call_key, calls))
+    missing = [call.example for call in profile.calls if counts[call.key] < call.count]
+    if not missing:
+        return None
+    written = {resource_of(call.example) for call in profile.calls if counts[call.key] and may_write(call.example)}
+    return SkippedWork(
+        outcome=outcome,
+        missing_calls=tuple(map(call_key, missing)),
+        lock_dependency=next(
+            (call.proxy for call in missing if may_write(call) and resource_of(call) in written), None
+        ),
+    )

@@ -68,6 +68,8 @@ _GAPS: Final = {
     Gap.ENOUGH_LOAD: "other calls have used up the time for repeated failures. If you scan many requests, try fewer",
     Gap.SERVICE_DOWN: "the service was down, and could not be restarted",
     Gap.SERVICE_EXITED: "the service exited instead of responding. Fix that first",
+    Gap.STORED_DAMAGE: "a request no longer worked as before, even after a restart. Remove what the scan has left in "
+    "your data, such as a lock",
     Gap.REQUEST_REJECTED: "the service began to reject a request with a 4xx status. Check whether its token has "
     "expired, or the scan has used up a quota or a stock",
     Gap.UNEXPLAINED_DAMAGE: "the service broke, but not again in the same trial. Scan the requests one at a time",

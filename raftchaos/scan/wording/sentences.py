@@ -8,6 +8,7 @@ from typing import Final, assert_never
 from raftchaos.experiments.report.text import format_duration, format_latency
 from raftchaos.scan.cases import Site
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.requests import Recovery
 
 _METHOD_AND_PATH: Final = re.compile("[A-Z]+ /")
 
@@ -66,3 +67,15 @@ def paragraph(*sentences: str) -> str:
 def site_label(site: Site) -> str:
     """Return a phrase such as "GET /cart at redis". It does not name the call."""
     return " at ".join(filter(None, (site.request or site.event, site.dependency))) or "all requests"
+
+
+def describe_damage(request: str, recovery: Recovery) -> str:
+    """Return a clause that says how a service has failed to recover, such as "it exited with code 1"."""
+    if recovery.exit_code is not None:
+        return f"it {describe_exit(recovery.exit_code)}"
+    label = request_label(request)
+    if recovery.skipped_work is not None:
+        return f"{label} kept returning {recovery.skipped_work.outcome.status} without its usual calls"
+    if recovery.succeeds or recovery.last_failure is None:
+        return f"{label} no longer called one of its dependencies"
+    return f"{label} still {describe_outcome(recovery.last_failure)} after the fault had ended"

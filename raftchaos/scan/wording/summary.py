@@ -38,6 +38,7 @@ _EARLY_ENDINGS: Final = {
     Gap.OUT_OF_TIME: "ran out of time",
     Gap.REQUEST_FAILS: "left out a request that fails even without faults",
     Gap.SERVICE_DOWN: "ended early, because the service was down",
+    Gap.STORED_DAMAGE: "ended early, because a request no longer worked as before, even after a restart",
     Gap.REQUEST_REJECTED: "ended early, because the service kept rejecting a request with a 4xx status",
     Gap.UNEXPLAINED_DAMAGE: "saw the service exit or stay broken, but found no fault that does so again",
     Gap.TESTS_FAIL: "ended, because the tests no longer passed without faults",

@@ -113,6 +113,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         self._cold_trial_seconds: defaultdict[str, float] = defaultdict(float)
         self._repeated_failure_seconds: defaultdict[str, float] = defaultdict(float)
         self._last_history: History | None = None
+        """The latest trial whose faults have affected anything. Damage that is noticed later is charged to it."""
         self._revisions: list[History] = []
 
     # ---- Planning
@@ -223,6 +224,11 @@ class RequestWorkload(Workload[Check, Trial, History]):
             replace(history, has_all_calls=self.tracer.dropped_calls == dropped_calls) for history in histories
         ]
         self._runner.idle_service.notice_slow_pollers(self.tracer.calls_since(0.0))
+        if not self._has_had_effect(histories):
+            for history in histories:
+                if not history.recovery.is_complete:
+                    self._blame_last_trial(history.trial.request, history.recovery)
+            return await self._verified([replace(history, recovery=Recovery()) for history in histories])
         histories = await self._verified(histories)
         for history in histories:
             if history.took_effect:
@@ -231,6 +237,10 @@ class RequestWorkload(Workload[Check, Trial, History]):
             histories, key=lambda history: history.recovery.is_complete, default=self._last_history
         )
         return histories
+
+    def _has_had_effect(self, histories: Iterable[History]) -> bool:
+        """Return whether the faults that have just ended affected anything, if only a call in the background."""
+        return self.tracer.has_any_effect or any(history.took_effect for history in histories)
 
     async def _verified(self, histories: list[History]) -> list[History]:
         """Add the result of the user's verification to histories. It may need the service, which must work first."""
@@ -298,9 +308,14 @@ class RequestWorkload(Workload[Check, Trial, History]):
         if not upcoming:
             names += [profile.name for profile in self._knowledge.working_profiles if profile.is_concurrent]
         damage = await self._health.find_damage(names)
-        if damage is None:
+        if damage is not None:
+            self._blame_last_trial(*damage)
+
+    def _blame_last_trial(self, name: str, recovery: Recovery) -> None:
+        """Charge the damage that a request shows to the last trial whose faults had an effect, if there is one."""
+        last = self._last_history
+        if last is None:
             return
-        name, recovery = damage
         if recovery.exit_code is not None:
             self._last_history = replace(last, recovery=replace(recovery, is_late=True))
             self._revisions.append(self._last_history)
@@ -322,7 +337,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
         except ScanStopped as stop:
             last = self._last_history
             if stop.reason is not Gap.REQUEST_REJECTED and last is not None and not last.recovery.is_complete:
-                self._revisions.append(last)
+                recovery = replace(last.recovery, survives_restart=stop.reason is Gap.STORED_DAMAGE)
+                self._revisions.append(replace(last, recovery=recovery))
             raise
 
     def take_revisions(self) -> Sequence[History]:
@@ -360,7 +376,9 @@ class RequestWorkload(Workload[Check, Trial, History]):
                 repetition = await self._runner.run(history.trial, grace_seconds)
                 if repetition.took_effect or not repetition.recovery.is_complete:
                     break
-        recovery = await self._probe_damaged_request(history) or repetition.recovery
+        recovery = Recovery()
+        if self._has_had_effect([repetition]):
+            recovery = await self._probe_damaged_request(history) or repetition.recovery
         if history.verification is not None and history.verification.after.is_good:
             (verified,) = await self._verified([history])
             if verified.verification != history.verification:  # Otherwise the next trial would get the blame.
@@ -402,7 +420,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
         trial = locating_trial(history, call, self._knowledge.profiles[name])
         if trial is None or history.trial.procedure is Procedure.IDLE:
             return ()
-        await self._health.ensure([name])
+        if not self._health.has_stored_damage:
+            await self._health.ensure([name])
         if trial.context:
             self._health.note_faults(trial)
         return await Locator(self._requests[name], self.tracer, self._knowledge, inspector).waiting_stacks(trial)

@@ -4,14 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+from collections.abc import Awaitable, Callable
 
 import pytest
 
 from raftchaos.scan.cases import Gap, ScanStopped
 from raftchaos.scan.check import Check
+from raftchaos.scan.engine import Engine
+from raftchaos.scan.progress import ScanEvent, ServiceRestarting
 from raftchaos.scan.registry import select_checks
 from raftchaos.scan.replay import Replay
+from raftchaos.scan.results import ScanResult
 from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.targets.base import Target
+from raftchaos.scan.wording.sentences import describe_damage
+from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from tests.support.scanned_services import (
     SETTINGS,
     BreakableService,
@@ -205,3 +212,120 @@ async def test_a_limit_on_failed_requests_is_no_leak(dependencies: Dependencies)
     checks = select_checks(Check, only=["leak", "recovery"]).checks
     result = await engine_for(dependencies, [Endpoint("GET /cart", service.handle)], service, checks=checks).run()
     assert (result.findings, result.stopped_by) == ((), None)
+
+
+class PollingService:
+    """Takes a lock at "a", calls "b", and releases the lock. While the lock is held, a poll is skipped with 202."""
+
+    def __init__(self, dependencies: Dependencies, *, is_lock_stored: bool, has_finally: bool = False) -> None:
+        self._dependencies = dependencies
+        self._is_lock_stored = is_lock_stored
+        self._has_finally = has_finally
+        self._is_locked = False
+        self.restarts = 0
+
+    def exit_code(self) -> int | None:
+        return None
+
+    async def restart(self) -> None:
+        self.restarts += 1
+        self._is_locked &= self._is_lock_stored
+
+    async def handle(self) -> int:
+        if self._is_lock_stored and not await self._dependencies.call("a"):
+            return 503
+        if self._is_locked:
+            return 202
+        self._is_locked = True
+        has_polled = await self._dependencies.call("b")
+        if has_polled and self._is_lock_stored:
+            await self._dependencies.call("a")
+        self._is_locked = not (has_polled or self._has_finally)
+        return 200 if has_polled else 503
+
+
+async def scan_recovery(
+    dependencies: Dependencies, handler: Callable[[], Awaitable[int]], target: Target
+) -> ScanResult:
+    checks = select_checks(Check, only=["recovery"]).checks
+    endpoint = Endpoint("POST /poll", handler, good_statuses=(200, 201, 202, 204))
+    return await engine_for(dependencies, [endpoint], target, ScanSettings(1.0, 0.5, 2.0), checks).run()
+
+
+@pytest.mark.parametrize("is_lock_stored", [True, False])
+async def test_an_unusual_success_without_the_usual_calls_is_no_recovery(
+    dependencies: Dependencies, is_lock_stored: bool
+) -> None:
+    service = PollingService(dependencies, is_lock_stored=is_lock_stored)
+    result = await scan_recovery(dependencies, service.handle, service)
+    (finding,) = result.findings
+    assert finding.fingerprint == "recovery:b:work_skipped"
+    assert finding.evidence.survives_restart is is_lock_stored
+    assert finding.evidence.lock_dependency == ("a" if is_lock_stored else None)
+    if is_lock_stored:
+        assert (service.restarts, result.stopped_by) == (1, Gap.STORED_DAMAGE)
+
+
+async def test_a_lock_that_is_always_released_is_no_finding(dependencies: Dependencies) -> None:
+    service = PollingService(dependencies, is_lock_stored=True, has_finally=True)
+    result = await scan_recovery(dependencies, service.handle, service)
+    assert (result.findings, result.stopped_by, service.restarts) == ((), None, 0)
+
+
+@pytest.mark.parametrize(
+    ("later_status", "skips_call"),
+    [(201, False), (200, True), (204, True)],
+    ids=["another status", "a cache", "an empty queue"],
+)
+async def test_a_change_that_no_fault_has_caused_is_no_finding(
+    dependencies: Dependencies, later_status: int, skips_call: bool
+) -> None:
+    sends = itertools.count()
+
+    async def handle() -> int:
+        is_later = next(sends) >= 10
+        if not await dependencies.call("a") or not ((is_later and skips_call) or await dependencies.call("b")):
+            return 503
+        return later_status if is_later else 200
+
+    result = await scan_recovery(dependencies, handle, BreakableService())
+    assert (result.findings, result.stopped_by) == ((), None)
+
+
+async def test_a_request_that_waits_without_a_call_is_not_told_to_reconnect(dependencies: Dependencies) -> None:
+    service = BreakableService()
+
+    async def handle() -> int:
+        if service.is_broken:
+            await asyncio.Event().wait()
+        has_succeeded = await dependencies.call("a")
+        service.is_broken |= not has_succeeded
+        return 200 if has_succeeded else 503
+
+    (finding,) = (await scan_recovery(dependencies, handle, service)).findings
+    assert finding.evidence.waits_in_process
+    assert "lock in the process" in finding.description.fix
+
+
+async def test_a_trial_whose_fault_had_no_effect_is_not_blamed(dependencies: Dependencies) -> None:
+    is_broken = False
+
+    async def handle() -> int:
+        nonlocal is_broken
+        is_broken |= any(fault.proxy == "b" for fault in dependencies.faults)
+        return 200 if not is_broken and await dependencies.call("a") and await dependencies.call("b") else 503
+
+    checks = select_checks(Check, only=["recovery"]).checks
+    result = await engine_for(dependencies, [Endpoint("GET /cart", handle)], checks=checks).run()
+    assert "b" not in {finding.dependency for finding in result.findings}
+    assert result.stopped_by is Gap.SERVICE_DOWN
+
+
+async def test_a_restart_has_its_reason(dependencies: Dependencies) -> None:
+    service = FragileService(dependencies)
+    events: list[ScanEvent] = []
+    scanned = Service([Endpoint("GET /cart", service.handle)], service)
+    workload = RequestWorkload(dependencies, scanned, SETTINGS, events.append)
+    await Engine(workload, select_checks(Check, only=["recovery"]).checks, SETTINGS.budget_seconds).run()
+    restarts = [event for event in events if isinstance(event, ServiceRestarting)]
+    assert {describe_damage(event.request, event.recovery) for event in restarts} == {"it exited with code 1"}
