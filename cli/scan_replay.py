@@ -43,6 +43,8 @@ _PLAIN_REQUEST: Final = re.compile(r"([A-Z]+ )?(https?://)?[\w.:-]*(/[\w./-]*)?(
 _PLAIN_WORD: Final = re.compile(
     r"-[A-Za-z]|--[a-z-]+|(localhost|[\d.]+):\d+|run|start|serve|server|runserver|dev|test|worker|pytest|uvicorn|flask"
 )
+_PLAIN_PROGRAM: Final = re.compile(r"[\w./-]+( |$)")
+"""The start of a shell command that is the name of a program, rather than an assignment or a quotation."""
 _PORT: Final = re.compile(r"\d{1,5}")
 
 
@@ -71,6 +73,8 @@ def replay_arguments(context: click.Context) -> list[str] | None:
 def _is_public_value(option: str, value: str) -> bool:
     if option in ("urls", "peers"):
         return _PLAIN_REQUEST.fullmatch(value) is not None and mask_tokens(value) == value
+    if option == "flows":
+        return _PLAIN_PROGRAM.match(value) is not None and _is_public_command(value.split())
     if option in ("enqueue", "done_command"):
         return _is_public_command(shlex.split(value))
     return option in _PUBLIC_OPTIONS or os.path.exists(value)

@@ -135,6 +135,7 @@ def _run(scan: Scan, peers: str) -> ScanResult | None:
 
 def _describe_notice(notice: ScanNotice) -> str:
     from raftchaos.scan import plan
+    from raftchaos.scan.wording.sentences import describe_failure_without_faults, request_label
 
     match notice:
         case plan.CaptureSkipped(explanation):
@@ -143,6 +144,10 @@ def _describe_notice(notice: ScanNotice) -> str:
             return f"Waiting for {', '.join(origins)}, for at most {timeout_seconds:g} s."
         case plan.RequestStillFails(request, detail, timeout_seconds):
             return f"{request}: {detail}. In case the service is starting, retrying for at most {timeout_seconds:g} s."
+        case plan.RequestLeftOut(request, outcome):
+            return f"note: {request_label(request)} is left out: {describe_failure_without_faults(outcome)}."
+        case plan.FlowNotRun(flow):
+            return f"note: a dry run does not run the flow `{flow}`, because it would write."
         case plan.ApplicationIgnored(file):
             return f"note: the command does not start the application of {file}, so it is scanned as a test command."
         case plan.PluginNotLoaded():

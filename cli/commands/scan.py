@@ -44,6 +44,7 @@ _TRIALS: Final = ("restart", "pause", "lost_reply", "failed_write", "half_open",
 _WORKER_OPTIONS: Final = ("done", "done_command", "recover_within", "exactly_once", "fault_producer", "trials")
 _REQUEST_OPTIONS: Final = (
     "urls",
+    "flows",
     "headers",
     "application",
     "openapi",
@@ -70,6 +71,7 @@ class _Options:
     compose_options: str
     docker_host: str
     urls: tuple[str, ...]
+    flows: tuple[str, ...]
     headers: tuple[str, ...]
     application: Path | None
     openapi: str | None
@@ -122,6 +124,13 @@ class _Options:
     metavar="'[METHOD ]URL[ BODY]'",
     multiple=True,
     help="A request to scan. Repeatable; further ones may be paths. ${unique} and ${uuid} are new each time.",
+)
+@click.option(
+    "--flow",
+    "flows",
+    metavar="'SHELL COMMAND'",
+    multiple=True,
+    help="A script, test or browser that sends requests to the service. Each request is scanned. Repeatable.",
 )
 @click.option(
     "--header", "headers", metavar="'NAME: VALUE'", multiple=True, help="A header for --url and --openapi. Repeatable."
@@ -265,7 +274,11 @@ class _Options:
     metavar="ID",
     help="Run only the trial of this finding. Exits with 1 until it is fixed, and with 4 if its call is gone.",
 )
-@click.option("--dry-run", is_flag=True, help="Only show the requests and the targets. Sends no request that writes.")
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Only show the requests and the targets. Sends no request that writes, and runs no flow.",
+)
 @client_options
 def command(**values: Any) -> int:
     """Find the weaknesses of a service: missing timeouts, duplicate writes, swallowed errors, retry storms and more.
@@ -273,6 +286,9 @@ def command(**values: Any) -> int:
     Starts COMMAND, learns which calls each request makes to databases, caches and other services, and makes each call
     fail. Nothing has to be configured. Only servers on this machine get faults, unless you name others. Requests are
     sent many times, so use data that you can throw away.
+
+    A flow is any program that sends HTTP requests to the service, such as filling a cart and paying. It runs again for
+    each trial, in which only one of its requests gets faults.
 
     Without requests, COMMAND runs tests. With pytest, each test is a request, and fixtures get no faults. Any other
     command is run again for each trial. Without COMMAND, the scan repeats the saved one, or else uses the configured
@@ -289,6 +305,7 @@ def command(**values: Any) -> int:
     Examples:
       raftchaos scan --url http://localhost:8000/cart --url /orders -- uvicorn shop:app
       raftchaos scan --url 'POST http://localhost:8000/orders {"id": "${unique}"}' -- npm start
+      raftchaos scan --flow ./checkout.sh -- gunicorn shop:app
       raftchaos scan --openapi http://localhost:8000/openapi.json -- uvicorn shop:app
       raftchaos scan --compose shop --url http://localhost:8080/cart
       raftchaos scan -- pytest tests/integration/test_checkout.py
@@ -420,6 +437,13 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
         raise UsageError("--header applies only to --url and --openapi")
     if options.hosts and not (options.program or options.compose):
         raise UsageError("--allow-host applies only to the connections of a command", hint="put the command after `--`")
+    if not all(flow.strip() for flow in options.flows):
+        raise UsageError("--flow is empty, expected a command")
+    if options.flows and not (options.program or options.compose or options.urls or options.application):
+        raise UsageError(
+            "--flow needs to know which connections lead to the service",
+            hint="put the command that starts it after `--`, or add a request to the running service with --url",
+        )
     headers = dict(map(parse_header, options.headers))
     worker = _worker_plan(options)
     application = _read_application(options) if worker is None else None
@@ -432,6 +456,7 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
         verify = _split_command("--verify", options.verify)
     plan = ScanPlan(
         requests=tuple(parse_url_options(options.urls, headers)),
+        flows=options.flows,
         application=application,
         openapi=openapi,
         openapi_headers=headers,
@@ -486,7 +511,7 @@ def _is_chosen(parameter: str) -> bool:
 def _read_application(options: _Options) -> ApplicationFile | None:
     """Return the application that the user named or, if they named no requests at all, that of the project."""
     is_default = options.application is None
-    if is_default and (options.urls or options.openapi or not DEFAULT_APPLICATION.is_file()):
+    if is_default and (options.urls or options.flows or options.openapi or not DEFAULT_APPLICATION.is_file()):
         return None
     from raftchaos.cli.files import read_documents
     from raftchaos.experiments.spec.documents import Application
@@ -522,7 +547,8 @@ def _show_dry_run(scan: Scan, output: str) -> None:
     skipped = scan.skipped_requests
     sections = {
         "Requests": scan.request_names,
-        "Faults would be injected into": [f"{name} ({address})" for name, address in scan.addresses().items()],
+        "Faults would be injected into": [f"{name} ({address})" for name, address in scan.addresses().items()]
+        or ["None yet. The requests that were not sent may connect to some."],
         "Not touched": list(describe_destinations(scan.untouched_destinations())),
         "Requests that would not be sent": [
             f"{entry.request}: {explain_gap(entry.reason, entry.request, scan.failing_requests)}." for entry in skipped

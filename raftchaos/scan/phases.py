@@ -5,7 +5,7 @@ A start erases whatever damage earlier trials have left, and its trials are plan
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -24,7 +24,7 @@ _ALLOWS_FURTHER_TRIALS: Final = (Gap.CHECK_FAILED, Gap.UNEXPLAINED_DAMAGE)
 
 
 class ServicePhases:
-    """Has the interface and the arguments of `Engine`. `sequences` names the requests that consist of several."""
+    """Has the interface and the arguments of `Engine`."""
 
     def __init__(
         self,
@@ -33,14 +33,12 @@ class ServicePhases:
         budget_seconds: float,
         on_event: Callable[[ScanEvent], None] = lambda event: None,
         replay: Replay | None = None,
-        sequences: Collection[str] = (),
         collector: DetailCollector | None = None,
     ) -> None:
         self._workload = workload
         self._collector = collector or DetailCollector(workload)
         self._on_event = on_event
         self._replay = replay
-        self._sequences = sequences
         self._deployment_checks = [
             check
             for check in checks
@@ -64,7 +62,7 @@ class ServicePhases:
         if not self._deployment_checks:
             return first
         stopped_by = None if first.stopped_by in _ALLOWS_FURTHER_TRIALS else first.stopped_by
-        workload = self._workload.deployment(self._sequences, Gap.CANCELLED if self._is_cancelled else stopped_by)
+        workload = self._workload.deployment(Gap.CANCELLED if self._is_cancelled else stopped_by)
         remaining_seconds = self._engine.remaining_seconds
         self._engine = Engine(
             workload,

@@ -13,6 +13,7 @@ from raftchaos.experiments.results.scan_report import AcceptedFinding, Severity
 from raftchaos.experiments.spec.application import ApplicationSpec
 from raftchaos.scan.check import BaseCheck
 from raftchaos.scan.compose.options import ComposeOptions, ComposeStep
+from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.settings import ScanSettings, WorkerSettings
 from raftchaos.scan.workloads.http.openapi import OperationOptions
 from raftchaos.scan.workloads.http.sources import DeclaredRequest
@@ -53,6 +54,8 @@ class ScanPlan:
     """The requests, the command and the limits of a scan."""
 
     requests: tuple[DeclaredRequest, ...] = ()
+    flows: tuple[str, ...] = ()
+    """The shell commands of programs that send requests to the service."""
     application: ApplicationFile | None = None
     openapi: Path | str | None = None
     """The file or the URL of an OpenAPI document."""
@@ -103,7 +106,7 @@ class ScanPlan:
     @property
     def has_requests(self) -> bool:
         """Whether the plan has any source of HTTP requests."""
-        return bool(self.requests or self.application or self.openapi)
+        return bool(self.requests or self.flows or self.application or self.openapi)
 
     def lacks_option(self, option: str | None) -> bool:
         """Return whether the user has left out an option that turns a check on."""
@@ -156,6 +159,21 @@ class RequestStillFails:
 
 
 @dataclass(frozen=True)
+class RequestLeftOut:
+    """A request of the user fails without faults, so only the others are scanned."""
+
+    request: str
+    outcome: Outcome
+
+
+@dataclass(frozen=True)
+class FlowNotRun:
+    """A dry run leaves a flow out, because it would write."""
+
+    flow: str
+
+
+@dataclass(frozen=True)
 class ApplicationIgnored:
     """The command does not start the project's application, and is scanned as a test command."""
 
@@ -178,6 +196,8 @@ ScanNotice = (
     CaptureSkipped
     | StillWaitingForService
     | RequestStillFails
+    | RequestLeftOut
+    | FlowNotRun
     | ApplicationIgnored
     | PluginNotLoaded
     | TeardownFailed
@@ -193,6 +213,8 @@ class StartProblem(StrEnum):
     COMMAND_EXITED = "commandExited"
     NO_RESPONSE = "noResponse"
     NO_WORKING_REQUEST = "noWorkingRequest"
+    FLOW_FAILS = "flowFails"
+    FLOW_NOT_REPEATABLE = "flowNotRepeatable"
     TESTS_FAIL = "testsFail"
     JOBS_NOT_DONE = "jobsNotDone"
     JOBS_REPEATED = "jobsRepeated"

@@ -110,6 +110,17 @@ class LearnedCall(Record, frozen=True):
     """How often one request makes the call."""
 
 
+class LearnedWrite(Record, frozen=True):
+    """A part of a request's effect: the writes of one name that it makes permanent when no fault is active."""
+
+    dependency: Text
+    name: Text
+    count: Count
+    rows: Count | None
+    """The number of rows that they change, or None if that varies or the server does not report it."""
+    follows_response: bool
+
+
 class DependencyCriticality(Record, frozen=True):
     """Whether a request needs a dependency."""
 
@@ -140,6 +151,7 @@ class ScannedRequest(Record, frozen=True):
     """The outcome without faults. If it is not good, the request was not scanned."""
     normal_seconds: Finite
     calls: tuple[LearnedCall, ...] = ()
+    effect: tuple[LearnedWrite, ...] = ()
     dependencies: tuple[DependencyCriticality, ...] = ()
     """One entry for each dependency of the scan, in the same order."""
     failing_combinations: tuple[Texts, ...] = ()

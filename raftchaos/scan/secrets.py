@@ -3,20 +3,19 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 from urllib.parse import parse_qsl
 
 from msgspec.structs import replace
 
-from raftchaos.probes.spec.http_requests import parse_json_body
 from raftchaos.proxy.spec.trials import Trace, TrialFault
 from raftchaos.scan.env_files import secrets_in_env_files
 from raftchaos.scan.evidence.redaction import Redactor, secrets_in, secrets_in_command
 from raftchaos.scan.plan import ScanPlan
 from raftchaos.scan.session import ScanSession
-from raftchaos.scan.workloads.http.sources import DeclaredRequest
+from raftchaos.scan.workloads.http.sources import DeclaredRequest, body_fields, named_texts
 
 _MIN_VALUE_LENGTH: Final = 8
 """A shorter value of a request is usually a word such as `orders`. It counts only if it is named like a credential."""
@@ -29,24 +28,19 @@ def known_secrets(plan: ScanPlan, requests: Iterable[DeclaredRequest]) -> list[s
     if plan.application is not None:
         data.append(plan.application.spec.headers)
     for step in (step for request in requests for step in request.steps):
-        body = parse_json_body(step.body) or dict(parse_qsl(str(step.body)))
-        data += [step.headers, step.form, body, dict(parse_qsl(step.path.partition("?")[2]))]
-    for name, value in _named_texts(data):
-        secrets += [value] if len(value) >= _MIN_VALUE_LENGTH else secrets_in({name: value})
+        data += [step.headers, step.form, body_fields(step), dict(parse_qsl(step.path.partition("?")[2]))]
+    secrets += secrets_in_data(data) + secrets_in_command(plan.flows)
     files = () if plan.secret_dir is None else plan.secret_dir.glob("*/*")
     readable_files = (file for file in files if file.is_file() and os.access(file, os.R_OK))
     return secrets + [file.read_text(errors="replace").strip() for file in readable_files]
 
 
-def _named_texts(data: object, name: str = "") -> Iterator[tuple[str, str]]:
-    if isinstance(data, str):
-        yield name, data
-    elif isinstance(data, dict):
-        for key, value in data.items():
-            yield from _named_texts(value, str(key))
-    elif isinstance(data, list):
-        for item in data:
-            yield from _named_texts(item, name)
+def secrets_in_data(data: object) -> list[str]:
+    """Return the texts within the fields of a request that may be secrets."""
+    secrets = []
+    for name, value in named_texts(data):
+        secrets += [value] if len(value) >= _MIN_VALUE_LENGTH else secrets_in({name: value})
+    return secrets
 
 
 class MaskingSession:

@@ -15,6 +15,7 @@ from raftchaos.proxy.results.calls import Call, CallProtocol, ProxyClient
 from raftchaos.proxy.spec.trials import MAX_SOUGHT_VALUE_LENGTH, MAX_SOUGHT_VALUES, MIN_SOUGHT_VALUE_LENGTH, TrialFault
 from raftchaos.scan.evidence.timeline import Milestone, timeline
 from raftchaos.scan.planning.background import BackgroundLog
+from raftchaos.scan.planning.later_work import ExpectedWork
 from raftchaos.scan.session import ScanSession
 
 now: Final = SystemClock.boot
@@ -52,6 +53,7 @@ class Tracer:
         """The client of each proxy that has had a connection."""
         self.dropped_calls = 0
         self.background = BackgroundLog()
+        self.expected_work = ExpectedWork()
         self._open_connections: dict[str, tuple[int, ...]] = {}
 
     async def inject(self, faults: Iterable[TrialFault]) -> list[TrialFault]:
@@ -123,6 +125,21 @@ class Tracer:
             await asyncio.sleep(min(remaining, _MAX_POLL_SECONDS))
             await self.refresh()
 
+    def count_missing_writes(self) -> int:
+        """Return the number of usual writes that have not yet followed the good responses so far."""
+        since = self.expected_work.since
+        return 0 if since is None else self.expected_work.count_missing(self.calls_since(since))
+
+    async def wait_for_later_work(self) -> None:
+        """Wait until the usual writes have followed all good responses so far, or have stopped coming."""
+        while missing_count := self.count_missing_writes():
+            has_progressed = await self.wait_until(
+                lambda: self.count_missing_writes() < missing_count, self.expected_work.timeout_seconds
+            )
+            if not has_progressed:
+                break
+        self.expected_work.clear()
+
     def calls_since(self, start: float) -> list[Call]:
         """Return the calls that started at or after a time, in order."""
         return sorted((call for call in self._calls.values() if call.started_at >= start), key=lambda call: call.id)
@@ -158,6 +175,7 @@ class Tracer:
         """Discard the trace so far."""
         self._started_at = now()
         self._calls.clear()
+        self.expected_work.clear()
         self._milestones.clear()
         self._affected.clear()
         self._effective_faults.clear()

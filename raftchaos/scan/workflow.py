@@ -6,7 +6,7 @@
 The steps are:
 
 1. Start the scan's task on the peer. It injects nothing yet, but the proxies see each connection from its beginning.
-2. Start the command, wait until the service responds, and send each request once (`readiness`).
+2. Start the command, wait until the service responds, send each request once (`readiness`), and run each flow twice.
 3. Let the `engine` learn the calls and run the trials.
 4. Store the report in the task, and stop the command.
 """
@@ -41,7 +41,9 @@ from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.phases import ServicePhases
 from raftchaos.scan.plan import (
     ApplicationIgnored,
+    FlowNotRun,
     PluginNotLoaded,
+    RequestLeftOut,
     RequestStillFails,
     ScanNotice,
     ScanNotStarted,
@@ -56,7 +58,6 @@ from raftchaos.scan.registry import select_checks
 from raftchaos.scan.replay import Replay
 from raftchaos.scan.results import ScannedRequest, ScanResult, SkippedRequest
 from raftchaos.scan.secrets import MaskingSession, known_secrets
-from raftchaos.scan.targets.base import Target
 from raftchaos.scan.targets.compose_service import ComposeService, RelayedSession, ScannedProgram
 from raftchaos.scan.targets.container_inspector import ContainerInspector
 from raftchaos.scan.targets.http_service import (
@@ -71,6 +72,8 @@ from raftchaos.scan.targets.process_inspector import ProcessInspector
 from raftchaos.scan.tracer import now
 from raftchaos.scan.wording.sentences import describe_outcome
 from raftchaos.scan.wording.summary import build_scan_report
+from raftchaos.scan.workloads.flows.runner import Step
+from raftchaos.scan.workloads.flows.service import ServiceFlows
 from raftchaos.scan.workloads.http import openapi, readiness
 from raftchaos.scan.workloads.http.path_values import EarlierResponse
 from raftchaos.scan.workloads.http.requests import HttpScanRequest, create_http_requests
@@ -131,6 +134,9 @@ class Scan:
         self._suite: CommandSuite | PytestSuite | None = None
         self._compose: ComposeService | None = None
         self._inspector: Inspector | None = None
+        self._flows: ServiceFlows | None = None
+        self._step_names: list[str] = []
+        self._has_unsent_requests = False
         self._started_at = datetime.now(UTC)
         self._suite_cleanup = contextlib.AsyncExitStack()
         self._document = _read_openapi_file(plan.openapi) if isinstance(plan.openapi, Path) else None
@@ -144,6 +150,11 @@ class Scan:
     def untouched_destinations(self) -> tuple[UntouchedDestination, ...]:
         """Return the destinations whose connections have passed without a proxy so far."""
         return self._proxies.untouched_destinations()
+
+    @property
+    def _service_flows(self) -> ServiceFlows:
+        assert self._flows is not None, "the scan is running"
+        return self._flows
 
     def _find_origins(self) -> list[str]:
         """Return the origins of all requests. Those from an OpenAPI document go to the first one."""
@@ -187,6 +198,10 @@ class Scan:
             plan = self._plan
             configured = [proxy for proxy in proxies if not proxy.temporary or proxy in selected]
             self._proxies = DependencyProxies(configured, selected, command)
+            self._flows = ServiceFlows(
+                command, self._origins, lambda: self.addresses().values(), plan.settings.timeout_seconds
+            )
+            await self._flows.open(plan.flows, stack)
             if plan.is_dry_run:
                 await self._prepare(command)
                 return None
@@ -206,6 +221,8 @@ class Scan:
                 settings = dataclasses.replace(plan.settings, startup_seconds=startup_seconds)
                 requests = RequestWorkload(trial_session, service, settings, on_event)
                 result = await self._run_engine(session, self._service_phases(requests, on_event))
+                if result.stopped_by is not Gap.CANCELLED:
+                    await self._flows.finish(service.target)
                 keeps_log = self._suite is None and service.target is not None and bool(result.findings)
             else:
                 assert command is not None, "a worker has a command"
@@ -264,7 +281,8 @@ class Scan:
         subject = {
             "Command": public_name(self._plan.command) if self._plan.command else "",
             "Compose service": self._plan.compose.service if self._plan.compose else "",
-            "Address": ", ".join(self._origins),
+            "Address": ", ".join(self._origins or (self._flows.origins if self._flows else ())),
+            "Flows": ", ".join(self._flows.program_names if self._flows else ()),
             "Date": f"{self._started_at:%Y-%m-%d %H:%M} UTC",
         }
         return replace(report, facts=(*((label, text) for label, text in subject.items() if text), *report.facts))
@@ -285,14 +303,12 @@ class Scan:
         checks = self._selection.checks
         if self._suite is not None and self._replay is None:  # Tests are not deployed.
             checks = tuple(check for check in checks if isinstance(check, Check))
-        sequences = {request.name for request in with_unique_names(self._declared) if len(request.steps) > 1}
         return ServicePhases(
             workload,
             checks,
             self._plan.settings.budget_seconds,
             on_event,
             self._replay,
-            sequences,
             self._collector(workload),
         )
 
@@ -303,6 +319,8 @@ class Scan:
         secrets = known_secrets(self._plan, self._declared)
         if self._compose is not None:
             secrets += self._compose.secrets()
+        if self._flows is not None:
+            secrets += self._flows.secrets
         return secrets
 
     async def _run_engine(self, session: ScanSession, engine: Engine | ServicePhases) -> ScanResult:
@@ -358,7 +376,7 @@ class Scan:
 
     def _has_skipped_named_request(self, result: ScanResult) -> bool:
         """Return whether a request of the user fails without faults. One that is built from OpenAPI is only a guess."""
-        names = {request.name for request in with_unique_names(self._declared)}
+        names = {*self._step_names, *(request.name for request in with_unique_names(self._declared))}
         return any(request.name in names and not request.normal_outcome.is_good for request in result.requests)
 
     # ---- Before the first fault
@@ -366,41 +384,62 @@ class Scan:
     async def _prepare(self, command: ScannedProgram | None) -> Service:
         """Start the command if there is one, and return the requests that work without faults."""
         if command is None:
-            service = self._http_service(await self._prepare_requests(None), None)
+            service = await self._prepare_http_service(None)
         elif isinstance(command, ComposeService):
             service = await self._prepare_container(command)
         elif self._plan.has_requests:
             service = await self._prepare_service(command)
         else:
             service = await self._prepare_tests(command)
-        if not self._proxies.current():
+        # The requests that a dry run leaves out may be the only ones that use a dependency.
+        if not self._proxies.current() and not (self._plan.is_dry_run and self._has_unsent_requests):
             raise self._no_dependency_error(command)
         return service
 
-    def _http_service(self, requests: Sequence[HttpScanRequest], target: Target | None) -> Service:
-        first_sends = {request.name: request.first_send for request in requests if request.first_send}
-        return Service(requests, target, WarmUp(now() - self._created_at, first_sends))
+    async def _prepare_http_service(self, command: ScannedProgram | None) -> Service:
+        """Wait for the service, and return the requests and the steps of the flows that work."""
+        flows = self._service_flows
+        declared = await self._prepare_requests(command)
+        start_seconds = now() - self._created_at
+        singles = [request for request in declared if len(request.declared.steps) == 1]
+        first_sends = {request.name: request.first_sends[0] for request in singles if request.first_sends}
+        steps: list[Step] = []
+        if self._plan.is_dry_run:
+            for name in flows.program_names:
+                self._has_unsent_requests = True
+                self._on_notice(FlowNotRun(name))
+        else:
+            sequences = [request for request in declared if request not in singles]
+            taken_names = [*self.request_names, *(request.name for request in self.failing_requests)]
+            steps = await flows.discover(sequences, taken_names)
+            self._step_names = [step.name for step in steps]
+            self.request_names = [request.name for request in singles] + self._step_names
+            first_sends |= {step.name: step.first_send for step in steps if step.first_send}
+        target = None
+        if command is not None:
+            target = RestartableService(command, declared, flows.origins, self._plan.start_timeout)
+        return Service([*singles, *steps], target, WarmUp(start_seconds, first_sends))
 
     async def _prepare_container(self, container: ComposeService) -> Service:
-        requests = await container.start_and_wait_for(lambda: self._prepare_requests(container))
-        if requests is None:
+        service = await container.start_and_wait_for(lambda: self._prepare_http_service(container))
+        if service is None:
             raise exited_error(container, container.exit_code() or 0)
-        return self._http_service(requests, RestartableService(container, requests, self._plan.start_timeout))
+        return service
 
     async def _prepare_service(self, command: ScannedCommand) -> Service:
         """Start the service. If the application was only found by default, the command may turn out to run tests."""
         application = self._plan.application
         default_file = application.file if application is not None and application.is_default else None
-        if all(await asyncio.gather(*map(readiness.is_running, self._origins))):
+        if self._origins and all(await asyncio.gather(*map(readiness.is_running, self._origins))):
             if default_file is None:
                 raise already_running_error(self._origins[0])
             self._on_notice(ApplicationIgnored(default_file))
             return await self._prepare_tests(command)
-        requests = await command.start_and_wait_for(lambda: self._prepare_requests(command))
+        service = await command.start_and_wait_for(lambda: self._prepare_http_service(command))
         exit_code = command.exit_code()
         if exit_code is None:
-            assert requests is not None, "the command is still running"
-            return self._http_service(requests, RestartableService(command, requests, self._plan.start_timeout))
+            assert service is not None, "the command is still running"
+            return service
         if exit_code == 0 and default_file is not None:
             self._on_notice(ApplicationIgnored(default_file))
             return await self._prepare_tests(command)
@@ -436,7 +475,7 @@ class Scan:
         """Wait for the service, send each request once, and return those that work."""
         plan = self._plan
         deadline = time.monotonic() + plan.start_timeout
-        notice = StillWaitingForService(tuple(self._origins), plan.start_timeout)
+        notice = StillWaitingForService(tuple(self._origins) or ("the service",), plan.start_timeout)
         notice_timer = asyncio.get_running_loop().call_later(_WAITING_NOTICE_SECONDS, self._on_notice, notice)
 
         def report_error(name: str, outcome: Outcome) -> None:
@@ -447,15 +486,23 @@ class Scan:
         try:
             if (silent_origin := await wait_until_listening(self._origins, deadline)) is not None:
                 raise self._no_response_error(f"{silent_origin} accepted no connection", command)
+            if not self._origins and not await self._service_flows.wait_for_service(deadline):
+                raise self._no_response_error("the service responded to HTTP at none of its ports", command)
             await self._download_document(deadline)
             declared = [*with_unique_names(self._declared), *self._openapi_requests().requests]
             requests = create_http_requests(declared, self._application, plan.secret_dir)
             sent_requests = [request for request in requests if not (plan.is_dry_run and request.writes)]
+            for request in requests:
+                if request not in sent_requests:
+                    self._has_unsent_requests = True
+                    await request.prepare()  # The login may show a dependency.
             outcomes = await readiness.warm_up(
                 sent_requests, plan.settings.timeout_seconds, deadline, plan.start_error_seconds, report_error
             )
         finally:
             notice_timer.cancel()
+        if not self._origins:
+            return []
         requests = await self._fill_paths_from_responses(requests, outcomes)
         failures = {name: outcome for name, outcome in outcomes.items() if not outcome.is_good}
         # A dry run does not send the requests that write, so they cannot make up for those that fail.
@@ -463,6 +510,8 @@ class Scan:
             raise self._no_working_request_error(failures, command)
         for request in requests:
             if request.name in failures:
+                if request.name in {each.name for each in with_unique_names(self._declared)}:
+                    self._on_notice(RequestLeftOut(request.name, failures[request.name]))
                 self.failing_requests.append(ScannedRequest(request.name, request.writes, failures[request.name], 0.0))
                 self.skipped_requests.append(SkippedRequest(Gap.REQUEST_FAILS, request=request.name))
         self.request_names = [request.name for request in requests if request.name not in failures]

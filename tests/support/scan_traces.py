@@ -9,11 +9,19 @@ from msgspec.structs import replace
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.check import Check, Weakness
+from raftchaos.scan.history.effects import with_effect
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import Background, RequestProfile, RequestTraits, Sample, learn_profile
+from raftchaos.scan.planning.learning import (
+    Background,
+    RequestKind,
+    RequestProfile,
+    RequestTraits,
+    Sample,
+    learn_profile,
+)
 from raftchaos.scan.planning.trials import Stage
 from raftchaos.scan.settings import ScanSettings
 
@@ -80,12 +88,14 @@ def sample(calls: Sequence[Call], status: int = 200) -> Sample:
 
 def traits(name: str) -> RequestTraits:
     """Return the traits of an HTTP request, or those of a command if the name does not begin with a method."""
-    return RequestTraits(name, name.startswith(("POST", "PUT")), name.startswith(("GET", "POST", "PUT")))
+    kind = RequestKind.STANDALONE if name.startswith(("GET", "POST", "PUT")) else RequestKind.COMMAND
+    return RequestTraits(name, name.startswith(("POST", "PUT")), kind)
 
 
 def profile(name: str, calls: Sequence[Call], status: int = 200) -> RequestProfile:
     """Return the profile of a request that always makes these calls."""
-    return learn_profile(traits(name), [sample(calls, status)] * 4, Background())
+    samples = [sample(calls, status)] * 4
+    return with_effect(learn_profile(traits(name), samples, Background()), samples, Background())
 
 
 def knowledge_of(*profiles: RequestProfile) -> Knowledge:

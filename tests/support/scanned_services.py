@@ -24,6 +24,7 @@ from raftchaos.proxy.spec.trials import Trace, TrialFault
 from raftchaos.scan.check import BaseCheck, Check
 from raftchaos.scan.engine import Engine
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.planning.learning import RequestKind
 from raftchaos.scan.registry import select_checks
 from raftchaos.scan.results import ScanResult
 from raftchaos.scan.session import ScanSession
@@ -87,7 +88,9 @@ class Endpoint:
     name: str
     handler: Callable[[], Awaitable[int]]
     writes: bool = False
-    is_concurrent: bool = True
+    kind: RequestKind = RequestKind.STANDALONE
+    is_webhook: bool = False
+    unique_values: Sequence[str] = ()
     good_statuses: tuple[int, ...] = (200,)
 
     async def prepare(self) -> None:

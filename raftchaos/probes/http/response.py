@@ -8,6 +8,7 @@ import zlib
 from typing import Final, NamedTuple
 
 import aiohttp
+from aiohttp.helpers import parse_mimetype
 from multidict import CIMultiDict
 
 from raftchaos.common import limits
@@ -43,7 +44,7 @@ async def read_response(response: aiohttp.ClientResponse, max_bytes: int = limit
     body = bytearray()
     while len(body) < max_bytes and (chunk := await response.content.read(max_bytes - len(body))):
         body += chunk
-    return _decode(response, bytes(body), response.content.at_eof())
+    return decode_response(response.status, CIMultiDict(response.headers), bytes(body), response.content.at_eof())
 
 
 async def drain_response(response: aiohttp.ClientResponse) -> HttpResponse:
@@ -60,20 +61,20 @@ async def read_and_drain_response(response: aiohttp.ClientResponse, max_bytes: i
     return beginning
 
 
-def _decode(response: aiohttp.ClientResponse, body: bytes, is_complete: bool) -> HttpResponse:
+def decode_response(status: int, headers: CIMultiDict[str], body: bytes, is_complete: bool) -> HttpResponse:
     """Return a response with its body as text. `is_complete` says whether `body` is all that the service sent.
 
     Some servers compress a body even if the request asks for no compression. Such a body can expand to a thousand times
     its size, so only its beginning is decompressed.
     """
     is_unfinished = False
-    if body and response.headers.get("Content-Encoding", "").lower() in _COMPRESSED_ENCODINGS:
+    if body and headers.get("Content-Encoding", "").lower() in _COMPRESSED_ENCODINGS:
         decompressor = zlib.decompressobj(_WBITS_GZIP_OR_ZLIB)
         with contextlib.suppress(zlib.error):  # If decompression fails, the body is used as it arrived.
             body = decompressor.decompress(body, limits.MAX_PROBE_BODY_BYTES)
             # A stream that the service itself cut short is the entire body, and must be checked as such.
             is_complete = decompressor.eof or (is_complete and len(body) < limits.MAX_PROBE_BODY_BYTES)
             is_unfinished = is_complete and not decompressor.eof
-    text, _ = _CHARSETS.get((response.charset or "").lower(), _CHARSETS["utf-8"]).decode(body, "replace")
-    headers = CIMultiDict(response.headers)
-    return HttpResponse(response.status, headers, text.removeprefix("\ufeff"), is_complete, is_unfinished)
+    charset = parse_mimetype(headers.get("Content-Type", "")).parameters.get("charset", "")
+    text, _ = _CHARSETS.get(charset.lower(), _CHARSETS["utf-8"]).decode(body, "replace")
+    return HttpResponse(status, headers, text.removeprefix("\ufeff"), is_complete, is_unfinished)

@@ -5,6 +5,7 @@ A single request is a sequence of length one. `raftchaos.probes.http.session` ad
 
 from __future__ import annotations
 
+import copy
 import time
 import uuid
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -95,13 +96,25 @@ class SequenceRun:
         self._plan = plan
         self._requests = requests
         self._secrets = secrets
+        self._urls: dict[int, str] = {}
+        """The URL of each request that was sent, by its index."""
         self.state = state
+        self.generated_values = _generate_values(plan)
+        """The values of `${unique}` and `${uuid}`, which all requests of the pass share."""
         self.index = 0
         """The index of the request that is in progress, or that was sent last."""
         self.response: HttpResponse | None = None
         """The response to that request, or None if there is none."""
         self.elapsed_ms = 0.0
         """The time that the answered requests took together."""
+
+    def copy(self) -> SequenceRun:
+        """Return an independent pass with the same cookies and captured values, but with new generated ones."""
+        other = copy.copy(self)
+        other.state = self.state.copy()
+        other.generated_values = _generate_values(self._plan)
+        other._urls = dict(self._urls)
+        return other
 
     @property
     def is_at_last_request(self) -> bool:
@@ -116,21 +129,23 @@ class SequenceRun:
         return f"{request.method} {path}"[:MAX_EXCERPT_LENGTH]
 
     async def run(
-        self, send: Sender, check: ResponseCheck, default_headers: Mapping[str, str]
+        self, send: Sender, check: ResponseCheck, default_headers: Mapping[str, str], only: int | None = None
     ) -> RequestFailure | None:
         """Send the requests until one fails, and return its failure. The caller sets the timeout.
+
+        Args:
+            only: The index of the only request to send, for a caller that takes the pass one step at a time.
 
         Raises:
             ProbeUnavailableError: This machine could not send a request or evaluate its response.
         """
-        previous_url = self._plan.origin
-        generated_values = _generate_values(self._plan)
-        for index, request in enumerate(self._requests):
+        for index in range(len(self._requests)) if only is None else [only]:
+            request = self._requests[index]
             self.index = index
             self.response = None
-            renderer = RequestRenderer(self._plan, generated_values | self.state.values, self._secrets)
-            rendered = renderer.render(request, default_headers, previous_url)
-            previous_url = rendered.url
+            renderer = RequestRenderer(self._plan, self.generated_values | self.state.values, self._secrets)
+            rendered = renderer.render(request, default_headers, self._urls.get(index - 1, self._plan.origin))
+            self._urls[index] = rendered.url
             if cookies := self.state.cookies.header_for(rendered.url):
                 rendered.headers["Cookie"] = "; ".join([cookies, *rendered.headers.getall("Cookie", [])])
             started_at = time.monotonic()

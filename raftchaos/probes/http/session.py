@@ -18,6 +18,7 @@ fault would see.
 from __future__ import annotations
 
 import asyncio
+import copy
 import logging
 import math
 import time
@@ -305,19 +306,31 @@ class Iteration:
         self._initial_state = ClientState() if login is None else login.state.copy()
         self.sequence = SequenceRun(session.plan, requests, self._initial_state.copy(), secrets)
 
+    def copy(self) -> Iteration:
+        """Return an iteration that continues independently from the same point; see `SequenceRun.copy`."""
+        other = copy.copy(self)
+        other.sequence = self.sequence.copy()
+        return other
+
     @property
     def status(self) -> int:
         """The status of the response to the latest request, or 0 if there is none."""
         return 0 if self.sequence.response is None else self.sequence.response.status
 
     async def run(
-        self, check: ResponseCheck, *, send: Sender | None = None, request_id: str | None = None
+        self,
+        check: ResponseCheck,
+        *,
+        send: Sender | None = None,
+        request_id: str | None = None,
+        only: int | None = None,
     ) -> RequestFailure | SequenceFailed | None:
         """Send the requests, and return the first failure or None. The caller sets the timeout.
 
         Args:
             send: A replacement for the session's way of sending a request and reading its response.
             request_id: The X-Request-ID of the first request. Later ones get their number as a suffix.
+            only: The index of the only request to send.
 
         Raises:
             ProbeUnavailableError: This machine could not send a request or evaluate its response.
@@ -329,7 +342,7 @@ class Iteration:
                 request.headers["X-Request-ID"] = f"{request_id}.{index + 1}" if index else request_id
             return await (send or self._session.send)(request, declaration)
 
-        failure = await self.sequence.run(send_with_id, check, self._session.default_headers)
+        failure = await self.sequence.run(send_with_id, check, self._session.default_headers, only)
         if self._login is not None:
             self._update_login(self._login, failure)
         return None if failure is None else self.name_request(failure)

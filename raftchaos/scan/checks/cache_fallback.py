@@ -42,7 +42,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     calls = profile.calls_to(call.dependency)
     if call.protocol is not CallProtocol.REDIS or call.kind is not CallKind.READ:
         yield _NOT_A_LOOKUP
-    elif not profile.is_concurrent:
+    elif profile.is_command:
         yield Gap.NOT_CONCURRENT
     elif not call.is_regular:
         yield Gap.COLD_CALL

@@ -67,7 +67,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
 def _succeeds_without_reply(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> bool:
     """Return whether the request has got over a held call, perhaps by a retry that only a timeout causes."""
     return (
-        profile.is_concurrent
+        not profile.is_command
         and profile.writes
         and any(
             past.trial.procedure is Procedure.HOLD and past.trial.call == call.name and past.outcome.is_good
@@ -120,14 +120,14 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
                 1 + surplus, has_changed_key=bool(write.idempotency_key_digest), is_guarded=_is_guarded(write, profile)
             )
             # What a reading request writes is usually a counter or a log.
-            is_reading = profile.is_concurrent and not profile.writes
+            is_reading = not profile.is_command and not profile.writes
             return Weakness(Severity.LOW if is_reading else Severity.HIGH, evidence, write.name)
     return judgment
 
 
 def _is_query_of_readers(write: Call, knowledge: Knowledge) -> bool:
     """Return whether a request that only reads makes the same HTTP call, which suggests that the call only reads."""
-    readers = (other for other in knowledge.working_profiles if other.is_concurrent and not other.writes)
+    readers = (other for other in knowledge.working_profiles if not other.is_command and not other.writes)
     may_be_query = traits_of(write.protocol).is_http and not write.idempotency_key_digest
     return may_be_query and any(reader.distinct_call(write) for reader in readers)
 

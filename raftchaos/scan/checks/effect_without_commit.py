@@ -52,7 +52,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         yield points
     elif not traits_of(call.protocol).is_database or not external_calls:
         yield _NO_DUAL_WRITE
-    elif not profile.is_concurrent:
+    elif profile.is_command:
         yield Gap.NOT_CONCURRENT
     else:
         for point in points:
@@ -65,7 +65,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     if not history.has_response:
         return Gap.NO_OUTCOME
-    if history.trial.stage is not Stage.LASTING_FAILURE or not history.trial.sends_once or not profile.is_concurrent:
+    if history.trial.stage is not Stage.LASTING_FAILURE or not history.trial.sends_once or profile.is_command:
         return None
     effects = Effects.of(history)
     failure = next((call for call in history.affected_calls if call.name == history.trial.call), None)

@@ -50,7 +50,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     has_body = call.protocol is CallProtocol.HTTP and call.example.status not in _CONFIRMATIONS
     if not has_body and call.kind not in (CallKind.READ, CallKind.UNKNOWN):
         yield _RETURNS_NO_DATA
-    elif not profile.is_concurrent:
+    elif profile.is_command:
         yield Gap.NOT_CONCURRENT
     elif not profile.content.filled_paths:
         yield _RETURNS_NO_DATA

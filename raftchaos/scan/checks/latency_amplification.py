@@ -53,7 +53,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     ]
     if not profile.is_first_call(call):
         yield WHOLE_DEPENDENCY
-    elif not profile.is_concurrent:
+    elif profile.is_command:
         # A command stands for an unknown number of requests, so the number of its calls means nothing.
         yield Gap.NOT_CONCURRENT
     elif all(other.max_count < _MIN_REPETITIONS for other in calls):

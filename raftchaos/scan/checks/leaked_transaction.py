@@ -61,7 +61,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     if not history.has_response:
         return Gap.NO_OUTCOME
-    if not history.trial.sends_once or not profile.is_concurrent:
+    if not history.trial.sends_once or profile.is_command:
         return None
     own_ids = {call.id for call in history.calls if call.started_at <= history.responded_at}
     later_ids = {call.id for call in history.later_calls}

@@ -48,7 +48,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     if not history.has_response:
         return Gap.NO_OUTCOME
-    if not history.trial.sends_once or not profile.is_concurrent:
+    if not history.trial.sends_once or profile.is_command:
         return None
     interrupted = [
         each

@@ -112,7 +112,7 @@ class ServiceExited(_Aftermath, frozen=True, tag="service_exited"):
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
-    if not profile.is_concurrent:
+    if profile.is_command:
         yield Gap.NOT_CONCURRENT
         return
     yield from faults.resets(profile, call)
@@ -141,7 +141,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if recovery.exit_code is not None:
         return Weakness(Severity.HIGH, ServiceExited(recovery.exit_code, fault_type=fault_type), "exited")
     # A command that fails after a fault has probably left data behind. That says nothing about the service.
-    if not profile.is_concurrent:
+    if profile.is_command:
         return None
     if recovery.is_rate_limited:
         return Gap.REQUEST_REJECTED

@@ -82,7 +82,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     points = commit_points(profile, call)
     if not isinstance(points, list):
         yield points
-    elif not profile.is_concurrent:
+    elif profile.is_command:
         yield Gap.NOT_CONCURRENT
     elif profile.outcome.status == HTTPStatus.ACCEPTED:
         yield _ONLY_PROMISED
@@ -103,7 +103,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         for transaction in effects.failed
         if transaction.commit and transaction.is_explicit and any(call.fault_ids for call in transaction.calls)
     ]
-    is_single_failure = trial.stage is Stage.SINGLE_FAILURE and profile.is_concurrent and not effects.unknown
+    is_single_failure = trial.stage is Stage.SINGLE_FAILURE and not profile.is_command and not effects.unknown
     if trial.stage is not Stage.LASTING_FAILURE and not (is_single_failure and failed_commits):
         return None
     if HTTPStatus.ACCEPTED in (profile.outcome.status, history.outcome.status):

@@ -36,7 +36,7 @@ class MisleadingStatus(Evidence, frozen=True, tag="misleading_status"):
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
-    if not profile.is_concurrent:
+    if profile.is_command:
         yield Gap.NOT_CONCURRENT
         return
     yield from faults.resets(profile, call)

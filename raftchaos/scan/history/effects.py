@@ -1,4 +1,7 @@
-"""Compares what a request has made permanent in a trial with a normal run.
+"""The *effect* of a request: the rows, messages, mails and other writes that it makes permanent.
+
+The usual effect is what all normal sends agree on, including the work after the response, and without what the idle
+service writes. The checks of data compare the effect of a trial with it.
 
 A client cannot know what became of a commit that got no reply. The scan often can, because it has chosen the fault.
 """
@@ -6,17 +9,74 @@ A client cannot know what became of a commit that got no reply. The scan often c
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.history.transactions import Transaction, split_transactions
-from raftchaos.scan.history.writes import stored_writes, surely_writes
-from raftchaos.scan.planning.learning import CallKey, RequestProfile, call_key
+from raftchaos.scan.history.transactions import Transaction, may_write, split_transactions
+from raftchaos.scan.history.writes import stored_writes, surely_writes, transactions
+from raftchaos.scan.planning.learning import (
+    WARM_SENDS,
+    Background,
+    CallKey,
+    RequestProfile,
+    Sample,
+    UsualWrite,
+    call_key,
+)
 from raftchaos.scan.planning.trials import Trial
 from raftchaos.scan.protocols import traits_of
+
+
+def with_effect(profile: RequestProfile, samples: Sequence[Sample], background: Background) -> RequestProfile:
+    """Return a profile with the effect that its last samples agree on, and with all writes that are known."""
+    warm_samples = samples[-WARM_SENDS:]
+    writes_per_send = [profile.own_calls(stored_writes(sample.calls), background) for sample in warm_samples]
+    delays_per_send = list(map(seconds_after_response, warm_samples))
+    effect = []
+    for key in dict.fromkeys(map(call_key, filter(profile.distinct_call, writes_per_send[-1]))):
+        namesakes_per_send = [[write for write in writes if call_key(write) == key] for writes in writes_per_send]
+        if not all(namesakes_per_send):
+            continue
+        row_counts = set(map(_count_rows, namesakes_per_send))
+        usual = UsualWrite(
+            example=namesakes_per_send[-1][0],
+            count=min(map(len, namesakes_per_send)),
+            rows=row_counts.pop() if len(row_counts) == 1 else None,
+            has_request_data=all(any(write.has_request_data for write in writes) for writes in namesakes_per_send),
+            seconds_after_response=max((delays[key] for delays in delays_per_send if key in delays), default=None),
+        )
+        effect.append(usual)
+    all_calls = [*background.calls, *(call for sample in samples for call in sample.calls)]
+    return with_known_writes(replace(profile, effect=tuple(effect)), all_calls)
+
+
+def with_known_writes(profile: RequestProfile, calls: Iterable[Call]) -> RequestProfile:
+    """Return a profile that also knows the writes among some calls, which were made without faults."""
+    writes = {(call_key(call), call.statement) for call in calls if may_write(call)}
+    return replace(profile, known_writes=profile.known_writes | writes)
+
+
+def _count_rows(writes: Sequence[Call]) -> int | None:
+    counts = [write.rows_changed for write in writes if write.rows_changed is not None]
+    return sum(counts) if len(counts) == len(writes) else None
+
+
+def seconds_after_response(sample: Sample) -> dict[CallKey, float]:
+    """Return, for each write that became permanent only after the response, how long that took."""
+    delays: dict[CallKey, float] = {}
+    for final_call, writes in transactions(sample.calls):
+        delay = (final_call.ended_at or sample.watched_until) - sample.responded_at
+        for key in map(call_key, writes if delay > 0 else ()):
+            delays[key] = max(delay, delays.get(key, 0.0))
+    return delays
+
+
+def usual_counts(profile: RequestProfile) -> Counter[CallKey]:
+    """Count the writes of a request's usual effect."""
+    return Counter({write.key: write.count for write in profile.effect})
 
 
 class _Result(Enum):
@@ -49,9 +109,9 @@ class Effects:
         return [write for transaction in self.committed for write in transaction.writes if write.rows_changed != 0]
 
     def missing(self, profile: RequestProfile) -> Counter[CallKey]:
-        """Count the writes of a normal run that were certainly not committed."""
+        """Count the writes of the usual effect that were certainly not committed."""
         writes = (write for transaction in (*self.committed, *self.unknown) for write in transaction.writes)
-        return count_calls(stored_writes(profile.last_calls)) - count_calls(writes)
+        return usual_counts(profile) - count_calls(writes)
 
 
 def _result(transaction: Transaction, trial: Trial) -> _Result:

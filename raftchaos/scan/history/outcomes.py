@@ -29,6 +29,8 @@ class OutcomeKind(StrEnum):
     """A command exited with a code other than 0."""
     EXCEPTION = "exception"
     """A test or a verification raised an exception."""
+    NOT_REACHED = "not_reached"
+    """The flow failed before this step. The status and the detail are those of the step that it failed at."""
 
 
 class Outcome(Record, frozen=True, dict=True):
@@ -42,6 +44,8 @@ class Outcome(Record, frozen=True, dict=True):
     """A short text for people, such as the exception or the way in which the content differed."""
     lacks_content: bool = False
     """Whether a good response lacks something that all responses without faults had."""
+    is_rejected: bool = False
+    """Whether the client itself took the response for a failure: its expectation was not met, or its flow failed."""
 
     @property
     def is_good(self) -> bool:
@@ -58,6 +62,10 @@ class Outcome(Record, frozen=True, dict=True):
         outcome.__dict__["content"] = content
         return outcome
 
+    def as_rejected(self) -> Outcome:
+        """Return a copy that the client has taken for a failure."""
+        return replace(self, is_rejected=True).with_content(self.content)
+
     @property
     def is_rate_limited(self) -> bool:
         """Whether the service has refused the request because there were too many."""
@@ -65,6 +73,8 @@ class Outcome(Record, frozen=True, dict=True):
 
     @property
     def blames_client(self) -> bool:
-        """Whether the response has an unexpected status of the class 4xx."""
+        """Whether the response has an unexpected status of the class 4xx, or a flow fails without a server error."""
+        if self.kind is OutcomeKind.NOT_REACHED:
+            return self.status is not None and self.status < HTTPStatus.INTERNAL_SERVER_ERROR
         is_client_error = HTTPStatus.BAD_REQUEST <= (self.status or 0) < HTTPStatus.INTERNAL_SERVER_ERROR
         return self.kind is OutcomeKind.BAD_STATUS and is_client_error

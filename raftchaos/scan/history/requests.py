@@ -84,6 +84,8 @@ class History:
     """When the request was sent, on the clock of `calls`."""
     trace: tuple[Call, ...] = ()
     """The same calls together with background traffic, from which the request's COMMIT or ROLLBACK cannot be told."""
+    watched_until: float = 0.0
+    """When the scan stopped waiting for the work that follows the response."""
     later_calls: tuple[Call, ...] = ()
     """The calls that followed the trace, when the request was sent again without faults."""
     closed_connections: frozenset[int] = frozenset()

@@ -32,17 +32,11 @@ _NOT_PROBED: Final = NotApplicable("not_probed", "the endpoint does not call the
 _PARTLY_NEEDED: Final = NotTested(
     "partly_needed", "the other requests do not show whether the service is of use without the dependency"
 )
-_NO_CALL_TO_HOLD: Final = NotTested("no_call_to_hold", "add a single request, not a sequence, that calls a dependency")
+_NO_CALL_TO_HOLD: Final = NotTested("no_call_to_hold", "add a request that calls a dependency")
 
 
-def plan_trials(
-    knowledge: Knowledge, dependencies: Sequence[str], sequences: Collection[str]
-) -> dict[Site, DeploymentTrial | Exemption]:
-    """Return the trial of each site in order, or the reason why it has none.
-
-    Args:
-        sequences: The requests that consist of several, of which a stopping service rightly refuses the later ones.
-    """
+def plan_trials(knowledge: Knowledge, dependencies: Sequence[str]) -> dict[Site, DeploymentTrial | Exemption]:
+    """Return the trial of each site in order, or the reason why it has none."""
     profiles = knowledge.working_profiles
     if not profiles:
         return {}
@@ -54,7 +48,13 @@ def plan_trials(
     for dependency in dependencies:
         site = Site(dependency=dependency, event=DeploymentEvent.START)
         simplest = min(
-            profiles, key=lambda profile: (profile.may_use(dependency), is_health_check(profile), profile.writes)
+            profiles,
+            key=lambda profile: (
+                profile.may_use(dependency),
+                not profile.is_concurrent,
+                is_health_check(profile),
+                profile.writes,
+            ),
         )
         plans[site] = DeploymentTrial(site, simplest.name, overall_criticality(dependency, knowledge))
     for profile in profiles:
@@ -63,7 +63,7 @@ def plan_trials(
             plans[site] = DeploymentTrial(site, profile.name)
     site = Site(event=DeploymentEvent.STOP)
     plans[site] = _NO_CALL_TO_HOLD
-    if candidates := [profile for profile in profiles if profile.calls and profile.name not in sequences]:
+    if candidates := [profile for profile in profiles if profile.calls]:
         # The calls after the held one show whether the service closes its clients too early.
         longest = max(candidates, key=lambda profile: (bool(_required_calls(profile, knowledge)), len(profile.calls)))
         plans[site] = DeploymentTrial(site, longest.name)
@@ -88,7 +88,8 @@ def _plan_readiness(site: Site, knowledge: Knowledge) -> DeploymentTrial | Exemp
         return _REQUIRED_BUT_NOT_PROBED if criticality is Criticality.REQUIRED else _NOT_PROBED
     if criticality is Criticality.UNKNOWN:
         return _PARTLY_NEEDED
-    user = next(profile for profile in _working_requests(knowledge) if profile.may_use(site.dependency))
+    users = [profile for profile in _working_requests(knowledge) if profile.may_use(site.dependency)]
+    user = max(users, key=lambda profile: profile.is_concurrent)
     return DeploymentTrial(site, user.name, criticality)
 
 

@@ -28,7 +28,7 @@ _PREPARATIONS: Final = {
 
 
 def is_affordable(profile: RequestProfile, call: DistinctCall) -> bool:
-    """Return whether a call gets the trials that suit any call. In a test command, only a few calls do.
+    """Return whether a call gets the slow trials. If those cannot overlap, as in a flow or a test, only a few calls do.
 
     Those are evenly spread, because the first one usually comes from a fixture with its own client.
     """
@@ -74,7 +74,7 @@ def lasting_failures(profile: RequestProfile, call: DistinctCall, **selector: st
     is_sql_routine = call.kind is CallKind.UNKNOWN and traits_of(call.protocol).is_sql
     if error_reply is not None and (call.kind in (CallKind.READ, CallKind.WRITE) or is_sql_routine) and has_error_reply:
         faults.append(fault_at(call, error_reply.type, error_reply.parameters, **selector))
-    needs_outcome = profile.writes or not profile.is_concurrent
+    needs_outcome = profile.writes or profile.is_command
     return [
         dataclasses.replace(trial_at(profile, call, fault, Stage.LASTING_FAILURE), needs_outcome=needs_outcome)
         for fault in faults

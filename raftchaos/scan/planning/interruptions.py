@@ -28,7 +28,7 @@ def transactions_at(profile: RequestProfile, call: DistinctCall) -> list[Transac
     points = commit_points(profile, call)
     if not isinstance(points, list) and (may_write(call.example) or not transactions):
         return points
-    return transactions if profile.is_concurrent else Gap.NOT_CONCURRENT
+    return Gap.NOT_CONCURRENT if profile.is_command else transactions
 
 
 def at_each_statement(
@@ -85,7 +85,7 @@ def conditional_trials(profile: RequestProfile, key: CallKey, knowledge: Knowled
 
 def relay_outages(knowledge: Knowledge) -> Iterator[Trial]:
     """Yield outages of the dependencies that get writes only some time after a request, as from an outbox."""
-    writers = [profile for profile in knowledge.working_profiles if profile.writes and profile.is_concurrent]
+    writers = [profile for profile in knowledge.working_profiles if profile.writes and not profile.is_command]
     calls = [call.example for call in knowledge.background_calls.values()]
     calls += [call.example for profile in writers for call in profile.other_calls]
     direct = {dependency for profile in knowledge.working_profiles for dependency in profile.dependencies}

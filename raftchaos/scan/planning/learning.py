@@ -11,7 +11,7 @@ import math
 import statistics
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from functools import cached_property
 from typing import Final
@@ -40,6 +40,8 @@ _MAX_COINCIDENCE: Final = 0.001
 _RESPONSE_TIMEOUT_BASE_SECONDS: Final = 1.5
 _RESPONSE_TIMEOUT_FACTOR: Final = 3.0
 """A request may take this long, plus this multiple of its normal time, to reconnect and to retry a few times."""
+_MAX_TRAILING_SECONDS: Final = 0.12
+"""Twice the time for which learning watches the calls after a response or its last write."""
 SETUP_KINDS: Final = frozenset({CallKind.CONNECT, CallKind.HANDSHAKE})
 
 
@@ -49,13 +51,18 @@ def call_key(call: Call) -> CallKey:
 
 @dataclass(frozen=True)
 class Sample:
-    """A send without faults, and the calls that started from then until shortly after its response."""
+    """A send without faults, and the calls from then until shortly after its response and its later work."""
 
     outcome: Outcome
     sent_at: float
     responded_at: float
     watched_until: float
     calls: tuple[Call, ...]
+
+    def until(self, end: float) -> Sample:
+        """Return the sample without the time after `end`, whose calls can only be background traffic."""
+        calls = tuple(call for call in self.calls if call.started_at <= end)
+        return replace(self, watched_until=min(end, self.watched_until), calls=calls)
 
 
 @dataclass(frozen=True)
@@ -137,13 +144,53 @@ class DistinctCall:
         return self.example.protocol
 
 
+@dataclass(frozen=True, kw_only=True)
+class UsualWrite:
+    """The writes of one name that every normal send of a request makes permanent."""
+
+    example: Call
+    count: int
+    rows: int | None
+    """The number of rows that they change, or None if that varies or the server does not report it."""
+    has_request_data: bool
+    """Whether they contain a value that is unique to the request."""
+    seconds_after_response: float | None
+    """The longest time from the response until they were permanent, or None if they always were by then."""
+
+    @property
+    def key(self) -> CallKey:
+        return call_key(self.example)
+
+
+class RequestKind(Enum):
+    """What it takes to send a request."""
+
+    STANDALONE = auto()
+    """An HTTP request that can be sent at any time, and many times at once."""
+    STEP = auto()
+    """An HTTP request that needs a run of its flow for each send."""
+    COMMAND = auto()
+    """A test or a whole command, which only succeeds or fails."""
+
+
 @dataclass(frozen=True)
 class RequestTraits:
     """The properties that a request declares; see `raftchaos.scan.procedures.request.ScanRequest`."""
 
     name: str
     writes: bool
-    is_concurrent: bool
+    kind: RequestKind
+    is_webhook: bool = field(default=False, kw_only=True)
+
+    @property
+    def is_concurrent(self) -> bool:
+        """Whether the request can be sent many times at once, and again while a fault is active."""
+        return self.kind is RequestKind.STANDALONE
+
+    @property
+    def is_command(self) -> bool:
+        """Whether the request is a test or a command, rather than an HTTP request."""
+        return self.kind is RequestKind.COMMAND
 
 
 @dataclass(frozen=True)
@@ -169,6 +216,10 @@ class RequestProfile(RequestTraits):
     """The dependency and the number of each connection that has carried a regular call."""
     content: StableContent = field(default_factory=StableContent)
     """What the responses had in common. Compare it with `Outcome.content`."""
+    effect: tuple[UsualWrite, ...] = ()
+    """What every send makes permanent, in order; see `raftchaos.scan.history.effects`."""
+    known_writes: frozenset[tuple[CallKey, str]] = frozenset()
+    """The key and the statement of each write that any send or the idle service has attempted without faults."""
 
     @cached_property
     def all_calls(self) -> Mapping[CallKey, DistinctCall]:
@@ -188,6 +239,11 @@ class RequestProfile(RequestTraits):
     def response_timeout_seconds(self) -> float:
         """The time within which the request ends unless something holds it up, even on a busy machine."""
         return _RESPONSE_TIMEOUT_BASE_SECONDS + _RESPONSE_TIMEOUT_FACTOR * self.seconds
+
+    @property
+    def trailing_seconds(self) -> float:
+        """How long calls may follow the response, apart from the later work for which the tracer waits."""
+        return min(2 * self.linger_seconds, _MAX_TRAILING_SECONDS)
 
     def may_use(self, dependency: str) -> bool:
         """Return whether a send to the warm service may call a dependency."""
@@ -225,7 +281,7 @@ def has_enough_samples(traits: RequestTraits, samples: Sequence[Sample]) -> bool
     """Return whether further sends would teach nothing new: one has failed, or the last ones made the same calls."""
     if samples and not samples[-1].outcome.is_good:
         return True
-    if not traits.is_concurrent:
+    if traits.is_command:
         return len(samples) >= COMMAND_SENDS
     if len(samples) <= WARM_SENDS:
         return False
@@ -240,7 +296,7 @@ def needs_another_send(traits: RequestTraits, samples: Sequence[Sample], backgro
     likely, so a slower request or more traffic takes more sends. None are asked for if `MAX_SENDS_AMONG_TRAFFIC` sends
     would not suffice.
     """
-    if not traits.is_concurrent or not samples[-1].outcome.is_good or len(samples) >= MAX_SENDS_AMONG_TRAFFIC:
+    if traits.is_command or not samples[-1].outcome.is_good or len(samples) >= MAX_SENDS_AMONG_TRAFFIC:
         return False
     return any(
         coincidence ** (MAX_SENDS_AMONG_TRAFFIC / len(samples)) < _MAX_COINCIDENCE <= coincidence
@@ -257,7 +313,7 @@ def learn_profile(traits: RequestTraits, samples: Sequence[Sample], background: 
         return RequestProfile(
             name=traits.name,
             writes=traits.writes,
-            is_concurrent=traits.is_concurrent,
+            kind=traits.kind,
             outcome=last.outcome,
             seconds=seconds,
         )
@@ -283,7 +339,8 @@ def learn_profile(traits: RequestTraits, samples: Sequence[Sample], background: 
     return RequestProfile(
         name=traits.name,
         writes=traits.writes,
-        is_concurrent=traits.is_concurrent,
+        kind=traits.kind,
+        is_webhook=traits.is_webhook,
         outcome=last.outcome,
         seconds=seconds,
         calls=tuple(sorted(regular.values(), key=lambda distinct: distinct.example.started_at)),

@@ -65,10 +65,10 @@ class Schedule:
     def _rank(self, trial: Trial) -> tuple[bool, bool, Stage, bool]:
         """Order trials by stage, but put those last that are slow or unlikely to show anything new."""
         turn = self._turns[trial.key]
-        if self._knowledge.profiles[trial.request].is_concurrent:
-            is_deferred = trial.stage is Stage.HELD_CALL and turn >= _FIRST_HELD_CALLS
-        else:
+        if self._knowledge.profiles[trial.request].is_command:
             is_deferred = turn >= _FIRST_COMMAND_TRIALS
+        else:
+            is_deferred = trial.stage is Stage.HELD_CALL and turn >= _FIRST_HELD_CALLS
         is_housekeeping = trial.key in self._housekeeping_trials
         # Single failures keep their turn, since a slow recovery is excused once a circuit breaker may have opened.
         is_deferred |= is_housekeeping and trial.stage is Stage.LASTING_FAILURE

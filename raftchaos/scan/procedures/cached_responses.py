@@ -101,5 +101,6 @@ class CachedResponses:
 
     async def _send(self, name: str) -> Response:
         response = await send_once(self._tracer, self._requests[name], self._knowledge.settings.timeout_seconds)
-        await self._tracer.watch(2 * self._knowledge.profiles[name].linger_seconds)
+        await self._tracer.wait_for_later_work()
+        await self._tracer.watch(self._knowledge.profiles[name].trailing_seconds)
         return response

@@ -17,10 +17,10 @@ from raftchaos.scan.history.requests import Recovery
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import RequestProfile, call_key
+from raftchaos.scan.planning.learning import RequestKind, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Stage, Trial
 from raftchaos.scan.procedures.in_flight import send_once
-from raftchaos.scan.procedures.request import ScanRequest, set_up_fixtures
+from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.progress import ScanEvent, ServiceRestarting
 from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.targets.base import Target
@@ -68,7 +68,7 @@ class Health:
         self._is_broken = False
         self._restarts = 0
         self.has_restarted = False
-        self._runs_tests = not any(request.is_concurrent for request in requests.values())
+        self._runs_tests = all(request.kind is RequestKind.COMMAND for request in requests.values())
         self._last_request = ""
         self._last_recovery = Recovery()
         self.was_ever_down = False
@@ -168,7 +168,7 @@ class Health:
         expects_damage = self._runs_tests or self.fatal_dependencies & self._disturbances.get(name, set())
         if self._service is not None and expects_damage:
             return _KNOWN_DAMAGE_FACTOR * seconds
-        has_breaker = self._may_have_opened_breaker and self._knowledge.profiles[name].is_concurrent
+        has_breaker = self._may_have_opened_breaker and not self._knowledge.profiles[name].is_command
         return CIRCUIT_BREAKER_FACTOR * seconds if has_breaker else seconds
 
     async def _probe(self, name: str, limit: float, good_responses: int) -> Recovery:
@@ -249,7 +249,6 @@ class Health:
             self.note_success(name)
 
     async def _send(self, profile: RequestProfile, timeout: float) -> Outcome:
-        await set_up_fixtures(self._requests[profile.name])
         return (await send_once(self._tracer, self._requests[profile.name], timeout)).outcome
 
     async def _skipped_work(self, profile: RequestProfile, outcome: Outcome, sent_at: float) -> SkippedWork | None:

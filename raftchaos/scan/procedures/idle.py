@@ -17,7 +17,7 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import CallKey, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Trial
 from raftchaos.scan.procedures.health import CIRCUIT_BREAKER_FACTOR, Health
-from raftchaos.scan.procedures.in_flight import send_once
+from raftchaos.scan.procedures.in_flight import send_once, tear_down_flows
 from raftchaos.scan.procedures.learn import WarmUp
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.tracer import Tracer, now
@@ -53,7 +53,7 @@ class IdleService:
     async def learn(self, warm_up: WarmUp) -> None:
         """Add the background calls to the knowledge, after the requests have been learned."""
         knowledge = self._knowledge
-        if not any(profile.is_concurrent for profile in knowledge.working_profiles):
+        if all(profile.is_command for profile in knowledge.working_profiles):
             return
         log = self._tracer.background
         regular = {call.key for profile in knowledge.working_profiles for call in profile.calls}
@@ -144,6 +144,8 @@ class IdleService:
     def _compared_profiles(self) -> list[RequestProfile]:
         """Return the requests with the fewest calls, since those are most likely to be answered from memory."""
         profiles = sorted(self._knowledge.working_profiles, key=lambda profile: (profile.writes, len(profile.calls)))
+        # A step costs a run of its flow, and its responses show other data each time.
+        profiles = [profile for profile in profiles if profile.is_concurrent] or profiles[:1]
         return profiles[:_MAX_COMPARED_REQUESTS]
 
     async def _send(self, profiles: Iterable[RequestProfile]) -> dict[str, Outcome]:
@@ -151,6 +153,7 @@ class IdleService:
         for profile in profiles:
             response = await send_once(self._tracer, self._requests[profile.name], profile.response_timeout_seconds)
             outcomes[profile.name] = response.outcome
+        await tear_down_flows(self._requests.values(), self._tracer)
         return outcomes
 
     async def _await_work(self, work: Sequence[BackgroundCall], extra_seconds: float = 0.0) -> list[BackgroundCall]:

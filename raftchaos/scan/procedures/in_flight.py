@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Iterable
+from collections.abc import Coroutine, Iterable
 from typing import Final, Self
 
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import Response
-from raftchaos.scan.procedures.request import ScanRequest
+from raftchaos.scan.planning.learning import RequestKind
+from raftchaos.scan.procedures.request import FlowStep, HasFixtures, ResponseListener, ScanRequest
 from raftchaos.scan.tracer import Tracer, now
 
 _REFRESH_SECONDS: Final = 0.2
@@ -19,14 +20,17 @@ _REFRESH_SECONDS: Final = 0.2
 class Send:
     """A single send of a request, which runs in its own task."""
 
-    def __init__(self, request: ScanRequest, timeout: float) -> None:
+    def __init__(self, request: ScanRequest, timeout: float, on_response: ResponseListener) -> None:
         self._name = request.name
+        self._on_response = on_response
         self.sent_at = now()
         self.task = asyncio.create_task(self._send(request, timeout))
 
     async def _send(self, request: ScanRequest, timeout: float) -> Response:
         outcome = await request.send(timeout)
-        return Response(self._name, outcome, now() - self.sent_at, self.sent_at)
+        response = Response(self._name, outcome, now() - self.sent_at, self.sent_at)
+        self._on_response(response)
+        return response
 
     @property
     def has_ended(self) -> bool:
@@ -55,7 +59,7 @@ class Sends:
             await asyncio.wait(unfinished)
 
     def start(self, request: ScanRequest, timeout: float) -> Send:
-        self.started.append(Send(request, timeout))
+        self.started.append(Send(request, timeout, self._tracer.expected_work.expect))
         return self.started[-1]
 
     async def wait(self, sends: Iterable[Send], timeout: float) -> None:
@@ -68,8 +72,34 @@ class Sends:
                 await self._tracer.refresh()
 
 
+async def set_up_fixtures(request: ScanRequest, tracer: Tracer) -> bool:
+    """Run a test's fixtures or the earlier steps of a flow, if there are any. Return whether that succeeded."""
+    if not isinstance(request, HasFixtures):
+        return True
+    return await _while_tracing(request.set_up(tracer.expected_work.expect), tracer)
+
+
+async def tear_down_flows(requests: Iterable[ScanRequest], tracer: Tracer) -> bool:
+    """Let the paused flow end, if there is one, and return the result of `FlowStep.tear_down`."""
+    step = next((request for request in requests if request.kind is RequestKind.STEP), None)
+    return isinstance(step, FlowStep) and await _while_tracing(step.tear_down(tracer.expected_work.expect), tracer)
+
+
+async def _while_tracing(work: Coroutine[None, None, bool], tracer: Tracer) -> bool:
+    """Return the result of some work, and keep reading the trace meanwhile."""
+    task = asyncio.create_task(work)
+    try:
+        while not (await asyncio.wait([task], timeout=_REFRESH_SECONDS))[0]:
+            await tracer.refresh()
+    finally:
+        if task.cancel():
+            await asyncio.wait([task])
+    return task.result()
+
+
 async def send_once(tracer: Tracer, request: ScanRequest, timeout: float) -> Response:
-    """Send a request, and keep reading the trace until it has ended, or has given up after `timeout` seconds."""
+    """Set up and send a request, and read the trace until it has ended, or has given up after `timeout` seconds."""
+    await set_up_fixtures(request, tracer)
     async with Sends(tracer) as sends:
         send = sends.start(request, timeout)
         await sends.wait([send], math.inf)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
@@ -14,9 +13,10 @@ from raftchaos.scan.history.requests import History, Response
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, stored_writes
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS
-from raftchaos.scan.planning.learning import RequestProfile
+from raftchaos.scan.planning.later_work import LaterWork
+from raftchaos.scan.planning.learning import RequestKind, RequestProfile
 from raftchaos.scan.planning.trials import Procedure, Stage, Trial
-from raftchaos.scan.procedures.in_flight import Sends
+from raftchaos.scan.procedures.in_flight import send_once
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.tracer import Tracer, now
 
@@ -37,6 +37,14 @@ async def outlast_client(tracer: Tracer, faults: Sequence[TrialFault], response:
         return all(call.outcome is not CallOutcome.PENDING for call in held_calls)
 
     await tracer.wait_until(is_closed, _LATE_REPLY_FACTOR * response.seconds)
+
+
+async def watch_later_work(tracer: Tracer, profile: RequestProfile, response: Response) -> None:
+    """Wait for the work that follows a response. A request that has failed may have handed some over all the same."""
+    work = LaterWork.of(profile)
+    if not response.outcome.is_good and work.writes and stored_writes(tracer.calls_since(response.sent_at)):
+        await tracer.watch(_BACKOFF_FACTOR * work.seconds)
+    await tracer.wait_for_later_work()
 
 
 async def watch_for_late_writes(tracer: Tracer, trial: Trial, profile: RequestProfile, response: Response) -> None:
@@ -66,7 +74,7 @@ async def with_later_calls(history: History, tracer: Tracer, request: ScanReques
 
     A pool may hand out its connections in turn, so the request is sent until it meets an abandoned transaction.
     """
-    if not history.trace or not request.is_concurrent:
+    if not history.trace or request.kind is RequestKind.COMMAND:
         return history
     known_ids = {call.id for call in history.trace}
     for _ in range(CONCURRENT_REQUESTS):
@@ -77,7 +85,6 @@ async def with_later_calls(history: History, tracer: Tracer, request: ScanReques
         history = replace(history, later_calls=later_calls, closed_connections=frozenset(closed))
         if not history.recovery.is_complete or not has_abandoned_transaction(history):
             break
-        async with Sends(tracer) as sends:
-            await sends.wait([sends.start(request, timeout)], math.inf)
+        await send_once(tracer, request, timeout)
         await tracer.refresh()
     return history

@@ -2,19 +2,28 @@
 
 from __future__ import annotations
 
+import functools
 import math
+import operator
 import random
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from raftchaos.proxy.results.calls import Call, CallKind
+from raftchaos.scan.history.effects import count_calls, with_effect, with_known_writes
+from raftchaos.scan.history.writes import stored_writes
 from raftchaos.scan.planning.irregular_calls import with_cold_start, with_irregular_calls
 from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.later_work import LaterWork
 from raftchaos.scan.planning.learning import (
     SETUP_KINDS,
+    WARM_SENDS,
     Background,
+    CallKey,
     Occurrence,
+    RequestKind,
     RequestTraits,
     Sample,
     calls_in_flight,
@@ -23,8 +32,9 @@ from raftchaos.scan.planning.learning import (
     needs_another_send,
 )
 from raftchaos.scan.procedures.health import Health
-from raftchaos.scan.procedures.in_flight import Sends
-from raftchaos.scan.procedures.request import ScanRequest, set_up_fixtures
+from raftchaos.scan.procedures.in_flight import tear_down_flows
+from raftchaos.scan.procedures.request import FlowStep, ScanRequest
+from raftchaos.scan.procedures.sampling import Sampler
 from raftchaos.scan.progress import LearningStarted, ScanEvent
 from raftchaos.scan.tracer import Tracer, now
 
@@ -38,8 +48,8 @@ _MAX_COUNTED_SLICE_SECONDS: Final = 1.5 * _IDLE_SLICE_SECONDS
 """The time by which a slice exceeds this is attributed to a pause of the machine."""
 _QUICK_START_SECONDS: Final = 5.0
 """A service that starts more slowly is restarted only for a dependency that would otherwise get no fault."""
-_LINGER_SECONDS: Final = 0.06
-"""How long after a response further calls are awaited, such as one that saves the session."""
+_COPY_SENDS: Final = 2
+"""The first copy of a step may use up what a run of the flow has left, so a second one must succeed too."""
 _MAX_JITTER_SECONDS: Final = 0.06
 """The longest random pause before a send. At a steady pace, each send could coincide with a call of a poller."""
 _MAX_JITTER_AMONG_TRAFFIC_SECONDS: Final = _IDLE_SECONDS
@@ -71,13 +81,17 @@ class WarmUp:
 
 
 async def learn(
-    requests: Sequence[ScanRequest],
+    requests: dict[str, ScanRequest],
     tracer: Tracer,
     knowledge: Knowledge,
     on_event: Callable[[ScanEvent], None],
     warm_up: WarmUp,
 ) -> None:
-    """Add the background traffic and the profile of each request to `knowledge`."""
+    """Add the background traffic and the profile of each request to `knowledge`.
+
+    This changes the steps of flows among `requests`. One that does the same without its flow is replaced by that
+    standalone request, and most of those that only fetch a file are removed.
+    """
     deadline = now() + _MAX_BUDGET_SHARE * knowledge.settings.budget_seconds
     await tracer.refresh()
     early_calls = tracer.calls_since(0.0)
@@ -85,23 +99,31 @@ async def learn(
         name: [call for call in early_calls if start <= call.started_at <= end]
         for name, (start, end) in warm_up.first_sends.items()
     }
-    samples_by_traits: dict[RequestTraits, list[Sample]] = {}
-    for request in requests:
-        on_event(LearningStarted(request.name))
-        await request.prepare()
-        traits = RequestTraits(request.name, request.writes, request.is_concurrent)
-        # A command may be a whole test suite, so only the budget limits its time.
-        timeout = knowledge.settings.timeout_seconds if request.is_concurrent else knowledge.settings.budget_seconds
-        samples = samples_by_traits[traits] = []
-        while not has_enough_samples(traits, samples):
-            samples.append(await _sample(request, timeout, _MAX_JITTER_SECONDS, tracer))
+    sampler = Sampler(tracer)
+    if any(request.writes for request in requests.values()):
+        await sampler.wait_for_earlier_work()
+    samples_by_name: dict[str, list[Sample]] = {}
+    steps = [request for request in requests.values() if isinstance(request, FlowStep)]
+    groups: list[Sequence[ScanRequest]] = [[request] for request in requests.values() if request not in steps]
+    for group in [*groups, steps]:
+        samples_by_name |= await _sample_in_turns(group, sampler, knowledge, on_event)
+    await tear_down_flows(steps, tracer)
+    for step in _steps_without_use(steps, samples_by_name, first_calls):
+        steps.remove(step)
+        del requests[step.name]
+    for step in steps:
+        if (copy := await _equivalent_copy(step, samples_by_name[step.name], sampler, knowledge)) is not None:
+            requests[step.name] = copy
+            samples_by_name |= await _sample_in_turns([copy], sampler, knowledge)
+    await tracer.wait_for_later_work()
+    samples_by_traits = {_traits_of(request): samples_by_name[name] for name, request in requests.items()}
 
     # This comes last, because a service that has just started is still busy with migrations and the like.
     longest_send = max(
         (
             samples[-1].watched_until - samples[-1].sent_at
             for traits, samples in samples_by_traits.items()
-            if traits.is_concurrent and samples[-1].outcome.is_good
+            if not traits.is_command and samples[-1].outcome.is_good
         ),
         default=0.0,
     )
@@ -112,18 +134,86 @@ async def learn(
     knowledge.client_libraries = {name: client.library for name, client in tracer.clients.items()}
     sampled_calls = [call for samples in samples_by_traits.values() for sample in samples for call in sample.calls]
     handshakes = [call for call in (*early_calls, *sampled_calls) if call.kind is CallKind.HANDSHAKE]
-    await _rule_out_coincidences(requests, samples_by_traits, tracer, knowledge, deadline)
+    await _rule_out_coincidences(requests, samples_by_traits, sampler, knowledge, deadline)
+    await tear_down_flows(requests.values(), tracer)
     for traits, samples in samples_by_traits.items():
+        cold_calls = first_calls.get(traits.name, ())
         profile = learn_profile(traits, samples, knowledge.background)
-        knowledge.profiles[traits.name] = with_irregular_calls(
-            profile, samples, first_calls.get(traits.name, ()), handshakes, knowledge.background
-        )
+        profile = with_irregular_calls(profile, samples, cold_calls, handshakes, knowledge.background)
+        profile = with_known_writes(with_effect(profile, samples, knowledge.background), cold_calls)
+        knowledge.profiles[traits.name] = profile
+        tracer.expected_work.usual[traits.name] = LaterWork.of(profile)
+
+
+def _traits_of(request: ScanRequest) -> RequestTraits:
+    return RequestTraits(request.name, request.writes, request.kind, is_webhook=request.is_webhook)
+
+
+async def _sample_in_turns(
+    requests: Sequence[ScanRequest],
+    sampler: Sampler,
+    knowledge: Knowledge,
+    on_event: Callable[[ScanEvent], None] = lambda _: None,
+) -> dict[str, list[Sample]]:
+    """Return the samples of requests by their names. In turns, one run of a flow gives a sample of each step."""
+    samples: dict[str, list[Sample]] = {request.name: [] for request in requests}
+    settings = knowledge.settings
+    while pending := [each for each in requests if not has_enough_samples(_traits_of(each), samples[each.name])]:
+        for request in pending:
+            if not samples[request.name]:
+                on_event(LearningStarted(request.name))
+                await request.prepare()
+            # A command may be a whole test suite, so only the budget limits its time.
+            timeout = settings.budget_seconds if request.kind is RequestKind.COMMAND else settings.timeout_seconds
+            samples[request.name].append(await sampler.take(request, timeout, _MAX_JITTER_SECONDS))
+    return samples
+
+
+def _usual_calls(samples: Sequence[Sample]) -> Counter[CallKey]:
+    """Count the calls and the stored writes that all of the last samples have. A write thus counts twice."""
+    counts = [
+        count_calls(call for call in (*sample.calls, *stored_writes(sample.calls)) if call.kind not in SETUP_KINDS)
+        for sample in samples[-WARM_SENDS:]
+    ]
+    return functools.reduce(operator.and_, counts)
+
+
+def _steps_without_use(
+    steps: Sequence[FlowStep], samples: Mapping[str, Sequence[Sample]], first_calls: Mapping[str, Sequence[Call]]
+) -> list[FlowStep]:
+    """Return the reading steps that make no call, such as those for images. The first stays, as a bystander."""
+    without_calls = [
+        step
+        for step in steps
+        if not step.writes
+        and samples[step.name][-1].outcome.is_good
+        and not first_calls.get(step.name)
+        and not _usual_calls(samples[step.name])
+    ]
+    return without_calls[1:]
+
+
+async def _equivalent_copy(
+    step: FlowStep, samples: Sequence[Sample], sampler: Sampler, knowledge: Knowledge
+) -> ScanRequest | None:
+    """Return a step as a standalone request, if that gets the same status, and makes the same calls and writes."""
+    usual = samples[-1].outcome
+    copy = step.standalone_copy() if usual.is_good else None
+    if copy is None:
+        return None
+    for _ in range(_COPY_SENDS):
+        sample = await sampler.take(copy, knowledge.settings.timeout_seconds, learns=False)
+        if not sample.outcome.is_good or sample.outcome.status != usual.status:
+            return None
+        if _usual_calls(samples) - _usual_calls([sample]):
+            return None
+    return copy
 
 
 async def _rule_out_coincidences(
-    requests: Sequence[ScanRequest],
+    requests: Mapping[str, ScanRequest],
     samples_by_traits: Mapping[RequestTraits, list[Sample]],
-    tracer: Tracer,
+    sampler: Sampler,
     knowledge: Knowledge,
     deadline: float,
 ) -> None:
@@ -132,11 +222,10 @@ async def _rule_out_coincidences(
     The requests take turns, so the random pauses of a whole round lie between two sends of each. Their variances add
     up, which lets each pause shrink with the square root of their number.
     """
-    requests_by_name = {request.name: request for request in requests}
     timeout = knowledge.settings.timeout_seconds
     while now() < deadline:
         doubtful = [
-            (requests_by_name[traits.name], samples)
+            (requests[traits.name], samples)
             for traits, samples in samples_by_traits.items()
             if needs_another_send(traits, samples, knowledge.background)
         ]
@@ -145,7 +234,7 @@ async def _rule_out_coincidences(
         random.shuffle(doubtful)  # In a fixed order, a late call of one request would always accompany the next.
         max_jitter_seconds = _MAX_JITTER_AMONG_TRAFFIC_SECONDS / math.sqrt(len(doubtful))
         for request, samples in doubtful:
-            samples.append(await _sample(request, timeout, max_jitter_seconds, tracer))
+            samples.append(await sampler.take(request, timeout, max_jitter_seconds))
 
 
 async def learn_cold_start(
@@ -169,7 +258,7 @@ async def learn_cold_start(
     startup_calls = tracer.calls_since(restarted_at)
     for profile in profiles:
         await requests[profile.name].prepare()
-        sample = await _sample(requests[profile.name], knowledge.settings.timeout_seconds, 0.0, tracer)
+        sample = await Sampler(tracer).take(requests[profile.name], knowledge.settings.timeout_seconds, learns=False)
         knowledge.profiles[profile.name] = with_cold_start(profile, startup_calls, sample)
     await health.wait_for_start(profile.name for profile in profiles)
 
@@ -185,20 +274,6 @@ def _has_sporadic_dependency(
         called.update(*called_per_send)
         always_called |= set.intersection(*called_per_send)
     return bool(called - always_called)
-
-
-async def _sample(request: ScanRequest, timeout: float, max_jitter_seconds: float, tracer: Tracer) -> Sample:
-    await set_up_fixtures(request)
-    await tracer.watch(random.uniform(0.0, max_jitter_seconds))
-    await tracer.refresh()
-    tracer.forget()
-    async with Sends(tracer) as sends:
-        send = sends.start(request, timeout)
-        await sends.wait([send], math.inf)
-    response = send.response()
-    await tracer.watch(_LINGER_SECONDS)
-    calls = tuple(tracer.calls_since(send.sent_at))
-    return Sample(response.outcome, send.sent_at, send.sent_at + response.seconds, now(), calls)
 
 
 async def _watch_idle_service(tracer: Tracer, seconds: float) -> Background:

@@ -13,8 +13,8 @@ from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, Occurrence, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Stage, Trial
-from raftchaos.scan.procedures.in_flight import Sends
-from raftchaos.scan.procedures.request import ScanRequest, set_up_fixtures
+from raftchaos.scan.procedures.in_flight import Sends, set_up_fixtures, tear_down_flows
+from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.targets.inspector import Inspector
 from raftchaos.scan.tracer import Tracer, now
 
@@ -83,8 +83,9 @@ class Locator:
         return ()
 
     async def _hold(self, trial: Trial, before: Sequence[Stack]) -> Snapshots | None:
-        if not await set_up_fixtures(self._request):
+        if not await set_up_fixtures(self._request, self._tracer):
             return None
+        await self._tracer.wait_for_later_work()
         self._tracer.forget()
         delay, *_ = await self._tracer.inject((*trial.faults, *trial.context))
 
@@ -92,10 +93,11 @@ class Locator:
             calls = self._profile.own_calls(self._tracer.calls_affected_by(delay), self._background)
             return next((call for call in calls if call.outcome is CallOutcome.PENDING), None)
 
+        call_timeout = self._profile.response_timeout_seconds + 2 * self._profile.linger_seconds
         async with Sends(self._tracer) as sends:
             send = sends.start(self._request, _HOLD_MS / 1000)
             during = None
-            if await self._tracer.wait_until(lambda: held_call() is not None, self._profile.response_timeout_seconds):
+            if await self._tracer.wait_until(lambda: held_call() is not None, call_timeout):
                 await self._tracer.watch(_SETTLE_SECONDS)
                 during = await self._inspector.stacks()
                 await self._tracer.refresh()
@@ -105,6 +107,7 @@ class Locator:
             await sends.wait([send], self._profile.response_timeout_seconds)
             is_good = send.response().outcome.is_good
         await self._tracer.watch(self._profile.linger_seconds)
+        await tear_down_flows([self._request], self._tracer)
         if call is None or during is None or not is_good or (after := await self._inspector.stacks()) is None:
             return None
         return Snapshots(before, during, after, called_at=time.time() - (now() - call.started_at))

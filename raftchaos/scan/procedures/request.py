@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Collection
 from typing import Protocol, runtime_checkable
 
 from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.history.requests import Response
+from raftchaos.scan.planning.learning import RequestKind
+
+ResponseListener = Callable[[Response], None]
 
 
 class ScanRequest(Protocol):
@@ -19,8 +24,16 @@ class ScanRequest(Protocol):
         """Whether the request is meant to change data, as with POST. Its calls show whether it does."""
 
     @property
-    def is_concurrent(self) -> bool:
-        """Whether `send` may be called again before it has returned. It is false for commands and tests."""
+    def kind(self) -> RequestKind:
+        """What it takes to send it. Only a standalone request may be sent again before `send` has returned."""
+
+    @property
+    def is_webhook(self) -> bool:
+        """Whether it looks like the delivery of a webhook, whose sender reads only the status of the response."""
+
+    @property
+    def unique_values(self) -> Collection[str]:
+        """The values that the next send will have, and that no earlier one had. Fixtures must be set up."""
 
     async def prepare(self) -> None:
         """Do what must precede the request, such as logging in.
@@ -42,10 +55,20 @@ class ScanRequest(Protocol):
 class HasFixtures(Protocol):
     """A request that needs a set-up before every single send. It is not concurrent."""
 
-    async def set_up(self) -> bool:
-        """Clean up after the previous send, and set up the next. Return False if that send is bound to fail."""
+    async def set_up(self, on_response: ResponseListener) -> bool:
+        """Clean up after the previous send, and set up the next. Return False if that send is bound to fail.
+
+        Args:
+            on_response: Receives the response to each other request that this sends.
+        """
 
 
-async def set_up_fixtures(request: ScanRequest) -> bool:
-    """Set up a request's fixtures, if it has any, and return whether that succeeded. No fault may be active."""
-    return await request.set_up() if isinstance(request, HasFixtures) else True
+@runtime_checkable
+class FlowStep(ScanRequest, HasFixtures, Protocol):
+    """A request of a flow. The earlier steps are its set-up, and the flow stays paused after its send."""
+
+    async def tear_down(self, on_response: ResponseListener) -> bool:
+        """Let the paused flow end, and return whether it has failed on a response that had seemed good."""
+
+    def standalone_copy(self) -> ScanRequest | None:
+        """Return the same request without its flow, or None if sending that could disturb the flow."""

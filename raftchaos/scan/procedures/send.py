@@ -18,17 +18,17 @@ from raftchaos.scan.history.requests import History, Recovery, Response
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS, brief_delay, outage
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import RequestProfile
+from raftchaos.scan.planning.learning import RequestKind, RequestProfile
 from raftchaos.scan.planning.trials import Preparation, Procedure, Stage, Trial
 from raftchaos.scan.procedures import late_effects
 from raftchaos.scan.procedures.cached_responses import CachedResponses
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.hold import HeldCalls
 from raftchaos.scan.procedures.idle import IdleService
-from raftchaos.scan.procedures.in_flight import Send, Sends, send_once
+from raftchaos.scan.procedures.in_flight import Send, Sends, send_once, set_up_fixtures, tear_down_flows
 from raftchaos.scan.procedures.learn import WarmUp
 from raftchaos.scan.procedures.repeated_failures import fail_repeatedly
-from raftchaos.scan.procedures.request import ScanRequest, set_up_fixtures
+from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.procedures.saturation import Saturation
 from raftchaos.scan.tracer import Tracer, now
 
@@ -44,6 +44,8 @@ _MAX_RECONNECT_SENDS: Final = CONCURRENT_REQUESTS + 3
 """Each send may use up one broken connection of a pool that the scan has filled."""
 _MAX_BURSTS: Final = 5
 """The attempts to occupy a whole pool. On a busy machine, the requests of one burst may not overlap."""
+_MAX_FLOW_ATTEMPTS: Final = 5
+"""How often in a row a flow may fail without faults before the step of a trial."""
 _QUEUEING_SECONDS: Final = 0.15
 """The time that concurrent requests get to occupy the service's workers before the bystanders are sent."""
 
@@ -90,9 +92,17 @@ class TrialRunner:
             await self._tracer.watch(grace_seconds)
         else:
             history = await self._send_once(trial, grace_seconds)
+        if await self.finish_flows():
+            history = replace(history, outcome=history.outcome.as_rejected())
         history = replace(history, recovery=await self._recover(history))
         timeout = self._knowledge.settings.timeout_seconds
-        return await late_effects.with_later_calls(history, self._tracer, self._requests[trial.request], timeout)
+        history = await late_effects.with_later_calls(history, self._tracer, self._requests[trial.request], timeout)
+        await self.finish_flows()
+        return history
+
+    async def finish_flows(self) -> bool:
+        """Let a paused flow end, and return whether it has failed on a response that had seemed good."""
+        return await tear_down_flows(self._requests.values(), self._tracer)
 
     async def run_overlapping(self, trials: Sequence[Trial], grace_seconds: float = 0.0) -> HeldCalls:
         """Run trials whose calls are held, all at the same time. Only the first is certain to get a history."""
@@ -115,6 +125,7 @@ class TrialRunner:
             # Any of the trials may have ended the service, and with it the requests of the others.
             held_calls.histories.clear()
             held_calls.disturbed = list(trials)
+        await self.finish_flows()
         return held_calls
 
     async def _begin(self, trials: Sequence[Trial]) -> None:
@@ -124,12 +135,25 @@ class TrialRunner:
             await self._requests[trials[0].request].prepare()
         else:
             await self._health.ensure(dict.fromkeys(name for trial in trials for name in trial.requests))
-        if not await set_up_fixtures(self._requests[trials[0].request]):
-            raise ScanStopped(Gap.TESTS_FAIL)
+        await self.finish_flows()
+        await self._set_up(trials[0])
+        await self._tracer.wait_for_later_work()
         self._tracer.forget()
         for trial in trials:
             if trial.dependencies:
                 self._health.note_faults(trial)
+
+    async def _set_up(self, trial: Trial) -> None:
+        """Run the fixtures or the earlier steps. A flow may still meet a connection that the last trial has broken."""
+        request = self._requests[trial.request]
+        for _ in range(_MAX_FLOW_ATTEMPTS):
+            if await set_up_fixtures(request, self._tracer):
+                return
+            if request.kind is RequestKind.COMMAND:
+                raise ScanStopped(Gap.TESTS_FAIL)
+            self._health.note_faults(trial)
+            await self._health.ensure([trial.request])
+        raise ScanStopped(Gap.FLOW_FAILS)
 
     async def _fill_pool(self, trial: Trial) -> None:
         """Send the request many times at once, so that the service has idle connections for an outage to break.
@@ -157,7 +181,7 @@ class TrialRunner:
 
     async def _recover(self, history: History) -> Recovery:
         trial = history.trial
-        is_whole_command = not self._knowledge.profiles[trial.request].is_concurrent and not self._health.can_restart
+        is_whole_command = self._knowledge.profiles[trial.request].is_command and not self._health.can_restart
         if history.outcome.is_good and (is_whole_command or not trial.dependencies):
             self._health.note_success(trial.request)
             return Recovery()
@@ -167,6 +191,7 @@ class TrialRunner:
         profile = self._knowledge.profiles[trial.request]
         full_wait = self._knowledge.settings.timeout_seconds + 2 * profile.seconds
         wait = full_wait if trial.needs_outcome else min(full_wait, profile.response_timeout_seconds)
+        await self._tracer.look_for(self._requests[trial.request].unique_values)
         faults = (await self._tracer.inject((*trial.faults, *trial.context)))[: len(trial.faults)]
         async with Sends(self._tracer) as sends:
 
@@ -181,17 +206,20 @@ class TrialRunner:
                 send = await send_and_wait()
             response = send.response()
             await self._tracer.refresh()
-            late_seconds = full_wait if trial.procedure is Procedure.AWAIT_RELAY else _LATE_CALL_SECONDS
+            work_seconds = 2 * profile.linger_seconds if response.outcome.is_good else 0.0
+            late_seconds = full_wait if trial.procedure is Procedure.AWAIT_RELAY else _LATE_CALL_SECONDS + work_seconds
             await self._tracer.wait_until(lambda: self._took_effect(trial, faults, send.sent_at), late_seconds)
-            await self._tracer.watch(2 * profile.linger_seconds)
+            await self._tracer.wait_until(lambda: not self._tracer.count_missing_writes(), work_seconds)
+            await self._tracer.watch(profile.trailing_seconds)
             if trial.has_fault("redis_error") and response.outcome.is_good:
                 await self._tracer.watch(_LATE_CALL_SECONDS)  # A cache is often filled again after the response.
             if trial.procedure is Procedure.REPLY_LATE and send.has_ended:
                 await late_effects.outlast_client(self._tracer, faults, response)
             await self._tracer.revert_all()
-            if send.has_ended and profile.is_concurrent:
+            if send.has_ended and not profile.is_command:
                 await late_effects.watch_for_late_writes(self._tracer, trial, profile, response)
             await sends.wait([send], profile.response_timeout_seconds)
+        await late_effects.watch_later_work(self._tracer, profile, response)
         await self._tracer.watch(grace_seconds)
         took_effect = self._took_effect(trial, faults, send.sent_at)
         trace = tuple(self._tracer.calls_since(send.sent_at))
@@ -204,6 +232,7 @@ class TrialRunner:
             calls=calls,
             sent_at=send.sent_at,
             trace=trace,
+            watched_until=now(),
         )
 
     async def _send_on_new_connection(
@@ -300,7 +329,8 @@ class TrialRunner:
             await send_once(self._tracer, self._requests[trial.request], timeout)
             if now() >= deadline:
                 break
-        await self._tracer.watch(2 * profile.linger_seconds)
+        await self._tracer.wait_for_later_work()
+        await self._tracer.watch(profile.trailing_seconds)
 
     async def _try_old_connections(
         self, profile: RequestProfile, fault: TrialFault, injected_at: float, good_send: Send

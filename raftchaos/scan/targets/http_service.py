@@ -21,11 +21,14 @@ from raftchaos.scan.workloads.http.requests import HttpScanRequest
 class RestartableService:
     """The `ServiceTarget` for a command that starts an HTTP service."""
 
-    def __init__(self, command: ScannedProgram, requests: Sequence[HttpScanRequest], start_timeout: float) -> None:
+    def __init__(
+        self, command: ScannedProgram, requests: Sequence[HttpScanRequest], origins: Sequence[str], start_timeout: float
+    ) -> None:
+        """Wrap a command. `origins` are those of its flows, at which it listens besides those of the requests."""
         self._command = command
         self._requests = requests
         self._start_timeout = start_timeout
-        self._origins = list(dict.fromkeys(request.declared.origin for request in requests))
+        self._origins = list(dict.fromkeys([*(request.declared.origin for request in requests), *origins]))
 
     def exit_code(self) -> int | None:
         return self._command.exit_code()

@@ -20,7 +20,7 @@ from raftchaos.scan.capture.unavailable import CaptureUnavailable
 from raftchaos.scan.env_files import secrets_in_env_files
 from raftchaos.scan.evidence.redaction import Redactor, secrets_in, secrets_in_command
 from raftchaos.scan.plan import CaptureSkipped, ScanNotice, ScanPlan
-from raftchaos.scan.targets.process_tree import command_lines, is_alive, main_processes
+from raftchaos.scan.targets.process_tree import command_lines, is_alive, listening_ports, main_processes
 from raftchaos.scan.workloads.http import readiness
 from raftchaos.scan.workloads.http.sources import MAX_NAME_LENGTH
 
@@ -225,6 +225,10 @@ class LoggedCommand(LoggedProgram):
             with contextlib.suppress(psutil.NoSuchProcess):
                 return psutil.Process(self._process.supervisor_pid).children(recursive=True)
         return []
+
+    async def entry_ports(self) -> set[int]:
+        """Return the TCP ports at which the command's processes listen."""
+        return await asyncio.to_thread(listening_ports, self.processes())
 
     async def command_lines(self) -> list[list[str]]:
         """Return the arguments of the command's processes."""

@@ -53,3 +53,13 @@ def command_lines(processes: Iterable[psutil.Process]) -> list[list[str]]:
         with contextlib.suppress(psutil.NoSuchProcess, psutil.AccessDenied):
             lines.append(process.cmdline())
     return lines
+
+
+def listening_ports(processes: Iterable[psutil.Process]) -> set[int]:
+    """Return the TCP ports at which any of the processes listens."""
+    ports: set[int] = set()
+    for process in processes:
+        with contextlib.suppress(psutil.NoSuchProcess, psutil.AccessDenied):
+            sockets = process.net_connections("tcp")
+            ports.update(each.laddr.port for each in sockets if each.laddr and each.status == psutil.CONN_LISTEN)
+    return ports

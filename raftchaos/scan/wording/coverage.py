@@ -26,7 +26,12 @@ from raftchaos.scan.capture.untouched import (
 from raftchaos.scan.cases import Case, Gap
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.results import DependencyCriticality, Leftover, ScannedRequest, ScanResult
-from raftchaos.scan.wording.sentences import describe_outcome, request_label, site_label, without_backticks
+from raftchaos.scan.wording.sentences import (
+    describe_failure_without_faults,
+    request_label,
+    site_label,
+    without_backticks,
+)
 
 _CRITICALITY_LABELS: Final = {
     Criticality.REQUIRED: "required",
@@ -54,12 +59,13 @@ _GAPS: Final = {
     Gap.COLD_CALL: "only some sends make the call, such as the first after a start. If a cache is the reason, "
     "turn it off, or vary the request with `${unique}`",
     Gap.UNATTRIBUTED_CALL: "the calls may be background traffic. Stop pollers and other clients during the scan",
-    Gap.NOT_SAMPLED: "a test gets these faults at only three calls, and at no connect. Name requests with `--url`",
+    Gap.NOT_SAMPLED: "a test or a step of a flow gets these faults at only three calls, and at no connect. Name "
+    "requests with `--url`",
     Gap.NOT_PLANNED: "the check planned nothing. Let its `plan` yield a trial or a reason",
     Gap.NO_OUTCOME: "the request was still waiting when the fault ended. Shorten its timeouts and retries",
     Gap.CALL_GONE: "the call no longer occurs. Scan again without `--replay`",
     Gap.UNDECIDED_REPLAY: "the replay has no result. Scan again without `--replay`",
-    Gap.NOT_CONCURRENT: "this needs concurrent HTTP requests. Name some with `--url`",
+    Gap.NOT_CONCURRENT: "this needs a request that can be sent many times at once. Name one with `--url`",
     Gap.TOO_MANY_CALLS: "there are more calls than a scan tries",
     Gap.FAULT_REFUSED: "the fault could not be injected into this proxy",
     Gap.SIMILAR_FINDING: "it was skipped to save time, because a similar trial has a finding",
@@ -71,17 +77,18 @@ _GAPS: Final = {
     Gap.STORED_DAMAGE: "a request no longer worked as before, even after a restart. Remove what the scan has left in "
     "your data, such as a lock",
     Gap.REQUEST_REJECTED: "the service began to reject a request with a 4xx status. Check whether its token has "
-    "expired, or the scan has used up a quota or a stock",
+    "expired, the scan has used up a quota or a stock, or a failed flow has left data behind",
     Gap.UNEXPLAINED_DAMAGE: "the service broke, but not again in the same trial. Scan the requests one at a time",
     Gap.TESTS_FAIL: "the tests no longer passed without faults. Remove the data that they have left behind",
+    Gap.FLOW_FAILS: "a flow often failed without faults. Let each run create its own data",
     Gap.INVARIANT_FAILS: "`--verify` fails without faults. Correct it, restore the data, or look for a race "
     "between concurrent requests",
     Gap.TEST_SKIPPED: "pytest skips the test, or expects it to fail",
     Gap.WRITES_NOT_ALLOWED: "requests that write are sent only with `--allow-writes`",
     Gap.CANNOT_BUILD: "the OpenAPI document has no usable example. Give one with `--url` or `--path-value`",
     Gap.NOT_REPEATABLE: (
-        "a request that appears destructive is sent only if you name it. Use `--url 'METHOD URL[ BODY]'`, or an "
-        "application's `sequence` that creates what it deletes"
+        "a request that appears destructive is sent only if you name it. Use `--url 'METHOD URL[ BODY]'`, or a "
+        "`--flow` that creates what it deletes"
     ),
     Gap.NO_LATER_WRITE: "the scan saw no work after the response that a restart could interrupt. If a worker does "
     "it, scan that with `--enqueue`",
@@ -149,7 +156,7 @@ def explain_gap(gap: Gap, request: str, requests: Iterable[ScannedRequest]) -> s
     if gap is Gap.REQUEST_FAILS:
         for scanned in requests:
             if scanned.name == request:
-                return without_backticks(f"it {describe_outcome(scanned.normal_outcome)} even without faults")
+                return without_backticks(describe_failure_without_faults(scanned.normal_outcome))
     return _GAPS[gap]
 
 

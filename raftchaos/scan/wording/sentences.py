@@ -40,8 +40,17 @@ def describe_outcome(outcome: Outcome) -> str:
             return f"exited with code {outcome.exit_code}"
         case OutcomeKind.EXCEPTION:
             return f"raised {outcome.detail or 'an exception'}"
+        case OutcomeKind.NOT_REACHED:
+            return f"was not reached ({outcome.detail})"
         case _:
             assert_never(outcome.kind)
+
+
+def describe_failure_without_faults(outcome: Outcome) -> str:
+    """Return a clause that says how a request fails, with the step and the remedy if they are known."""
+    if outcome.detail and outcome.kind in (OutcomeKind.BAD_STATUS, OutcomeKind.NO_CONNECTION, OutcomeKind.NO_RESPONSE):
+        return f"it {describe_outcome(outcome)} even without faults ({outcome.detail})"
+    return f"it {describe_outcome(outcome)} even without faults"
 
 
 def format_times(count: int) -> str:

@@ -42,6 +42,7 @@ _EARLY_ENDINGS: Final = {
     Gap.REQUEST_REJECTED: "ended early, because the service kept rejecting a request with a 4xx status",
     Gap.UNEXPLAINED_DAMAGE: "saw the service exit or stay broken, but found no fault that does so again",
     Gap.TESTS_FAIL: "ended, because the tests no longer passed without faults",
+    Gap.FLOW_FAILS: "ended, because a flow often failed without faults",
     Gap.INVARIANT_FAILS: "injected no fault, because --verify fails even without one",
     Gap.NO_EFFECT: "could not make any fault reach the worker's connections",
     Gap.CALL_GONE: "did not see the call of this finding. Pass the same requests, or scan again without --replay",

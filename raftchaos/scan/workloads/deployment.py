@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -35,19 +35,16 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
     """The events of a deployment. Each is a site.
 
     Args:
-        sequences: The names of the requests that consist of several.
         stopped_by: The reason why no trial can run any more, if the scan has already ended.
     """
 
-    def __init__(
-        self, service: DeployedService, target: Target | None, sequences: Collection[str], stopped_by: Gap | None
-    ) -> None:
+    def __init__(self, service: DeployedService, target: Target | None, stopped_by: Gap | None) -> None:
         self.tracer = service.tracer
         self._service = service
         self._stopped_by = stopped_by
         self._revisions: list[DeploymentHistory] = []
         self._timelines: dict[bytes, Sequence[TimelineEvent]] = {}
-        self._plans = plan_trials(service.knowledge, sorted(self.tracer.clients), sequences)
+        self._plans = plan_trials(service.knowledge, sorted(self.tracer.clients))
         if isinstance(target, ServiceTarget):
             self._start = StartProcedure(service, target)
             self._stop = StopProcedure(service, target)

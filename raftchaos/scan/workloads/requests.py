@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -34,7 +34,15 @@ from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.procedures.send import TrialRunner
 from raftchaos.scan.procedures.verify import Verifier
 from raftchaos.scan.progress import LearningFinished, ScanEvent
-from raftchaos.scan.results import Dependency, LearnedCall, Leftover, ScannedRequest, ScanResult, SkippedRequest
+from raftchaos.scan.results import (
+    Dependency,
+    LearnedCall,
+    LearnedWrite,
+    Leftover,
+    ScannedRequest,
+    ScanResult,
+    SkippedRequest,
+)
 from raftchaos.scan.session import ScanSession
 from raftchaos.scan.settings import ScanSettings
 from raftchaos.scan.targets.base import Target
@@ -86,7 +94,7 @@ def _sends_repeatedly(item: Trial | Exemption) -> bool:
     return isinstance(item, Trial) and (
         item.preparation is Preparation.RECONNECT
         or item.stage is Stage.HELD_CALL
-        or item.procedure in (Procedure.KEEP_SENDING, Procedure.SATURATE)
+        or item.procedure in (Procedure.KEEP_SENDING, Procedure.SATURATE, Procedure.READ_BACK, Procedure.REFILL)
     )
 
 
@@ -120,7 +128,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
 
     async def learn(self) -> None:
         knowledge = self._knowledge
-        await learn(self._service.requests, self.tracer, knowledge, self._on_event, self._service.warm_up)
+        await learn(self._requests, self.tracer, knowledge, self._on_event, self._service.warm_up)
         await self._runner.idle_service.learn(self._service.warm_up)
         await learn_cold_start(self._requests, self.tracer, knowledge, self._health, self._service.warm_up)
         if self.tracer.dropped_calls:
@@ -156,7 +164,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
             gap = Gap.SHARED_CALL
         items = check.plan(profile, call, self._knowledge)
         if not profile.is_concurrent:
-            # A second send would run fixtures under the faults.
+            # A second send would run fixtures or earlier steps under the faults.
             items = [Gap.NOT_CONCURRENT if _sends_repeatedly(item) else item for item in items]
         return [item if gap is None or isinstance(item, NotApplicable) else gap for item in items]
 
@@ -306,8 +314,9 @@ class RequestWorkload(Workload[Check, Trial, History]):
             await self.tracer.wait_until(lambda: self._health.exit_code() is not None, _LATE_EXIT_SECONDS)
         names = [name for trial in upcoming or [last.trial] for name in trial.requests]
         if not upcoming:
-            names += [profile.name for profile in self._knowledge.working_profiles if profile.is_concurrent]
+            names += [profile.name for profile in self._knowledge.working_profiles if not profile.is_command]
         damage = await self._health.find_damage(names)
+        await self._runner.finish_flows()
         if damage is not None:
             self._blame_last_trial(*damage)
 
@@ -399,7 +408,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
 
     # ---- The result
 
-    def deployment(self, sequences: Collection[str], stopped_by: Gap | None) -> DeploymentWorkload:
+    def deployment(self, stopped_by: Gap | None) -> DeploymentWorkload:
         """Return the workload that continues with what this one has learned."""
         service = DeployedService(
             requests=self._requests,
@@ -409,7 +418,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
             warm_up=self._service.warm_up,
             verifier=self._service.verifier,
         )
-        return DeploymentWorkload(service, self._service.target, sequences, stopped_by)
+        return DeploymentWorkload(service, self._service.target, stopped_by)
 
     def timelines(self, history: History) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
         request = history.trial.site.request
@@ -455,6 +464,10 @@ class RequestWorkload(Workload[Check, Trial, History]):
                 normal_outcome=profile.outcome,
                 normal_seconds=profile.seconds,
                 calls=tuple(LearnedCall(call.dependency, call.name, call.kind, call.count) for call in profile.calls),
+                effect=tuple(
+                    LearnedWrite(*write.key, write.count, write.rows, write.seconds_after_response is not None)
+                    for write in profile.effect
+                ),
                 dependencies=matrix.criticalities(profile, sorted(self.tracer.clients), self._knowledge),
                 failing_combinations=matrix.failing_combinations(profile, self._knowledge),
                 leftover=self._leftover(profile.name),

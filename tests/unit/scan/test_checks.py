@@ -367,7 +367,7 @@ def test_a_few_queries_are_not_slowed():
 
 def test_the_timeout_check_of_a_command_goes_beyond_the_call_of_its_fixture():
     calls = in_sequence([sql("INSERT carts"), QUERY])
-    command = dataclasses.replace(profile("pytest", calls), is_concurrent=False)
+    command = profile("pytest", calls)
     assert [trial.call for trial in planned(timeout, command)] == ["INSERT carts", "SELECT carts"]
 
 

@@ -51,7 +51,7 @@ def test_a_sweeper_may_wait_for_a_lease(fields: dict[str, Any], expected: type) 
 def test_liveness_is_not_taken_for_readiness(paths: list[str], endpoints: list[str]) -> None:
     profiles = [RequestProfile(f"GET {path}", False, True, Outcome(OutcomeKind.GOOD, 200), 0.01) for path in paths]
     knowledge = Knowledge(ScanSettings(), profiles={profile.name: profile for profile in profiles})
-    plans = {site.request: plan for site, plan in plan_trials(knowledge, ["redis"], ()).items() if site.request}
+    plans = {site.request: plan for site, plan in plan_trials(knowledge, ["redis"]).items() if site.request}
     assert list(plans) == endpoints
     assert isinstance(plans[endpoints[0]], NotApplicable)
 

@@ -9,7 +9,7 @@ from typing import Final
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.procedures.health import Health
-from raftchaos.scan.procedures.in_flight import send_once
+from raftchaos.scan.procedures.in_flight import send_once, set_up_fixtures
 from raftchaos.scan.procedures.learn import WarmUp
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.procedures.verify import Verifier
@@ -39,6 +39,11 @@ class DeployedService:
             await self.health.restart()
             await self.health.wait_for_start(names)
         await self.health.ensure(names)
+
+    async def set_up(self, name: str) -> None:
+        """Take the flow of a step up to that step, and wait for what earlier requests have caused."""
+        await set_up_fixtures(self.requests[name], self.tracer)
+        await self.tracer.wait_for_later_work()
 
     async def send(self, name: str, timeout: float | None = None) -> Outcome:
         """Send a request once. By default, it may take as long as the timeout check allows."""

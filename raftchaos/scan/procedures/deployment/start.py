@@ -22,6 +22,7 @@ from raftchaos.scan.history.deployments import DeploymentTrial, StartHistory, Wr
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.planning.deployments import is_health_check
 from raftchaos.scan.procedures.deployment.service import RESEND_PAUSE_SECONDS, DeployedService
+from raftchaos.scan.procedures.in_flight import tear_down_flows
 from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.targets.base import ServiceTarget
 from raftchaos.scan.tracer import now
@@ -49,6 +50,7 @@ class StartProcedure:
         """Note the normal responses if the service is working, and stop it."""
         if not self._service.needs_start:
             await self._sample_normal_responses()
+            await tear_down_flows(self._service.requests.values(), self._tracer)
         self._service.needs_start = True
         await self._target.stop()
 

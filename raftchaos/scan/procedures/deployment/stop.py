@@ -75,6 +75,7 @@ class StopProcedure:
                 math.inf if response is None or response.outcome.is_good else response.seconds / 2
             )
         await self._service.ensure_working(trial.request)
+        await self._service.set_up(trial.request)
         development_server = await self._target.development_server()
         self._target.prepare_signal()
         grace_seconds = self._settings.stop_grace_seconds
@@ -103,6 +104,7 @@ class StopProcedure:
 
     async def _response_without_signal(self, trial: DeploymentTrial) -> Response | None:
         await self._service.ensure_working(trial.request)
+        await self._service.set_up(trial.request)
         async with Sends(self._tracer) as sends:
             send = await self._send_with_held_call(trial, sends, sends_signal=False)
             await sends.wait(sends.started, math.inf)
@@ -153,6 +155,7 @@ class StopProcedure:
             return DeploymentHistory(trial=trial, gap=Gap.NO_LATER_WRITE)
         development_server = await self._target.development_server()
         self._target.prepare_signal()
+        await self._service.set_up(trial.request)
         tracer.forget()
         sent_at = now()
         outcome = await self._service.send(trial.request)
@@ -199,10 +202,12 @@ class StopProcedure:
         """Send a request, and return its writes, or None if none follows the response."""
         await self._service.ensure_working(name)
         work_seconds = min(_MAX_WORK_SECONDS, self._settings.recovery_seconds)
+        await self._service.set_up(name)
         first_sent_at = now()
         await self._service.send(name)
         await self._tracer.watch(work_seconds)  # The work of earlier sends ends meanwhile, too.
         after_each_send = self._destinations_since(first_sent_at)
+        await self._service.set_up(name)
         sent_at = now()
         await self._service.send(name)
         responded_at = now()

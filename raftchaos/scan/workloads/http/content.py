@@ -5,7 +5,10 @@ from __future__ import annotations
 import math
 from typing import Final
 
+from raftchaos.probes.http.response import HttpResponse
 from raftchaos.scan.history.content import WHOLE_BODY, Content
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.planning.learning import WARM_SENDS
 
 _MIN_LENGTH_SHARE: Final = 0.8
 """The share of its usual length that a body other than JSON must have. Tokens and times vary by less."""
@@ -15,17 +18,24 @@ class UsualContent:
     """The content that all responses to a request have in common."""
 
     def __init__(self) -> None:
-        self.sample_count = 0
+        self._sample_count = 0
         self._fields: set[str] = set()
         self._length = math.inf
 
-    def add(self, content: Content, length: int) -> None:
-        """Take a response without faults into account."""
-        self._fields = self._fields & set(content.hashes) if self.sample_count else set(content.hashes)
-        self._length = min(self._length, length)
-        self.sample_count += 1
+    def outcome_of(self, response: HttpResponse) -> Outcome:
+        """Return the outcome of a good response, and learn from the first ones."""
+        content = Content.of(response.text, response.headers)
+        if self._sample_count <= WARM_SENDS:  # No fault is injected before this many sends.
+            self._add(content, len(response.text))
+        lacks_content = self._is_missing_from(content, len(response.text))
+        return Outcome(OutcomeKind.GOOD, response.status, lacks_content=lacks_content).with_content(content)
 
-    def is_missing_from(self, content: Content, length: int) -> bool:
+    def _add(self, content: Content, length: int) -> None:
+        self._fields = self._fields & set(content.hashes) if self._sample_count else set(content.hashes)
+        self._length = min(self._length, length)
+        self._sample_count += 1
+
+    def _is_missing_from(self, content: Content, length: int) -> bool:
         """Return whether a usual JSON field is absent or empty or, without such fields, the body is much shorter."""
         if self._fields - {WHOLE_BODY} or WHOLE_BODY in content.number_paths:
             return not self._fields <= set(content.hashes)

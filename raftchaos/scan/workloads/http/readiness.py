@@ -39,13 +39,13 @@ _CREDENTIAL_REJECTIONS: Final = (
 )
 """The statuses after which credentials are not sent again, because that could lock the account."""
 _RUNNING_CHECK_SECONDS: Final = 2.0
-_GATEWAY_STATUSES: Final = (HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
+GATEWAY_STATUSES: Final = (HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
 _CHUNK_BYTES: Final = 64 * 1024
 
 
 def _is_unanswered(outcome: Outcome) -> bool:
     """Return whether an outcome is what a service gives that has not started yet."""
-    return outcome.kind in (OutcomeKind.NO_CONNECTION, OutcomeKind.NO_RESPONSE) or outcome.status in _GATEWAY_STATUSES
+    return outcome.kind in (OutcomeKind.NO_CONNECTION, OutcomeKind.NO_RESPONSE) or outcome.status in GATEWAY_STATUSES
 
 
 async def is_running(origin: str) -> bool:
@@ -186,7 +186,7 @@ async def fetch_document(
                         if response.status == HTTPStatus.OK:
                             return await _read_body(response, max_bytes)
                         problem = f"got status {response.status}"
-                    if response.status not in _GATEWAY_STATUSES:
+                    if response.status not in GATEWAY_STATUSES:
                         give_up_at = min(give_up_at, time.monotonic() + error_seconds)
                         if time.monotonic() >= give_up_at or (headers and response.status in _CREDENTIAL_REJECTIONS):
                             break

@@ -16,34 +16,39 @@ from typing import Final
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.error_text import format_expectation
 from raftchaos.experiments.spec.application import ApplicationSpec
+from raftchaos.probes.http.captures import CapturedValue
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.probes.http.response_checks import ResponseChecker
-from raftchaos.probes.http.sequence import ExpectationCheck
+from raftchaos.probes.http.sequence import ExpectationCheck, generated_values
 from raftchaos.probes.http.service_client import HttpRequest, ServiceClient
-from raftchaos.probes.http.session import HttpSession
+from raftchaos.probes.http.session import HttpSession, Iteration
 from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.results.probe_failure_text import describe_failure
 from raftchaos.probes.results.probe_failures import (
     AddressForbidden,
     CaptureFailed,
     CertificatesUnreadable,
+    HeaderMismatch,
     InvalidHttpResponse,
+    JsonPathNotFound,
+    JsonValueMismatch,
     LoginFailed,
+    PatternNotMatched,
     ProbeFailure,
     RedirectChanged,
     ResponseFailure,
     ResponseTimeout,
     SecretUnavailable,
     SequenceFailed,
+    TextNotFound,
     TlsHandshakeFailed,
     UnexpectedStatus,
 )
 from raftchaos.probes.runtime.access import DirectAccess
 from raftchaos.probes.runtime.secret_files import read_secrets_for_url
-from raftchaos.probes.spec.http_requests import RequestPlan, SequenceRequest
-from raftchaos.scan.history.content import Content
+from raftchaos.probes.spec.http_requests import PLACEHOLDER, RequestPlan, SequenceRequest
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.planning.learning import WARM_SENDS
+from raftchaos.scan.planning.learning import RequestKind
 from raftchaos.scan.procedures.learn import Period
 from raftchaos.scan.tracer import now
 from raftchaos.scan.workloads.http.content import UsualContent
@@ -52,6 +57,7 @@ from raftchaos.scan.workloads.http.sources import DeclaredRequest
 
 _SECRETS_TIMEOUT_SECONDS: Final = 10.0
 _ACCESS: Final = DirectAccess(ProbePolicy())
+_UnmetExpectation = HeaderMismatch | TextNotFound | PatternNotMatched | JsonPathNotFound | JsonValueMismatch
 
 
 class OriginSession:
@@ -86,59 +92,98 @@ class OriginSession:
 
 
 class HttpScanRequest:
-    """A `ScanRequest` that sends an HTTP request or a sequence. Each sending has its own connections."""
+    """A declared request or sequence. Each send has its own connections.
 
-    is_concurrent = True
+    A single request is a `ScanRequest`. A sequence is sent as a whole only to see that it works. In trials, it is a
+    flow (`raftchaos.scan.workloads.flows.sequence`), which takes it one step at a time.
+    """
+
+    kind = RequestKind.STANDALONE
 
     def __init__(self, declared: DeclaredRequest, session: OriginSession) -> None:
         self.name = declared.name
         self.writes = declared.writes
+        self.is_webhook = declared.is_webhook
         self.declared = declared
         self.session = session
         self.is_misconfigured = False
         """Whether the latest sending failed for a reason that waiting cannot remove, such as a missing secret."""
-        self.first_send: Period | None = None
-        """The time of the first send that succeeded, when the caches of the service were still cold."""
+        self.first_sends: dict[int, Period] = {}
+        """The time of the first good send at each position, when the caches of the service were still cold."""
         self.first_response: EarlierResponse | None = None
         self._checker = ResponseChecker()
-        self._usual_content = UsualContent()
+        self._usual_contents = [UsualContent() for _ in declared.steps]
+        self._next_values: dict[str, CapturedValue] = dict(generated_values())
+
+    @property
+    def unique_values(self) -> list[str]:
+        """The generated values that the next send will have."""
+        return self.unique_values_of(self._next_values, 0)
+
+    def unique_values_of(self, values: Mapping[str, CapturedValue], position: int) -> list[str]:
+        """Return those of the generated values that the request at a position contains."""
+        templates = self.declared.steps[position].templates()
+        names = {name for template in templates for name in PLACEHOLDER.findall(template)}
+        return [str(value) for name, value in values.items() if name in names]
 
     async def prepare(self) -> None:
         """Read the secrets, and log in if necessary."""
         await self.session.prepare()
 
+    def begin(self) -> Iteration:
+        """Return a new pass through the requests."""
+        iteration = self.session.http.begin(self.declared.steps)
+        values = iteration.sequence.generated_values
+        values.update({name: self._next_values[name] for name in values})
+        self._next_values = dict(generated_values())
+        return iteration
+
     async def send(self, timeout: float) -> Outcome:
         """Send the request once. The first good response completes the baseline."""
         outcome = await self.warm_up(timeout)
+        self._complete_baseline(outcome)
+        return outcome
+
+    async def send_step(self, iteration: Iteration, position: int, timeout: float) -> Outcome:
+        """Send one request of a pass. The first good response to the last one completes the baseline."""
+        outcome = await self._exchange(iteration, position, timeout)
+        if position == len(self.declared.steps) - 1:
+            self._complete_baseline(outcome)
+        return outcome
+
+    def _complete_baseline(self, outcome: Outcome) -> None:
         if outcome.is_good and self._checker.baseline is None:
             self._checker.baseline = self._checker.take_new_shapes()
-        return outcome
 
     async def warm_up(self, timeout: float) -> Outcome:
         """Send the request once, and leave the baseline open for a further response.
 
         The very first response is often not typical. For example, a PUT creates its resource only once.
         """
+        iteration = self.begin()
+        for position in range(len(self.declared.steps)):
+            outcome = await self._exchange(iteration, position, timeout)
+            if not outcome.is_good:
+                break
+        return outcome
+
+    async def _exchange(self, iteration: Iteration, position: int, timeout: float) -> Outcome:
         if self.session.failure is not None:
             self.is_misconfigured = _is_permanent(self.session.failure)
-            return _failure_outcome(self.session.failure, status=None)
-        iteration = self.session.http.begin(self.declared.steps)
+            return failure_outcome(self.session.failure, status=None)
         check = ExpectationCheck(self._checker, len(self.declared.steps), self.declared.expect)
-        bodies: list[str] = []
-        header_names: set[str] = set()
+        responses: list[HttpResponse] = []
 
-        async def send_step(request: HttpRequest, _declaration: SequenceRequest) -> HttpResponse:
+        async def send_request(request: HttpRequest, _declaration: SequenceRequest) -> HttpResponse:
             # A client performs only one DNS lookup at a time, so concurrent requests cannot share one.
-            response = await ServiceClient(_ACCESS).send(self.session.http.plan, request)
-            bodies.append(response.text)
-            header_names.update(response.headers)
-            return response
+            responses.append(await ServiceClient(_ACCESS).send(self.session.http.plan, request))
+            return responses[-1]
 
         sent_at = now()
         failure: ProbeFailure | None
         try:
             async with asyncio.timeout(timeout):
-                failure = await iteration.run(check, send=send_step)
+                failure = await iteration.run(check, send=send_request, only=position)
         except TimeoutError:
             failure = iteration.name_request(ResponseTimeout(timeout))
         except ProbeUnavailableError as error:
@@ -146,16 +191,13 @@ class HttpScanRequest:
         self.session.may_have_expired = failure is not None
         self.is_misconfigured = failure is not None and _is_permanent(failure)
         if failure is not None:
-            return _failure_outcome(failure, iteration.status or None)
-        if self.first_send is None:
-            self.first_send = Period(sent_at, now())
+            return failure_outcome(failure, iteration.status or None)
+        (response,) = responses
+        self.first_sends.setdefault(position, Period(sent_at, now()))
+        if self.first_response is None and iteration.sequence.is_at_last_request:
             path = self.declared.path_template or self.declared.steps[-1].path.partition("?")[0]
-            self.first_response = EarlierResponse(path, bodies[-1], iteration.status == HTTPStatus.CREATED)
-        content = Content.of(bodies[-1], header_names)
-        if self._usual_content.sample_count <= WARM_SENDS:  # No fault is injected before this many sends.
-            self._usual_content.add(content, len(bodies[-1]))
-        lacks_content = self._usual_content.is_missing_from(content, len(bodies[-1]))
-        return Outcome(OutcomeKind.GOOD, iteration.status, lacks_content=lacks_content).with_content(content)
+            self.first_response = EarlierResponse(path, response.text, response.status == HTTPStatus.CREATED)
+        return self._usual_contents[position].outcome_of(response)
 
 
 def _cause_of(failure: ProbeFailure) -> ProbeFailure:
@@ -169,7 +211,7 @@ def _is_permanent(failure: ProbeFailure) -> bool:
     return isinstance(cause, SecretUnavailable | CertificatesUnreadable | AddressForbidden | InvalidHttpResponse)
 
 
-def _failure_outcome(failure: ProbeFailure, status: int | None) -> Outcome:
+def failure_outcome(failure: ProbeFailure, status: int | None) -> Outcome:
     """Classify a failure. `status` is that of the response to the request that failed, if there was one."""
     cause = _cause_of(failure)
     detail = describe_failure(failure)
@@ -180,7 +222,7 @@ def _failure_outcome(failure: ProbeFailure, status: int | None) -> Outcome:
     if isinstance(cause, ResponseTimeout):
         return Outcome(OutcomeKind.NO_RESPONSE, detail=detail)
     if status is not None or isinstance(cause, ResponseFailure | CaptureFailed):
-        return Outcome(OutcomeKind.BAD_CONTENT, status=status, detail=detail)
+        return Outcome(OutcomeKind.BAD_CONTENT, status, detail=detail, is_rejected=isinstance(cause, _UnmetExpectation))
     return Outcome(OutcomeKind.NO_CONNECTION, detail=detail)
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import itertools
 import re
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 from urllib.parse import parse_qsl, urlsplit
 
@@ -28,7 +28,22 @@ _URL_OPTION: Final = re.compile(r"(?:(?P<method>[A-Za-z]+)\s+)?(?P<url>\S+)(?:\s
 _GRAPHQL_OPERATION: Final = re.compile(r"\s*(?:(?:query|mutation)\s+(\w+)|(?:(?:query|mutation)\b[^{]*)?\{\s*(\w+))")
 """The name of an operation or, if it has none, its first field."""
 _SELECTOR_FIELDS: Final = frozenset(
-    {"action", "controller", "format", "list", "method", "mode", "op", "page", "route", "sort", "title", "type", "view"}
+    [
+        "action",
+        "controller",
+        "format",
+        "list",
+        "method",
+        "mode",
+        "op",
+        "page",
+        "route",
+        "sort",
+        "task",
+        "title",
+        "type",
+        "view",
+    ]
 )
 """The query fields whose values may appear in a name. Any other value may be a secret."""
 _TOKEN: Final = re.compile(
@@ -36,12 +51,15 @@ _TOKEN: Final = re.compile(
     re.IGNORECASE,
 )
 """A UUID, or a word with a long run of letters and digits. The path of a webhook or a share link has such a secret."""
+_WEBHOOK_PATH: Final = re.compile(r"(?<![a-z])(web_?hooks?|callbacks?|ipn)(?![a-z])", re.IGNORECASE)
+_WEBHOOK_HEADER: Final = re.compile(r"[\w-]+-signature[\w-]*|[\w-]*webhook[\w-]*|x-\w+-(delivery|event)", re.IGNORECASE)
+"""The headers with which providers sign or identify a delivery, such as `Stripe-Signature` and `X-GitHub-Delivery`."""
 
 Headers = Mapping[str, str | SecretReference]
 
 
 class DeclaredRequest(NamedTuple):
-    """An HTTP request, or a sequence of them, that a scan treats as one request."""
+    """An HTTP request, or a sequence of them. A scan runs a sequence as a flow."""
 
     name: str
     origin: str
@@ -56,6 +74,34 @@ class DeclaredRequest(NamedTuple):
     def writes(self) -> bool:
         """Whether any step may change data."""
         return any(step.method.upper() not in SAFE_METHODS for step in self.steps)
+
+    @property
+    def is_webhook(self) -> bool:
+        """Whether the last step looks like the delivery of a webhook."""
+        return looks_like_webhook(self.steps[-1])
+
+
+def looks_like_webhook(request: SequenceRequest) -> bool:
+    """Return whether a request has the path or a header of a webhook, whose sender reads only the status."""
+    has_path = _WEBHOOK_PATH.search(request.path.partition("?")[0]) is not None
+    return request.method.upper() == "POST" and (has_path or any(map(_WEBHOOK_HEADER.fullmatch, request.headers or ())))
+
+
+def body_fields(request: SequenceRequest) -> object:
+    """Return the body of a request as a JSON document or, if it is none, as the fields of a form."""
+    return parse_json_body(request.body) or dict(parse_qsl(str(request.body)))
+
+
+def named_texts(data: object, name: str = "") -> Iterator[tuple[str, str]]:
+    """Yield each text within nested mappings and lists, together with the name of its field."""
+    if isinstance(data, str):
+        yield name, data
+    elif isinstance(data, dict):
+        for key, value in data.items():
+            yield from named_texts(value, str(key))
+    elif isinstance(data, list):
+        for item in data:
+            yield from named_texts(item, name)
 
 
 def parse_url_options(texts: Iterable[str], headers: Mapping[str, str], origin: str = "") -> list[DeclaredRequest]:
@@ -166,13 +212,13 @@ def mask_tokens(name: str) -> str:
     return _TOKEN.sub("{token}", name)
 
 
-def with_unique_names(requests: Iterable[DeclaredRequest]) -> list[DeclaredRequest]:
+def with_unique_names(requests: Iterable[DeclaredRequest], taken_names: Collection[str] = ()) -> list[DeclaredRequest]:
     """Extend equal names by what tells their requests apart, as in `GET /index.php?action=edit`, or by a number."""
     requests = list(requests)
     requests_by_name: dict[str, DeclaredRequest] = {}
     for request in requests:
         namesakes = [other.steps[0] for other in requests if other.name == request.name]
-        name = unique_name(request.name + _distinction(request.steps[0], namesakes), requests_by_name)
+        name = unique_name(request.name + _distinction(request.steps[0], namesakes), {*taken_names, *requests_by_name})
         requests_by_name[name] = request._replace(name=name)
     return list(requests_by_name.values())
 
@@ -186,20 +232,23 @@ def unique_name(name: str, taken_names: Container[str]) -> str:
 
 def _distinction(step: SequenceRequest, namesakes: list[SequenceRequest]) -> str:
     """Return the GraphQL operation or the query fields that not all of the namesakes have, as a suffix for a name."""
-    operation = _graphql_operation(step)
-    if operation and any(_graphql_operation(other) != operation for other in namesakes):
+    operation = graphql_operation(step)
+    if operation and any(graphql_operation(other) != operation for other in namesakes):
         return f" ({operation})"
-    fields = [field for field in _public_query(step) if any(field not in _public_query(other) for other in namesakes)]
+    fields = [field for field in public_query(step) if any(field not in public_query(other) for other in namesakes)]
     return "?" + "&".join(fields) if fields else ""
 
 
-def _public_query(step: SequenceRequest) -> list[str]:
+def public_query(step: SequenceRequest) -> list[str]:
+    """Return the names of the query's fields, with the values of those that select a handler."""
     fields = parse_qsl(step.path.partition("?")[2])
     # What precedes the padding of a bare Base64 token is not the name of a field.
-    return [f"{name}={value}" if name in _SELECTOR_FIELDS else name for name, value in fields if value != "="]
+    fields = [(name, value) for name, value in fields if value != "="]
+    return [f"{name}={value}" if name.lstrip("_") in _SELECTOR_FIELDS else name for name, value in fields]
 
 
-def _graphql_operation(step: SequenceRequest) -> str | None:
+def graphql_operation(step: SequenceRequest) -> str | None:
+    """Return the name of a request's GraphQL operation, or None if it has none."""
     body = parse_json_body(step.body)
     fields = body if isinstance(body, dict) else dict(parse_qsl(step.path.partition("?")[2]))
     if isinstance(name := fields.get("operationName"), str) and name:

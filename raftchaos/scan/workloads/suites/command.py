@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.planning.learning import RequestKind
 from raftchaos.scan.targets.process import ScannedCommand
 from raftchaos.scan.wording.sentences import describe_exit
 from raftchaos.scan.workloads.requests import Service
@@ -42,7 +43,9 @@ class CommandRequest:
 
     writes = False
     """The exit code of a test does not tell a client that something was stored."""
-    is_concurrent = False
+    kind = RequestKind.COMMAND
+    is_webhook = False
+    unique_values = ()
 
     def __init__(self, command: ScannedCommand) -> None:
         self.name = command.name

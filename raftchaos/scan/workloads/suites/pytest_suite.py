@@ -11,7 +11,9 @@ from typing import Final
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.plan import ScanNotice, TeardownFailed
+from raftchaos.scan.planning.learning import RequestKind
 from raftchaos.scan.procedures.learn import Period, WarmUp
+from raftchaos.scan.procedures.request import ResponseListener
 from raftchaos.scan.replay import Replay
 from raftchaos.scan.results import SkippedRequest
 from raftchaos.scan.targets.process import LoggedCommand
@@ -45,7 +47,9 @@ class PytestRequest:
     """A `ScanRequest` that runs the body of one test."""
 
     writes = False
-    is_concurrent = False
+    kind = RequestKind.COMMAND
+    is_webhook = False
+    unique_values = ()
 
     def __init__(self, process: PytestProcess, test_id: str) -> None:
         self.name = public_name(test_id)
@@ -56,7 +60,7 @@ class PytestRequest:
     async def prepare(self) -> None:
         """Do nothing, because each send has its own set-up."""
 
-    async def set_up(self) -> bool:
+    async def set_up(self, on_response: ResponseListener | None = None) -> bool:
         """Run the test's fixtures, and return whether they succeeded."""
         self.last_result = await self._process.set_up(self._test_id)
         return self.last_result.status == "passed"

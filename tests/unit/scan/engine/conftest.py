@@ -10,7 +10,7 @@ from raftchaos.common.network.http_client import http_session
 from raftchaos.proxy.runtime import data_plane, timers
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.scan import engine, tracer
-from raftchaos.scan.procedures import health, idle, in_flight, learn, repeated_failures, send
+from raftchaos.scan.procedures import health, idle, in_flight, learn, repeated_failures, sampling, send
 from raftchaos.scan.workloads import requests
 from tests.support.scanned_services import (
     Dependencies,
@@ -21,7 +21,7 @@ from tests.support.virtual_time import VirtualClock
 
 @pytest.fixture
 async def dependencies(virtual_clock: VirtualClock, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Dependencies]:
-    for module in (engine, health, idle, in_flight, learn, repeated_failures, requests, send, tracer):
+    for module in (engine, health, idle, in_flight, learn, repeated_failures, requests, sampling, send, tracer):
         monkeypatch.setattr(module, "now", virtual_clock.boot)
     monkeypatch.setattr(data_plane, "create_timer_heap", timers._EventLoopTimerHeap)  # A timerfd runs in real time.
     plane = DataPlane(virtual_clock)

@@ -1,0 +1,109 @@
+"""Sends a request without faults, and watches the service until all that the request has caused is over."""
+
+from __future__ import annotations
+
+import math
+import random
+from collections.abc import Callable, Sequence
+from http import HTTPStatus
+from typing import Final
+
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
+from raftchaos.scan.history.effects import count_calls, seconds_after_response
+from raftchaos.scan.history.writes import stored_writes
+from raftchaos.scan.planning.later_work import LaterWork
+from raftchaos.scan.planning.learning import CallKey, RequestKind, Sample, call_key
+from raftchaos.scan.procedures.in_flight import Sends, set_up_fixtures
+from raftchaos.scan.procedures.request import ScanRequest
+from raftchaos.scan.tracer import Tracer, now
+
+LINGER_SECONDS: Final = 0.06
+"""How long after a response, or after its later work, further calls are awaited, such as one that saves the session."""
+_QUIET_SECONDS: Final = 0.5
+"""The time without calls after which the work of a request counts as over."""
+_QUIET_AFTER_PROMISE_SECONDS: Final = 2.0
+"""The same after status 202 or a message, which announce later work. Many workers poll their queue once a second."""
+_MAX_WORK_SECONDS: Final = 6.0
+"""How long the work of a request is watched. A flow is paused meanwhile, and its client must not give up."""
+_MAX_DRAIN_SECONDS: Final = 3.0
+"""A service that writes for longer than this without a request has a periodic writer."""
+
+
+class Sampler:
+    """Takes the samples of requests, and teaches the tracer their later work."""
+
+    def __init__(self, tracer: Tracer) -> None:
+        self._tracer = tracer
+        self._idle_keys: set[CallKey] = set()
+        """The calls that the service repeats by itself, which are no sign of a request's work."""
+
+    async def wait_for_earlier_work(self) -> None:
+        """Wait for the end of what the start and the very first sends have caused. This precedes the first sample."""
+        started_at = now()
+        await self._wait_until_quiet(started_at, stored_writes, _QUIET_SECONDS, _MAX_DRAIN_SECONDS)
+        idle_seconds = max(_QUIET_SECONDS, (now() - started_at) / 2)
+        self._idle_keys = set(map(call_key, self._tracer.calls_since(now() - idle_seconds)))
+
+    async def take(
+        self, request: ScanRequest, timeout: float, max_jitter_seconds: float = 0.0, *, learns: bool = True
+    ) -> Sample:
+        """Send a request after a random pause, and return its calls.
+
+        The first sample of a request that writes lasts until the service is quiet. The others wait only for the writes
+        that all earlier ones had.
+
+        Args:
+            learns: Whether the send is a normal one, which counts for the request's later work.
+        """
+        tracer = self._tracer
+        await set_up_fixtures(request, tracer)
+        await tracer.wait_for_later_work()
+        await tracer.watch(random.uniform(0.0, max_jitter_seconds))
+        await tracer.look_for(request.unique_values)
+        await tracer.refresh()
+        tracer.forget()
+        async with Sends(tracer) as sends:
+            send = sends.start(request, timeout)
+            await sends.wait([send], math.inf)
+        response = send.response()
+        responded_at = send.sent_at + response.seconds
+        await tracer.wait_for_later_work()
+        await tracer.watch(LINGER_SECONDS)
+        if request.writes and response.outcome.is_good and request.name not in tracer.expected_work.usual:
+            has_message = any(call.is_message for call in self._own_calls(tracer.calls_since(send.sent_at)))
+            is_promise = has_message or response.outcome.status == HTTPStatus.ACCEPTED
+            quiet_seconds = _QUIET_AFTER_PROMISE_SECONDS if is_promise else _QUIET_SECONDS
+            await self._wait_until_quiet(responded_at, self._own_calls, quiet_seconds, _MAX_WORK_SECONDS)
+        sample = Sample(response.outcome, send.sent_at, responded_at, now(), tuple(tracer.calls_since(send.sent_at)))
+        if request.kind is RequestKind.COMMAND or not learns:
+            return sample
+        return sample.until(responded_at + self._learn_later_work(request.name, sample).seconds + LINGER_SECONDS)
+
+    def _own_calls(self, calls: Sequence[Call]) -> list[Call]:
+        return [call for call in calls if call_key(call) not in self._idle_keys and call.kind is not CallKind.BLOCKING]
+
+    async def _wait_until_quiet(
+        self, since: float, select: Callable[[Sequence[Call]], Sequence[Call]], quiet_seconds: float, max_seconds: float
+    ) -> None:
+        """Wait until none of the selected calls has been in progress for `quiet_seconds`."""
+
+        def is_quiet() -> bool:
+            calls = select(self._tracer.calls_since(since))
+            ends = (now() if call.outcome is CallOutcome.PENDING else call.ended_at or since for call in calls)
+            return now() - max(ends, default=since) >= quiet_seconds
+
+        await self._tracer.wait_until(is_quiet, max_seconds)
+
+    def _learn_later_work(self, name: str, sample: Sample) -> LaterWork:
+        """Keep the later writes that this sample shares with all earlier ones, and return them."""
+        usual = self._tracer.expected_work.usual
+        delays = seconds_after_response(sample)
+        writes = self._own_calls(stored_writes(sample.calls))
+        if name in usual:
+            counts = count_calls(writes) & usual[name].writes
+        else:
+            counts = count_calls(write for write in writes if call_key(write) in delays)
+        work = LaterWork(counts, max((delays.get(key, 0.0) for key in counts), default=0.0))
+        longest_seconds = max(work.seconds, usual.get(name, work).seconds)
+        usual[name] = work._replace(seconds=longest_seconds)
+        return work

@@ -1,0 +1,150 @@
+"""Runs a program twice before the scan, to find its steps and to see that it can be repeated."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Collection, Sequence
+from http import HTTPStatus
+from typing import Final
+
+from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.plan import ScanNotStarted, StartProblem
+from raftchaos.scan.wording.sentences import describe_outcome
+from raftchaos.scan.workloads.flows.patterns import RequestPattern, StepCounter, StepKey, common_patterns, display_name
+from raftchaos.scan.workloads.flows.program import ProgramFlow, ProgramRequest, StepBaseline
+from raftchaos.scan.workloads.flows.runner import StepDescription
+from raftchaos.scan.workloads.http.readiness import GATEWAY_STATUSES
+from raftchaos.scan.workloads.http.sources import SAFE_METHODS, looks_like_webhook, unique_name
+
+_RETRY_SECONDS: Final = 0.5
+_STARTING_SECONDS: Final = 5.0
+"""How long a service that already responds may still refuse a port, or answer with 503."""
+_OWN_DATA_HINT: Final = (
+    "the scan runs a flow hundreds of times, so let it create its own data in each run, with new names or IDs"
+)
+
+
+async def discover_steps(flow: ProgramFlow, taken_names: Collection[str], timeout: float) -> list[ProgramRequest]:
+    """Teach a flow its steps, and return the requests of both runs.
+
+    Args:
+        taken_names: The names of other requests, which the steps must not have.
+        timeout: The seconds after which a request is taken for a long poll, and no longer keeps others waiting.
+
+    Raises:
+        ScanNotStarted: The flow fails, sends no request to the service, or cannot be repeated.
+        CaptureUnavailable: Its connections cannot be captured.
+    """
+    flow.other_request_seconds = timeout
+    first_run = await _run(flow)
+    give_up_at = time.monotonic() + _STARTING_SECONDS
+    while _may_be_starting(flow) and time.monotonic() < give_up_at:
+        await asyncio.sleep(_RETRY_SECONDS)
+        first_run = await _run(flow)
+    _check_first_run(flow)
+    second_run = await _run(flow)
+    if flow.failure is not None:
+        raise _not_repeatable_error(flow, f"in its second run, {flow.failure.detail}; {flow.describe_output()}")
+
+    patterns = common_patterns(*([request.pattern for request in run] for run in (first_run, second_run)))
+    first_requests = _answered_steps(first_run, patterns)
+    names = set(taken_names)
+    steps = {}
+    for key, request in _answered_steps(second_run, patterns).items():
+        if (first := first_requests.get(key)) is None:
+            continue
+        name = unique_name(display_name(key[0], patterns), names)
+        names.add(name)
+        if first.outcome.is_good and not request.outcome.is_good:
+            outcomes = f"{describe_outcome(first.outcome)} in its first run, but {describe_outcome(request.outcome)}"
+            raise _not_repeatable_error(flow, f"{name} {outcomes} in its second")
+        if not _is_server_error(request):
+            steps[key] = (_describe(name, first), _baseline(first, request))
+    if not steps:
+        raise _not_repeatable_error(flow, "its two runs had no request in common")
+    flow.learn_steps(steps)
+    return [*first_run, *second_run]
+
+
+async def _run(flow: ProgramFlow) -> list[ProgramRequest]:
+    await flow.begin()
+    await flow.next_request()  # Without known steps, this passes all requests on.
+    return flow.requests
+
+
+def _may_be_starting(flow: ProgramFlow) -> bool:
+    if flow.failure is None:
+        return False
+    if not flow.requests:
+        return any(flow.other_destinations.values())
+    outcome = flow.requests[-1].outcome
+    return outcome.kind is OutcomeKind.NO_CONNECTION or outcome.status in GATEWAY_STATUSES
+
+
+def _writes(request: ProgramRequest) -> bool:
+    return request.pattern.method not in SAFE_METHODS
+
+
+def _is_server_error(request: ProgramRequest) -> bool:
+    return (request.outcome.status or 0) >= HTTPStatus.INTERNAL_SERVER_ERROR
+
+
+def _check_first_run(flow: ProgramFlow) -> None:
+    """Raise `ScanNotStarted` unless the flow has worked. A script may exit with 0 whatever it has got."""
+    if not flow.requests:
+        raise _no_request_error(flow)
+    failed_writes = [request for request in flow.requests if _writes(request) and _is_server_error(request)]
+    if flow.failure is not None:
+        problem = f"{flow.failure.detail}; {flow.describe_output()}"
+    elif failed_writes or not any(request.outcome.is_good for request in flow.requests):
+        request = (failed_writes or flow.requests)[0]
+        problem = f"{request.pattern} {describe_outcome(request.outcome)}"
+    else:
+        return
+    raise ScanNotStarted.because(
+        StartProblem.FLOW_FAILS,
+        f"`{flow.name}` fails even without faults: {problem}",
+        hint="start the service yourself, and correct the flow until it passes twice in a row",
+    )
+
+
+def _no_request_error(flow: ProgramFlow) -> ScanNotStarted:
+    message = f"`{flow.name}` sent no HTTP request to the service"
+    hint = "let the flow use the address of the scanned service"
+    if flow.has_unreadable_traffic:
+        hint = "the scan reads only HTTP/1 without TLS from a flow, so let it use an address with http://"
+    elif flow.other_destinations:
+        addresses = (
+            f"{address} (closed)" if is_closed else address for address, is_closed in flow.other_destinations.items()
+        )
+        message += f", and connected only to {', '.join(addresses)}"
+        hint += "; if one of these is a proxy in front of it, add a request to that address with --url"
+    return ScanNotStarted.because(StartProblem.FLOW_FAILS, f"{message}; {flow.describe_output()}", hint=hint)
+
+
+def _not_repeatable_error(flow: ProgramFlow, problem: str) -> ScanNotStarted:
+    message = f"`{flow.name}` cannot be repeated: {problem}"
+    return ScanNotStarted.because(StartProblem.FLOW_NOT_REPEATABLE, message, hint=_OWN_DATA_HINT)
+
+
+def _answered_steps(run: Sequence[ProgramRequest], patterns: Sequence[RequestPattern]) -> dict[StepKey, ProgramRequest]:
+    counter = StepCounter(patterns)
+    keys = [counter.count(request.pattern) for request in run]
+    return {key: request for key, request in zip(keys, run, strict=True) if key is not None and request.period}
+
+
+def _describe(name: str, request: ProgramRequest) -> StepDescription:
+    return StepDescription(
+        name=name,
+        writes=_writes(request),
+        is_webhook=looks_like_webhook(request.declaration),
+        may_be_copied=not _writes(request),
+        first_send=request.period,
+    )
+
+
+def _baseline(first: ProgramRequest, second: ProgramRequest) -> StepBaseline:
+    """Return the baseline of a step. An error in only the first run, which meets a cold service, is not usual."""
+    usual = [request for request in (first, second) if request.outcome.is_good == second.outcome.is_good]
+    return StepBaseline([request.response for request in usual if request.response is not None])

@@ -1,0 +1,286 @@
+"""A flow that any program sends: a script, a test suite or a browser.
+
+The program's connections to the service are captured, and lead to a `Relay`. Its requests wait in a queue and are sent
+one at a time, so that even the parallel requests of a browser do not share their calls. All of its other connections,
+such as one to a database, stay direct, and get no faults.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shlex
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from http import HTTPStatus
+from typing import Final
+from urllib.parse import parse_qsl
+
+import h11
+
+from raftchaos.common.network.address import unix_socket_name
+from raftchaos.probes.http.response_checks import ResponseChecker
+from raftchaos.probes.results.probe_failures import ResponseTimeout
+from raftchaos.probes.spec.http_requests import ResponseExpected, SequenceRequest
+from raftchaos.scan.capture.addresses import split_address
+from raftchaos.scan.capture.listeners import ListenerTable, is_local_host
+from raftchaos.scan.capture.messages import Route
+from raftchaos.scan.capture.notifications import check_support
+from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess
+from raftchaos.scan.capture.untouched import UntouchedReason
+from raftchaos.scan.evidence.redaction import secrets_in
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.procedures.learn import Period
+from raftchaos.scan.secrets import secrets_in_data
+from raftchaos.scan.targets.process import LoggedCommand, public_name
+from raftchaos.scan.tracer import now
+from raftchaos.scan.wording.sentences import describe_exit, describe_outcome
+from raftchaos.scan.workloads.flows.patterns import RequestPattern, StepCounter, StepKey
+from raftchaos.scan.workloads.flows.relay import Relay, RelayedRequest, RelayedResponse, send_request
+from raftchaos.scan.workloads.flows.runner import StepDescription
+from raftchaos.scan.workloads.http.content import UsualContent
+from raftchaos.scan.workloads.http.requests import failure_outcome
+from raftchaos.scan.workloads.http.sources import body_fields, named_texts
+
+_MAX_PAUSE_SECONDS: Final = 120.0
+"""How long a program may neither send a request nor end. Playwright and Cypress give up on a page much sooner."""
+_OTHER_REQUEST_SECONDS: Final = 1.0
+"""How long a request that is no step keeps the following ones waiting. It may be a long poll."""
+_MAX_QUEUED_REQUESTS: Final = 1024
+_MAX_REMEMBERED_REQUESTS: Final = 5000
+_MAX_LISTED_DESTINATIONS: Final = 5
+_MAX_PARSED_BODY_BYTES: Final = 1024 * 1024
+
+
+class StepBaseline:
+    """The usual responses to one step, and the values of its previous request."""
+
+    def __init__(self, responses: Collection[RelayedResponse]) -> None:
+        """Take the responses of runs that have succeeded for good ones, whatever their status."""
+        self.previous_values: frozenset[str] = frozenset()
+        self._checker = ResponseChecker()
+        self._usual_content = UsualContent()
+        for response in map(RelayedResponse.decoded, responses):
+            self._checker.check(ResponseExpected(status=[response.status]), response, method="")
+        self._checker.baseline = self._checker.take_new_shapes()
+
+    def judge(self, response: RelayedResponse) -> Outcome:
+        decoded = response.decoded()
+        if failure := self._checker.check(ResponseExpected(), decoded, method=""):
+            return failure_outcome(failure, decoded.status)
+        return self._usual_content.outcome_of(decoded)
+
+
+class ProgramRequest:
+    """A request of a program. It is the `PendingRequest` of a step once `assign` has been called."""
+
+    def __init__(self, request: RelayedRequest) -> None:
+        self.address = request.address
+        self.declaration = SequenceRequest(
+            path=request.head.target.decode(),
+            method=request.head.method.decode(),
+            headers={name.decode(): value.decode("latin-1") for name, value in request.head.headers},
+            body=request.body[:_MAX_PARSED_BODY_BYTES].decode(errors="replace"),
+        )
+        self.pattern = RequestPattern.of(self.declaration)
+        self.position = 0
+        self.unique_values: Collection[str] = ()
+        self.outcome = Outcome(OutcomeKind.NO_RESPONSE)
+        self.response: RelayedResponse | None = None
+        self.is_answered = asyncio.Event()
+        self.period: Period | None = None
+        """The turn of a request that is no step, if it had its response before that ended."""
+        self._request = request
+        self._baseline: StepBaseline | None = None
+
+    def assign(self, position: int, baseline: StepBaseline) -> None:
+        """Make this the request of a step."""
+        values = frozenset(value for _, value in named_texts(body_fields(self.declaration)))
+        self.position = position
+        self.unique_values = values - baseline.previous_values
+        self._baseline = baseline
+        baseline.previous_values = values
+
+    def secrets(self) -> list[str]:
+        """Return the credentials in the headers, and the values in the query and the body."""
+        headers = {name: str(value) for name, value in (self.declaration.headers or {}).items()}
+        query = dict(parse_qsl(self.declaration.path.partition("?")[2]))
+        return secrets_in(headers) + secrets_in_data([query, body_fields(self.declaration)])
+
+    async def send(self, timeout: float) -> Outcome:
+        self.outcome, self.response = await self._exchange(timeout)
+        return self.outcome
+
+    async def send_copy(self, timeout: float) -> Outcome:
+        outcome, _ = await self._exchange(timeout)
+        return outcome
+
+    def answer(self) -> None:
+        self.is_answered.set()
+
+    async def _exchange(self, timeout: float | None) -> tuple[Outcome, RelayedResponse | None]:
+        try:
+            async with asyncio.timeout(timeout):
+                response = await send_request(self._request)
+        except TimeoutError:
+            return failure_outcome(ResponseTimeout(timeout or 0.0), status=None), None
+        except (OSError, h11.ProtocolError):
+            return Outcome(OutcomeKind.NO_CONNECTION, detail="the service sent no complete response"), None
+        if self._baseline is not None:
+            return self._baseline.judge(response), response
+        status = response.head.status_code
+        kind = OutcomeKind.GOOD if status < HTTPStatus.BAD_REQUEST else OutcomeKind.BAD_STATUS
+        return Outcome(kind, status), response
+
+    async def pass_on(self) -> None:
+        """Send a request that is no step, and answer it. The end of the run limits the wait."""
+        self.outcome, self.response = await self._exchange(None)
+        self.answer()
+
+
+class ProgramFlow(LoggedCommand):
+    """The `Flow` that a shell command sends. It has no steps until `learn_steps` has been called.
+
+    Args:
+        is_service_port: Tells whether a port of this machine leads to the service.
+    """
+
+    def __init__(self, command: str, is_service_port: Callable[[int], Awaitable[bool]]) -> None:
+        super().__init__(("/bin/sh", "-c", command))
+        self.subject = "the flow"
+        self.name = _public_name(command)
+        self.steps: list[StepDescription] = []
+        self.failure: Outcome | None = None
+        self.requests: list[ProgramRequest] = []
+        """The requests of the latest run."""
+        self.other_destinations: dict[str, bool] = {}
+        """The first addresses besides the service to which it has connected, each with whether it is a closed port."""
+        self.other_request_seconds = _OTHER_REQUEST_SECONDS
+        self._is_service_port = is_service_port
+        self._baselines: dict[StepKey, StepBaseline] = {}
+        self._counter = StepCounter(())
+        self._listeners = ListenerTable()
+        self._relays: dict[str, Relay] = {}
+        self._queue: asyncio.Queue[ProgramRequest] = asyncio.Queue(_MAX_QUEUED_REQUESTS)
+        self._other_requests: set[asyncio.Task[None]] = set()
+        self.has_unreadable_traffic = False
+        """Whether it has used another protocol than HTTP/1 with the service."""
+
+    def learn_steps(self, steps: Mapping[StepKey, tuple[StepDescription, StepBaseline]]) -> None:
+        """Recognize these steps in all further runs."""
+        self.steps = [description for description, _ in steps.values()]
+        self._baselines = {key: baseline for key, (_, baseline) in steps.items()}
+        self.other_request_seconds = _OTHER_REQUEST_SECONDS
+
+    # ---- The process
+
+    async def _acquire_resources(self, cleanup: contextlib.AsyncExitStack) -> None:
+        cleanup.callback(self._listeners.close)
+
+    async def _start_first_instance(self, options: ProcessOptions) -> SupervisedProcess:
+        check_support()
+        process = SupervisedProcess(self.arguments, options, routing=self)
+        await process.start()
+        return process
+
+    async def stop(self) -> None:
+        """End what is left of the run."""
+        await super().stop()
+        for request in self._other_requests:
+            request.cancel()
+        await asyncio.gather(*self._other_requests, return_exceptions=True)
+        while self._relays:
+            _, relay = self._relays.popitem()
+            await relay.close()
+            self.has_unreadable_traffic |= relay.has_unreadable_traffic
+
+    async def route(self, destination: str) -> Route:
+        """Lead the connections to the service to a relay, and leave all others alone."""
+        if unix_socket_name(destination) is not None:
+            return Route(is_reusable=True)
+        host, port = split_address(destination)
+        is_closed = is_local_host(host) and self._listeners.find(destination) is None
+        if is_local_host(host) and not is_closed and await self._is_service_port(port):
+            relay = self._relays.setdefault(destination, Relay(destination, self._await_turn))
+            return Route(await relay.listen(), is_reusable=True)
+        if len(self.other_destinations) < _MAX_LISTED_DESTINATIONS:
+            self.other_destinations[destination] = is_closed
+        return Route(is_reusable=True)
+
+    def record_untouched(self, destination: str, reason: UntouchedReason) -> None:
+        """Note a connection that cannot be redirected, such as one from a container."""
+        if len(self.other_destinations) < _MAX_LISTED_DESTINATIONS:
+            self.other_destinations[destination] = False
+
+    async def _await_turn(self, relayed: RelayedRequest) -> RelayedResponse | None:
+        request = ProgramRequest(relayed)
+        await self._queue.put(request)
+        await request.is_answered.wait()
+        return request.response
+
+    # ---- A run
+
+    async def prepare(self) -> None:
+        """Do nothing, because a program logs in by itself."""
+
+    async def begin(self) -> None:
+        await self.stop()
+        self.clear_log()
+        self.failure = None
+        self.requests = []
+        self.other_destinations = {}
+        self._counter = StepCounter(dict.fromkeys(pattern for pattern, _ in self._baselines))
+        self._queue = asyncio.Queue(_MAX_QUEUED_REQUESTS)
+        await self.start()
+
+    async def next_request(self) -> ProgramRequest | None:
+        while (request := await self._receive()) is not None:
+            self.requests.append(request)
+            key = self._counter.count(request.pattern)
+            if key is not None and key in self._baselines:
+                request.assign(list(self._baselines).index(key), self._baselines[key])
+                return request
+            sent_at = now()
+            passing = asyncio.create_task(request.pass_on())
+            self._other_requests.add(passing)
+            passing.add_done_callback(self._other_requests.discard)
+            await asyncio.wait([passing], timeout=self.other_request_seconds)
+            if request.response is not None:
+                request.period = Period(sent_at, now())
+        exit_code = self.exit_code()
+        await self.stop()
+        if exit_code != 0:
+            self.failure = self._describe_failure(exit_code)
+        return None
+
+    async def _receive(self) -> ProgramRequest | None:
+        """Return the next request, or None if the program has ended, has stalled, or seems to send without end."""
+        assert self._process is not None, "a run has begun"
+        if len(self.requests) >= _MAX_REMEMBERED_REQUESTS:
+            return None
+        if not self._queue.empty():
+            return self._queue.get_nowait()
+        receiving = asyncio.create_task(self._queue.get())
+        exiting = asyncio.create_task(self._process.wait())
+        try:
+            await asyncio.wait([receiving, exiting], timeout=_MAX_PAUSE_SECONDS, return_when=asyncio.FIRST_COMPLETED)
+            return receiving.result() if receiving.done() else None
+        finally:
+            receiving.cancel()
+            exiting.cancel()
+
+    def _describe_failure(self, exit_code: int | None) -> Outcome:
+        """Blame the last request that has failed or, without one, the last request. An icon is no likely cause."""
+        detail = "the flow did not end" if exit_code is None else f"the flow {describe_exit(exit_code)}"
+        requests = [request for request in self.requests if request.declaration.path != "/favicon.ico"]
+        if not requests:
+            return Outcome(OutcomeKind.NOT_REACHED, detail=f"{detail} before its first request")
+        last = ([request for request in requests if not request.outcome.is_good] or requests)[-1]
+        detail += f" after {last.pattern} {describe_outcome(last.outcome)}"
+        return Outcome(OutcomeKind.NOT_REACHED, last.outcome.status, detail=detail)
+
+
+def _public_name(command: str) -> str:
+    try:
+        return public_name(["env", *shlex.split(command)])
+    except ValueError:  # The shell reports what is wrong with the quotes.
+        return "sh"

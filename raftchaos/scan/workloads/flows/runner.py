@@ -1,0 +1,239 @@
+"""Runs flows one request at a time, and presents their steps as the requests of a scan.
+
+A flow waits for the response to each request. The runner pauses it by keeping a request or a response back:
+
+    set_up      passes the earlier requests on, and keeps the step's own request back
+    send        sends that request, and keeps its response back
+    tear_down   hands the response over, and passes the remaining requests on
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.requests import Response
+from raftchaos.scan.planning.learning import RequestKind
+from raftchaos.scan.procedures.learn import Period
+from raftchaos.scan.procedures.request import ResponseListener
+from raftchaos.scan.tracer import now
+
+
+class PendingRequest(Protocol):
+    """A request for whose response a flow is waiting."""
+
+    @property
+    def position(self) -> int:
+        """The index of the request among the steps of its flow."""
+
+    @property
+    def unique_values(self) -> Collection[str]:
+        """The values of the request that differ from run to run."""
+
+    async def send(self, timeout: float) -> Outcome:
+        """Send the request to the service, also once more, and keep the response from the flow."""
+
+    async def send_copy(self, timeout: float) -> Outcome:
+        """Send the same request independently of the flow. Several copies may be in progress at once."""
+
+    def answer(self) -> None:
+        """Let the flow go on, with the latest response."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class StepDescription:
+    """What is known about a step before the scan."""
+
+    name: str
+    writes: bool
+    is_webhook: bool
+    may_be_copied: bool
+    """Whether a copy of the request leaves nothing behind that later steps would have to clean up."""
+    first_send: Period | None
+    """The time of its very first send, when the caches of the service were still cold."""
+
+
+class Flow(Protocol):
+    """A flow, of which at most one run is in progress."""
+
+    @property
+    def steps(self) -> Sequence[StepDescription]:
+        """The steps, in their usual order."""
+
+    @property
+    def failure(self) -> Outcome | None:
+        """Why the latest run has failed, as an outcome of the kind `NOT_REACHED`, or None if it has not."""
+
+    async def prepare(self) -> None:
+        """Log in, unless that is a part of the flow."""
+
+    async def begin(self) -> None:
+        """Begin a new run."""
+
+    async def next_request(self) -> PendingRequest | None:
+        """Wait for the next step, and return None once the run has ended."""
+
+
+class FlowRunner:
+    """Runs the flows of a scan one after the other, since they may work on the same data.
+
+    Args:
+        timeout: The seconds for which a step without faults may wait for its response.
+    """
+
+    def __init__(self, timeout: float) -> None:
+        self._timeout = timeout
+        self._flow: Flow | None = None
+        self._pending: PendingRequest | None = None
+        self._outcome: Outcome | None = None
+        """The outcome of the pending request, or None while it has not been sent."""
+        self._sent_positions: set[int] = set()
+
+    async def advance_to(self, flow: Flow, position: int, on_response: ResponseListener) -> PendingRequest | None:
+        """Run a flow until it waits at a step, and return None if it ends before. A paused run continues if it can."""
+        if flow is not self._flow or position in self._sent_positions or self._has_failed_step:
+            await self.finish(on_response)
+            self._flow = flow
+            self._sent_positions.clear()
+            await flow.begin()
+            self._pending = await flow.next_request()
+        while self._pending is not None and self._pending.position != position:
+            await self._pass_on(flow, self._pending, on_response)
+        if self._pending is None:
+            self._flow = None
+        return self._pending
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether a run has begun, and has not ended."""
+        return self._flow is not None
+
+    @property
+    def _has_failed_step(self) -> bool:
+        return self._outcome is not None and not self._outcome.is_good
+
+    async def send(self, timeout: float) -> Outcome:
+        """Send the request at which the flow waits."""
+        assert self._pending is not None, "the flow waits at a step"
+        self._sent_positions.add(self._pending.position)
+        self._outcome = Outcome(OutcomeKind.NO_RESPONSE)  # It stays so if the caller stops waiting.
+        self._outcome = await self._pending.send(timeout)
+        return self._outcome
+
+    async def finish(self, on_response: ResponseListener) -> bool:
+        """Let the paused run end. Return whether the flow has failed on the response that was kept back.
+
+        A step that has failed is sent once more. The flow can then reach the steps that clean up after it, and does
+        not leave data behind that makes its next run fail.
+        """
+        flow = self._flow
+        if flow is None:
+            return False
+        had_good_response = self._outcome is not None and self._outcome.is_good
+        if not had_good_response:
+            self._outcome = None
+        passed_count = 0
+        while self._pending is not None:
+            await self._pass_on(flow, self._pending, on_response)
+            passed_count += 1
+        self._flow = None
+        return had_good_response and passed_count == 1 and flow.failure is not None
+
+    async def _pass_on(self, flow: Flow, request: PendingRequest, on_response: ResponseListener) -> None:
+        if self._outcome is None:
+            sent_at = now()
+            outcome = await self.send(self._timeout)
+            on_response(Response(flow.steps[request.position].name, outcome, now() - sent_at, sent_at))
+        request.answer()
+        self._pending = None
+        self._outcome = None
+        self._pending = await flow.next_request()
+
+
+def ignore_response(response: Response) -> None:
+    """Drop the response to another step."""
+
+
+class Step:
+    """The `FlowStep` at one position of a flow."""
+
+    kind = RequestKind.STEP
+
+    def __init__(self, runner: FlowRunner, flow: Flow, position: int) -> None:
+        description = flow.steps[position]
+        self.name = description.name
+        self.writes = description.writes
+        self.is_webhook = description.is_webhook
+        self.first_send = description.first_send
+        self._may_be_copied = description.may_be_copied
+        self._runner = runner
+        self._flow = flow
+        self._position = position
+        self._pending: PendingRequest | None = None
+        self._first_request: PendingRequest | None = None
+        self._usual_outcome = Outcome(OutcomeKind.GOOD)
+
+    @property
+    def unique_values(self) -> Collection[str]:
+        return () if self._pending is None else self._pending.unique_values
+
+    async def prepare(self) -> None:
+        await self._flow.prepare()
+
+    async def set_up(self, on_response: ResponseListener) -> bool:
+        self._pending = await self._runner.advance_to(self._flow, self._position, on_response)
+        return self._pending is not None or self._flow.failure is None
+
+    async def send(self, timeout: float) -> Outcome:
+        """Send the step, after `set_up`. A run that succeeds without it, as one with fewer polls, is no failure."""
+        if self._pending is None:
+            return self._flow.failure or self._usual_outcome
+        outcome = await self._runner.send(timeout)
+        if outcome.is_good and self._first_request is None:
+            self._first_request = self._pending
+            self._usual_outcome = outcome
+        return outcome
+
+    async def tear_down(self, on_response: ResponseListener) -> bool:
+        return await self._runner.finish(on_response)
+
+    def standalone_copy(self) -> StandaloneStep | None:
+        """Return the request of the earliest run, which shows best whether it outlasts further runs."""
+        if not self._may_be_copied or self._first_request is None:
+            return None
+        return StandaloneStep(self, self._first_request)
+
+    async def record_request(self) -> PendingRequest | None:
+        """Run the whole flow, and return the step's request, or None if the flow did not send it."""
+        await self.prepare()
+        await self.set_up(ignore_response)
+        await self.tear_down(ignore_response)
+        return self._pending
+
+
+class StandaloneStep:
+    """A `ScanRequest` that repeats a step without its flow."""
+
+    kind = RequestKind.STANDALONE
+    unique_values = ()
+
+    def __init__(self, step: Step, request: PendingRequest) -> None:
+        self.name = step.name
+        self.writes = step.writes
+        self.is_webhook = step.is_webhook
+        self._step = step
+        self._request = request
+        self._has_failed = False
+
+    async def prepare(self) -> None:
+        """Take the request from a new run if the old one has failed, since its session may have ended."""
+        if self._has_failed:
+            self._request = await self._step.record_request() or self._request
+            self._has_failed = False
+
+    async def send(self, timeout: float) -> Outcome:
+        outcome = await self._request.send_copy(timeout)
+        self._has_failed = not outcome.is_good
+        return outcome

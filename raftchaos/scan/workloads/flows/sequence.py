@@ -1,0 +1,85 @@
+"""The `sequence` of an Application as a flow."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from raftchaos.probes.http.session import Iteration
+from raftchaos.probes.spec.http_requests import PLACEHOLDER, SequenceRequest
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.workloads.flows.runner import StepDescription
+from raftchaos.scan.workloads.http.requests import HttpScanRequest
+from raftchaos.scan.workloads.http.sources import SAFE_METHODS, DeclaredRequest, mask_tokens, with_unique_names
+
+
+class SequenceFlow:
+    """The `Flow` that sends the requests of a sequence.
+
+    Args:
+        taken_names: The names of other requests, which the steps must not have.
+    """
+
+    def __init__(self, sequence: HttpScanRequest, taken_names: Collection[str]) -> None:
+        declared = sequence.declared
+        single_requests = [DeclaredRequest(_name_of(step), declared.origin, (step,)) for step in declared.steps]
+        self.steps = [
+            StepDescription(
+                name=request.name,
+                writes=request.writes,
+                is_webhook=request.is_webhook,
+                # Nothing cleans up after the last step in any case, and its copies get new unique values.
+                may_be_copied=request.steps[0].method.upper() in SAFE_METHODS or position == len(declared.steps) - 1,
+                first_send=sequence.first_sends.get(position),
+            )
+            for position, request in enumerate(with_unique_names(single_requests, taken_names))
+        ]
+        self.failure: Outcome | None = None
+        self._sequence = sequence
+        self._iteration = sequence.begin()
+        self._latest: _SequenceStep | None = None
+
+    async def prepare(self) -> None:
+        await self._sequence.prepare()
+
+    async def begin(self) -> None:
+        self.failure = None
+        self._iteration = self._sequence.begin()
+        self._latest = None
+
+    async def next_request(self) -> _SequenceStep | None:
+        latest = self._latest
+        if latest is not None and not latest.outcome.is_good:
+            self.failure = Outcome(OutcomeKind.NOT_REACHED, latest.outcome.status, detail=latest.outcome.detail)
+            return None
+        position = 0 if latest is None else latest.position + 1
+        if position == len(self.steps):
+            return None
+        self._latest = _SequenceStep(self._sequence, self._iteration, position)
+        return self._latest
+
+
+def _name_of(step: SequenceRequest) -> str:
+    path = PLACEHOLDER.sub("*", step.path.partition("?")[0])
+    return mask_tokens(f"{step.method.upper()} /{path.removeprefix('/')}")
+
+
+class _SequenceStep:
+    """The `PendingRequest` at one position of a pass through a sequence."""
+
+    def __init__(self, sequence: HttpScanRequest, iteration: Iteration, position: int) -> None:
+        self.position = position
+        self.unique_values = sequence.unique_values_of(iteration.sequence.generated_values, position)
+        self.outcome = Outcome(OutcomeKind.NO_RESPONSE)
+        self._sequence = sequence
+        self._iteration = iteration
+        self._before_request = iteration.copy()
+
+    async def send(self, timeout: float) -> Outcome:
+        self.outcome = await self._sequence.send_step(self._iteration, self.position, timeout)
+        return self.outcome
+
+    async def send_copy(self, timeout: float) -> Outcome:
+        return await self._sequence.send_step(self._before_request.copy(), self.position, timeout)
+
+    def answer(self) -> None:
+        """Do nothing, because the pass has already taken its cookies and values from the response."""

@@ -1,0 +1,117 @@
+"""The flows of a scan, together with the way to its service."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+from yarl import URL
+
+from raftchaos.scan.cases import ScanStopped
+from raftchaos.scan.targets.base import Target
+from raftchaos.scan.targets.compose_service import ScannedProgram
+from raftchaos.scan.workloads.flows.discovery import discover_steps
+from raftchaos.scan.workloads.flows.program import ProgramFlow
+from raftchaos.scan.workloads.flows.runner import Flow, FlowRunner, Step, ignore_response
+from raftchaos.scan.workloads.flows.sequence import SequenceFlow
+from raftchaos.scan.workloads.http import readiness
+from raftchaos.scan.workloads.http.requests import HttpScanRequest
+
+log = logging.getLogger(__name__)
+
+_POLL_SECONDS: Final = 0.1
+_FINISH_SECONDS: Final = 60.0
+"""How long the end of a scan waits for a start of the service and the rest of a flow."""
+
+
+class ServiceFlows:
+    """The programs and the sequences that send requests to one service.
+
+    Args:
+        service: The service, if the scan starts it. A program's connections to its ports are captured.
+        origins: The origins that the user has named, whose connections are captured too.
+        dependencies: Returns the addresses of the dependencies. A command may have started one of them itself.
+        timeout: The seconds for which a step without faults may wait for its response.
+    """
+
+    def __init__(
+        self,
+        service: ScannedProgram | None,
+        origins: Sequence[str],
+        dependencies: Callable[[], Iterable[str]],
+        timeout: float,
+    ) -> None:
+        self.origins: list[str] = []
+        """The origins to which the programs have sent requests."""
+        self.secrets: list[str] = []
+        """The values in their requests that a report must not show."""
+        self._service = service
+        self._named_ports = {URL(origin).port for origin in origins}
+        self._dependencies = dependencies
+        self._timeout = timeout
+        self._runner = FlowRunner(timeout)
+        self._programs: list[ProgramFlow] = []
+        self._is_service_by_port: dict[int, bool] = {}
+
+    async def open(self, commands: Iterable[str], cleanup: contextlib.AsyncExitStack) -> None:
+        """Add a program for each shell command. `cleanup` stops whatever is left of them."""
+        for command in commands:
+            program = await cleanup.enter_async_context(ProgramFlow(command, self._is_service_port))
+            if self._service is not None:
+                program.redactor = self._service.redactor
+            self._programs.append(program)
+
+    @property
+    def program_names(self) -> list[str]:
+        """The commands of the programs, without the arguments that may be secret."""
+        return [program.name for program in self._programs]
+
+    async def _service_ports(self) -> set[int]:
+        ports = set() if self._service is None else await self._service.entry_ports()
+        dependency_ports = {address.rpartition(":")[2] for address in self._dependencies()}
+        return {port for port in ports if str(port) not in dependency_ports}
+
+    async def _is_service_port(self, port: int) -> bool:
+        if port not in self._is_service_by_port:
+            self._is_service_by_port[port] = port in self._named_ports or port in await self._service_ports()
+        return self._is_service_by_port[port]
+
+    async def wait_for_service(self, deadline: float) -> bool:
+        """Wait until the service responds at any of its ports. Return False at the deadline (monotonic)."""
+        while time.monotonic() < deadline:
+            origins = [f"http://localhost:{port}" for port in await self._service_ports()]
+            if any(await asyncio.gather(*map(readiness.is_running, origins))):
+                return True
+            await asyncio.sleep(_POLL_SECONDS)
+        return False
+
+    async def discover(self, sequences: Iterable[HttpScanRequest], taken_names: Iterable[str]) -> list[Step]:
+        """Run each program twice, and return the steps of all flows. Raises like `discover_steps`."""
+        names = set(taken_names)
+        flows: list[Flow] = []
+        for sequence in sequences:
+            flows.append(SequenceFlow(sequence, names))
+            names.update(step.name for step in flows[-1].steps)
+        for program in self._programs:
+            requests = await discover_steps(program, names, self._timeout)
+            flows.append(program)
+            names.update(step.name for step in program.steps)
+            self.secrets += {secret for request in requests for secret in request.secrets()}
+            self.origins = list(dict.fromkeys([*self.origins, *(f"http://{request.address}" for request in requests)]))
+        return [Step(self._runner, flow, position) for flow in flows for position in range(len(flow.steps))]
+
+    async def finish(self, target: Target | None) -> None:
+        """Let a paused flow clean up after itself, so that the next scan can run it. No fault may be active."""
+        if not self._runner.is_paused:
+            return
+        try:
+            async with asyncio.timeout(_FINISH_SECONDS):
+                if target is not None and target.exit_code() is not None:
+                    await target.restart()
+                await self._runner.finish(ignore_response)
+        except (TimeoutError, ScanStopped):
+            log.warning("The last run of a flow could not be finished, and may have left data behind.")
