@@ -41,6 +41,8 @@ if TYPE_CHECKING:
 
 _TRIALS: Final = ("restart", "pause", "lost_reply", "failed_write", "half_open", "demotion", "resets", "stop", "kill")
 """The values of `WorkerFault`, whose import would slow down `--help`."""
+_MIN_COVERAGE_PERCENT: Final = 50
+"""The default of `ScanPlan`, which is not imported for the same reason."""
 _WORKER_OPTIONS: Final = ("done", "done_command", "recover_within", "exactly_once", "fault_producer", "trials")
 _REQUEST_OPTIONS: Final = (
     "urls",
@@ -99,6 +101,7 @@ class _Options:
     accepted: Path | None
     update_accepted: bool
     fail_on: str
+    min_coverage: int
     no_locations: bool
     checks: tuple[str, ...]
     skipped_checks: tuple[str, ...]
@@ -256,6 +259,14 @@ class _Options:
     type=click.Choice(["low", "medium", "high"]),
     default="low",
     help="The lowest severity of a new finding that fails the scan; by default, every one does.",
+)
+@click.option(
+    "--min-coverage",
+    type=click.IntRange(0, 100),
+    default=_MIN_COVERAGE_PERCENT,
+    show_default=True,
+    metavar="PERCENT",
+    help="The share of its cases that a scan must test to pass. It does not apply to --replay and --trial.",
 )
 @click.option("--no-locations", is_flag=True, help="Show no lines of code, and load nothing into the service for that.")
 @click.option("--check", "checks", metavar="NAME", multiple=True, help="Run only this check. Repeatable.")
@@ -487,6 +498,7 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
         accepted=accepted,
         accepts_all=options.update_accepted and not options.replay,
         fail_on=Severity(options.fail_on),
+        min_coverage=options.min_coverage,
         finds_source_lines=not options.no_locations,
         is_dry_run=options.dry_run,
     )

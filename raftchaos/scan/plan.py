@@ -14,7 +14,7 @@ from raftchaos.experiments.spec.application import ApplicationSpec
 from raftchaos.scan.check import BaseCheck
 from raftchaos.scan.compose.options import ComposeOptions, ComposeStep
 from raftchaos.scan.history.outcomes import Outcome
-from raftchaos.scan.settings import ScanSettings, WorkerSettings
+from raftchaos.scan.settings import MIN_COVERAGE_PERCENT, ScanSettings, WorkerSettings
 from raftchaos.scan.workloads.http.openapi import OperationOptions
 from raftchaos.scan.workloads.http.sources import DeclaredRequest
 
@@ -98,6 +98,8 @@ class ScanPlan:
     """Whether all other findings are accepted too."""
     fail_on: Severity = Severity.LOW
     """The lowest severity of a new finding that fails the scan."""
+    min_coverage: int = MIN_COVERAGE_PERCENT
+    """The percentage of its applicable cases that a scan must test to pass."""
     finds_source_lines: bool = True
     """Whether findings get source locations, for which Python and Node.js load a small file of raftchaos."""
     is_dry_run: bool = False

@@ -204,6 +204,16 @@ class ScanResult(Record, frozen=True):
         return tuple(case for case in self.cases if case.status is CaseStatus.NOT_TESTED)
 
     @property
+    def tested(self) -> tuple[Case, ...]:
+        """The cases that have passed or have a finding."""
+        return tuple(case for case in self.cases if case.status in (CaseStatus.PASSED, CaseStatus.FINDING))
+
+    @property
+    def coverage_percent(self) -> int:
+        """The share of the applicable cases that were tested. It is rounded down, so that 100 means all."""
+        return 100 * len(self.tested) // max(1, len(self.tested) + len(self.not_tested))
+
+    @property
     def missed_dependencies(self) -> tuple[str, ...]:
         """The names or addresses of the dependencies that were due for faults, but got none or refused one."""
         without_proxy = [entry.address for entry in self.untouched_destinations if entry.reason in CAPTURE_FAILURES]

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from signal import Signals
+from typing import Final
 
 from raftchaos.scan.history.jobs import WorkerTrial
+
+MIN_COVERAGE_PERCENT: Final = 50
+"""A scan that has left out most of what applies says too little to pass."""
 
 
 @dataclass(frozen=True)

@@ -277,7 +277,9 @@ class Scan:
         if self._plan.accepts_all:
             for finding in self.result.findings:
                 accepted.setdefault(finding.fingerprint, AcceptedFinding(finding.fingerprint))
-        report = build_scan_report(self.result, self.task_id, list(accepted.values()), self._plan.fail_on)
+        report = build_scan_report(
+            self.result, self.task_id, list(accepted.values()), self._plan.fail_on, self._plan.min_coverage
+        )
         subject = {
             "Command": public_name(self._plan.command) if self._plan.command else "",
             "Compose service": self._plan.compose.service if self._plan.compose else "",

@@ -19,9 +19,11 @@ from raftchaos.experiments.results.scan_report import (
     ScanReport,
     Severity,
 )
+from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.capture.untouched import OVERRIDABLE_REASONS
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.results import Finding, ReportWithResult, ScanResult
+from raftchaos.scan.settings import MIN_COVERAGE_PERCENT
 from raftchaos.scan.wording.coverage import (
     call_rows,
     check_outcomes,
@@ -56,9 +58,17 @@ _EARLY_ENDINGS: Final = {
 
 
 def build_scan_report(
-    result: ScanResult, task_id: str = "", accepted: Sequence[AcceptedFinding] = (), fail_on: Severity = Severity.LOW
+    result: ScanResult,
+    task_id: str = "",
+    accepted: Sequence[AcceptedFinding] = (),
+    fail_on: Severity = Severity.LOW,
+    min_coverage: int = MIN_COVERAGE_PERCENT,
 ) -> ScanReport:
-    """Return the report of a scan. Findings that are `accepted`, or less severe than `fail_on`, do not fail it."""
+    """Return the report of a scan. Findings that are `accepted`, or less severe than `fail_on`, do not fail it.
+
+    A scan passes only if it has tested `min_coverage` percent of its applicable cases. That does not hold for a replay
+    or for selected trials of a worker, which answer only for what the user has named.
+    """
     accepted_by_fingerprint = {entry.fingerprint: entry for entry in accepted}
     findings = [_describe(finding, accepted_by_fingerprint.get(finding.fingerprint)) for finding in result.findings]
     findings.sort(key=lambda finding: (finding.accepted is not None, list(Severity).index(finding.severity)))
@@ -66,6 +76,13 @@ def build_scan_report(
     tolerated_severities = () if result.is_replay else list(Severity)[list(Severity).index(fail_on) + 1 :]
     counts = _count_results(result, findings, tolerated_severities)
     summary = _summary(result, findings)
+    is_selective = result.is_replay or bool(result.selected_trials)
+    if counts.verdict is Verdict.PASSED and not is_selective and result.coverage_percent < min_coverage:
+        counts = msgspec.structs.replace(counts, is_complete=False)
+        summary += (
+            f" A pass needs {min_coverage}\N{NO-BREAK SPACE}% of the cases. Follow the advice for those that were not "
+            f"tested, or accept less with --min-coverage={result.coverage_percent}."
+        )
     if tolerated_severities:
         summary += f" Findings below the severity {fail_on} do not fail this scan."
     return ScanReport(
@@ -142,10 +159,9 @@ def _summary(result: ScanResult, findings: Sequence[ReportedFinding]) -> str:
             return "The finding did not occur, but its trial shows a different one."
         return "The finding still occurs." if findings else "The finding no longer occurs in its trial."
     sentences = ["Nothing could be checked."]
-    if tested := sum(case.status in (CaseStatus.PASSED, CaseStatus.FINDING) for case in result.cases):
+    if tested := len(result.tested):
         applicable = tested + len(result.not_tested)
-        # The share is rounded down, so that only a scan without gaps claims all of it.
-        share = f"{tested} of {count_of(applicable, 'case')} ({100 * tested // applicable}\N{NO-BREAK SPACE}%)"
+        share = f"{tested} of {count_of(applicable, 'case')} ({result.coverage_percent}\N{NO-BREAK SPACE}%)"
         sentences = [
             as_sentence(_count_findings(findings)),
             f"Tested {share} in {format_duration(result.duration_seconds)}.",

@@ -13,6 +13,7 @@ from raftchaos.cli.onboarding.credentials import command_has_credential
 from raftchaos.cli.scan_config import DEFAULT_CONFIG
 from raftchaos.common.errors import UsageError
 from raftchaos.common.subprocesses.spawn import is_replaceable_by_others
+from raftchaos.scan.plan import ScanPlan
 
 SAVED = """
 command: [uvicorn, "shop:app", --port, 8000]
@@ -92,3 +93,10 @@ def test_only_the_private_group_may_write() -> None:
 )
 def test_a_command_with_a_credential_is_recognized(command: str, has_credential: bool) -> None:
     assert command_has_credential(shlex.split(command)) is has_credential
+
+
+def test_the_coverage_that_a_pass_needs_can_be_saved(tmp_path):
+    config = tmp_path / "scan.yaml"
+    config.write_text("command: [pytest]\nmin-coverage: 20\n")
+    assert plan_from_arguments(["--config", str(config)]).min_coverage == 20
+    assert plan_from_arguments(["--", "pytest"]).min_coverage == ScanPlan().min_coverage

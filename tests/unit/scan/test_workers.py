@@ -200,7 +200,7 @@ def test_a_trial_that_was_no_real_test_passes_no_check(
     report = report_of([result, trial_result(WorkerFault.PAUSE)])
     assert {case.reason for case in report.result.not_tested} == {reason}
     assert {passed.site.event for passed in report.result.passed} == {"pause"}
-    assert report.verdict is verdict
+    assert build_scan_report(report.result, min_coverage=0).verdict is verdict
 
 
 def test_a_kill_alone_passes_only_if_no_other_fault_was_attempted() -> None:

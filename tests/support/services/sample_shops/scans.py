@@ -51,6 +51,7 @@ def run_scan(
         is_inconclusive: Whether the scan must end without a verdict instead.
     """
     command = [sys.executable, "-m", "raftchaos.cli.main", "scan", f"--peer=127.0.0.1:{peer.api}", "--output=json"]
+    command.append("--min-coverage=0")  # The callers assert on the cases that matter to them.
     if timeout_seconds is not None:
         command.append(f"--timeout={timeout_seconds}s")
     report_file = peer.root / "scan.json"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from typing import Any
 
 import pytest
 from junitparser import JUnitXml
@@ -203,3 +204,36 @@ def test_findings_with_different_causes_have_different_titles() -> None:
     writes = [finding("duplicate_write", "payments", WriteRepeated(2), cause=f"POST /{path}") for path in "ab"]
     report = build_scan_report(replace(RESULT, findings=(*statuses, *writes)))
     assert len({reported.title for reported in report.findings}) == 4
+
+
+ONE_OF_THREE = ScanResult(
+    cases=(
+        Case("timeout", Site("GET /a"), CaseStatus.PASSED),
+        Case("timeout", Site("GET /b"), CaseStatus.NOT_APPLICABLE),
+        untested(Gap.ENCRYPTED, "timeout", Site("GET /c")),
+        untested(Gap.ENCRYPTED, "timeout", Site("GET /d")),
+    )
+)
+
+
+@pytest.mark.parametrize(
+    ("result", "options", "verdict"),
+    [
+        (ONE_OF_THREE, {}, Verdict.INCONCLUSIVE),
+        (ONE_OF_THREE, {"min_coverage": 33}, Verdict.PASSED),
+        (replace(ONE_OF_THREE, cases=ONE_OF_THREE.cases[:-1]), {}, Verdict.PASSED),
+        (replace(ONE_OF_THREE, is_replay=True), {}, Verdict.PASSED),
+        (replace(ONE_OF_THREE, selected_trials=("restart",)), {}, Verdict.PASSED),
+        (replace(ONE_OF_THREE, findings=(TIMEOUT,)), {}, Verdict.FAILED),
+        (
+            replace(ONE_OF_THREE, findings=(TIMEOUT,)),
+            {"accepted": [AcceptedFinding(TIMEOUT.fingerprint)]},
+            Verdict.INCONCLUSIVE,
+        ),
+    ],
+)
+def test_a_pass_needs_half_of_the_cases(result: ScanResult, options: dict[str, Any], verdict: Verdict) -> None:
+    report = build_scan_report(result, **options)
+    assert report.verdict is report.counts.verdict is verdict
+    for form in ("html", "markdown", "junit", "json", "sarif"):
+        assert ("--min-coverage=33" in render_reports(report, form=form)) is (verdict is Verdict.INCONCLUSIVE)
