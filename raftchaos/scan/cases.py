@@ -79,6 +79,8 @@ class Gap(StrEnum):
     """A flow that had worked now keeps failing without faults before the step of a trial."""
     INVARIANT_FAILS = "invariant_fails"
     """The user's verification fails before the first fault."""
+    INVARIANT_BROKEN = "invariant_broken"
+    """The user's verification has kept failing since a trial, so later ones would run on damaged data."""
     TEST_SKIPPED = "test_skipped"
     """pytest skips the test, or expects it to fail."""
     WRITES_NOT_ALLOWED = "writes_not_allowed"

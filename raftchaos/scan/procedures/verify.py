@@ -10,8 +10,9 @@ import aiohttp
 
 from raftchaos.common.network.http_client import describe_request_error, http_session
 from raftchaos.probes.jobs.commands import RunningCommand, user_command
+from raftchaos.scan.cases import Gap, ScanStopped
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.history.verification import Verification
+from raftchaos.scan.history.verification import ALREADY_BROKEN, Verification
 from raftchaos.scan.tracer import now
 
 _TIMEOUT_SECONDS: Final = 60.0
@@ -46,6 +47,11 @@ class Verifier:
             if self.latest.is_good or not before.is_good or now() >= deadline:
                 return Verification(before, self.latest)
             await asyncio.sleep(_RETRY_PAUSE_SECONDS)
+
+    async def require_invariant(self) -> None:
+        """Raise `ScanStopped` if the invariant is still broken, since further trials would run on damaged data."""
+        if not self.latest.is_good and (await self.verify()).gap is ALREADY_BROKEN:
+            raise ScanStopped(Gap.INVARIANT_BROKEN)
 
     async def _attempt(self) -> Outcome:
         self.error_line = ""

@@ -83,6 +83,7 @@ _GAPS: Final = {
     Gap.FLOW_FAILS: "a flow often failed without faults. Let each run create its own data",
     Gap.INVARIANT_FAILS: "`--verify` fails without faults. Correct it, restore the data, or look for a race "
     "between concurrent requests",
+    Gap.INVARIANT_BROKEN: "`--verify` kept failing after a trial. Fix the cause, restore the data, and scan again",
     Gap.TEST_SKIPPED: "pytest skips the test, or expects it to fail",
     Gap.WRITES_NOT_ALLOWED: "requests that write are sent only with `--allow-writes`",
     Gap.CANNOT_BUILD: "the OpenAPI document has no usable example. Give one with `--url` or `--path-value`",

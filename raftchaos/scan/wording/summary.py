@@ -46,6 +46,7 @@ _EARLY_ENDINGS: Final = {
     Gap.TESTS_FAIL: "ended, because the tests no longer passed without faults",
     Gap.FLOW_FAILS: "ended, because a flow often failed without faults",
     Gap.INVARIANT_FAILS: "injected no fault, because --verify fails even without one",
+    Gap.INVARIANT_BROKEN: "ended early, because --verify kept failing after a trial",
     Gap.NO_EFFECT: "could not make any fault reach the worker's connections",
     Gap.CALL_GONE: "did not see the call of this finding. Pass the same requests, or scan again without --replay",
     Gap.UNDECIDED_REPLAY: "could not decide whether the finding is fixed",

@@ -71,6 +71,8 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
         return 2
 
     async def prepare_batch(self, batch: Sequence[DeploymentTrial]) -> None:
+        if self._service.verifier is not None:
+            await self._service.verifier.require_invariant()
         if batch[0].site.event == DeploymentEvent.START:
             await self._start.prepare()
 

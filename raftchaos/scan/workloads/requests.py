@@ -221,6 +221,10 @@ class RequestWorkload(Workload[Check, Trial, History]):
 
     # ---- Running
 
+    async def prepare_batch(self, batch: Sequence[Trial]) -> None:
+        if self._service.verifier is not None:
+            await self._service.verifier.require_invariant()
+
     async def run(self, batch: Sequence[Trial]) -> Sequence[History]:
         dropped_calls = self.tracer.dropped_calls
         with self._blaming_last_trial():

@@ -73,7 +73,12 @@ def run_scan(
     if is_inconclusive or result.stopped_by is Gap.CALL_GONE:  # A repair may replace the call of a replayed finding.
         assert exit_code == _EXIT_INCONCLUSIVE
         return result
-    assert result.is_complete, (result.stopped_by, result.missed_dependencies, log_file.read_text())
+    is_ended_by_finding = bool(result.findings) and result.stopped_by is Gap.INVARIANT_BROKEN
+    assert result.is_complete or is_ended_by_finding, (
+        result.stopped_by,
+        result.missed_dependencies,
+        log_file.read_text(),
+    )
     assert exit_code == (_EXIT_FINDINGS if result.findings else _EXIT_PASSED)
     return result
 

@@ -7,10 +7,13 @@ import itertools
 from collections.abc import Awaitable, Callable
 
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
 from raftchaos.scan.cases import Gap, ScanStopped
 from raftchaos.scan.check import Check
 from raftchaos.scan.engine import Engine
+from raftchaos.scan.procedures.verify import Verifier
 from raftchaos.scan.progress import ScanEvent, ServiceRestarting
 from raftchaos.scan.registry import select_checks
 from raftchaos.scan.replay import Replay
@@ -329,3 +332,23 @@ async def test_a_restart_has_its_reason(dependencies: Dependencies) -> None:
     await Engine(workload, select_checks(Check, only=["recovery"]).checks, SETTINGS.budget_seconds).run()
     restarts = [event for event in events if isinstance(event, ServiceRestarting)]
     assert {describe_damage(event.request, event.recovery) for event in restarts} == {"it exited with code 1"}
+
+
+async def test_a_broken_invariant_ends_the_scan_with_its_finding(dependencies: Dependencies) -> None:
+    failures = 0
+
+    async def transfer() -> int:
+        nonlocal failures
+        has_succeeded = await dependencies.call("a")
+        failures += not has_succeeded
+        return 200 if has_succeeded else 503
+
+    async def check_data(_: web.Request) -> web.Response:
+        return web.Response(status=500 if failures else 200)
+
+    async with RawTestServer(check_data) as server:
+        service = Service([Endpoint("POST /transfers", transfer)], verifier=Verifier(str(server.make_url("/")), 0.0))
+        checks = select_checks(Check, only=["invariant", "timeout"]).checks
+        result = await Engine(RequestWorkload(dependencies, service, SETTINGS), checks, SETTINGS.budget_seconds).run()
+    assert [finding.check for finding in result.findings] == ["invariant"]
+    assert (result.trials, result.stopped_by) == (1, Gap.INVARIANT_BROKEN)
