@@ -13,7 +13,7 @@ from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import split_transactions
-from raftchaos.scan.planning.learning import RequestProfile
+from raftchaos.scan.planning.learning import RequestProfile, call_key
 from raftchaos.scan.planning.trials import Procedure
 
 _MAX_CALLS: Final = 12
@@ -54,20 +54,41 @@ def response_text(outcome: Outcome, request: str = "") -> str:
     return f"response to {request}: {result}" if request else f"response: {result}"
 
 
-def timeline(calls: Sequence[Call], milestones: Sequence[Milestone], started_at: float) -> tuple[TimelineEvent, ...]:
-    """Return the events in order, with their times since `started_at`."""
+def timeline(
+    calls: Sequence[Call], milestones: Sequence[Milestone], started_at: float, focus: Call | None = None
+) -> tuple[TimelineEvent, ...]:
+    """Return the events around the call `focus`, or else the first fault, with their times since `started_at`."""
     events = [_event(call, started_at) for call in calls if call.fault_ids or call.kind is not CallKind.HANDSHAKE]
     events += [
         TimelineEvent(round(1000 * (at - started_at)), "", text, "by the scan" if is_fault else "")
         for at, text, is_fault in milestones
     ]
-    return _shortened(_with_counts(sorted(events, key=lambda event: event.offset_ms)))
+    events = _with_counts(sorted(events, key=lambda event: event.offset_ms))
+    if focus is None:
+        return _shortened(events, next((index for index, event in enumerate(events) if event.fault), 0))
+    wanted = _event(focus, started_at)
+    indexes = (
+        index for index, event in enumerate(events) if event.text == wanted.text and event.offset_ms <= wanted.offset_ms
+    )
+    return _shortened(events, max(indexes, default=0))
 
 
-def normal_timeline(profile: RequestProfile) -> tuple[TimelineEvent, ...]:
-    """Return the events of a request without faults."""
+def normal_timeline(profile: RequestProfile, history: History | None = None) -> tuple[TimelineEvent, ...]:
+    """Return the events of a request without faults. Of a long one, that is the part in which a trial had its fault."""
     response = Milestone(profile.last_responded_at, response_text(profile.outcome))
-    return timeline(profile.last_calls, [response], profile.last_sent_at)
+    focus = None if history is None else _counterpart_of_fault(history, profile)
+    return timeline(profile.last_calls, [response], profile.last_sent_at, focus)
+
+
+def _counterpart_of_fault(history: History, profile: RequestProfile) -> Call | None:
+    """Return the call of a normal send up to which the trial's request had come when it met its first fault."""
+    calls = history.calls or history.reported_calls
+    end = next((index + 1 for index, call in enumerate(calls) if call.fault_ids), 0)
+    keys = [call_key(call) for call in calls[:end] if profile.distinct_call(call)]
+    if not keys:
+        return None
+    namesakes = [call for call in profile.last_calls if call_key(call) == keys[-1]]
+    return namesakes[: keys.count(keys[-1])][-1]
 
 
 def trial_timeline(history: History) -> tuple[TimelineEvent, ...]:
@@ -120,11 +141,10 @@ def _with_counts(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
     return [replace(run[0], count=len(run)) for run in runs]
 
 
-def _shortened(events: Sequence[TimelineEvent]) -> tuple[TimelineEvent, ...]:
-    """Keep the milestones and the calls around the first fault, and count the others."""
-    fault_index = next((index for index, event in enumerate(events) if event.fault), 0)
+def _shortened(events: Sequence[TimelineEvent], focus_index: int) -> tuple[TimelineEvent, ...]:
+    """Keep the milestones and the calls around one event, and count the others."""
     kept_indexes = {
-        *sorted(range(len(events)), key=lambda index: abs(index - fault_index))[:_MAX_CALLS],
+        *sorted(range(len(events)), key=lambda index: abs(index - focus_index))[:_MAX_CALLS],
         *(index for index, event in enumerate(events) if not event.dependency),
     }
     result = []

@@ -426,7 +426,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
 
     def timelines(self, history: History) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
         request = history.trial.site.request
-        return trial_timeline(history), normal_timeline(self._knowledge.profiles[request]) if request else ()
+        return trial_timeline(history), normal_timeline(self._knowledge.profiles[request], history) if request else ()
 
     async def waiting_stacks(self, history: History, call: Call | None, inspector: Inspector) -> Sequence[Stack]:
         name = history.trial.request

@@ -8,7 +8,9 @@ from raftchaos.proxy.calls.sql_literals import without_literals
 from raftchaos.scan.evidence.logs import TrialLogs, error_messages, logged_frames
 from raftchaos.scan.evidence.redaction import Redactor, secrets_in
 from raftchaos.scan.evidence.stacks import Frame, Origin, Snapshots, Stack, find_caller, waiting_stacks
+from raftchaos.scan.evidence.timeline import normal_timeline, trial_timeline
 from raftchaos.scan.targets.process_inspector import command_words
+from tests.support.scan_traces import RESET, bad, call, interrupted, profile
 
 HANDLER = Frame("shop.py", 10, "cart")
 OTHER = Frame("shop.py", 20, "refresh")
@@ -122,3 +124,13 @@ def test_only_the_name_of_the_program_may_begin_with_that_of_its_package():
     words = command_words(["venv/bin/shop_server", "--config", "redis_settings.yaml"])
     assert "shop" in words
     assert "redis" not in words
+
+
+def test_both_timelines_show_the_same_part_of_a_long_request() -> None:
+    calls = [call("postgresql", name) for number in range(30) for name in (f"SELECT table{number}", "UPDATE totals")]
+    request = profile("POST /orders", calls)
+    history = interrupted(request, [*calls[:41], call("postgresql", "UPDATE totals", **RESET)], bad())
+    for events in (trial_timeline(history), normal_timeline(request, history)):
+        texts = {event.text for event in events}
+        assert {"SELECT table19", "SELECT table20"} <= texts
+        assert "SELECT table0" not in texts
