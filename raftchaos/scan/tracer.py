@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.experiments.results.finding_details import TimelineEvent
-from raftchaos.proxy.results.calls import Call, CallProtocol, ProxyClient
+from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, ProxyClient
 from raftchaos.proxy.spec.trials import MAX_SOUGHT_VALUE_LENGTH, MAX_SOUGHT_VALUES, MIN_SOUGHT_VALUE_LENGTH, TrialFault
 from raftchaos.scan.evidence.timeline import Milestone, timeline
 from raftchaos.scan.planning.background import BackgroundLog
@@ -160,7 +160,13 @@ class Tracer:
         return timeline(self.calls_since(self._started_at), self._milestones, self._started_at)
 
     def has_affected_traffic(self, fault: TrialFault) -> bool:
-        return self._affected.get(fault.id, 0) > 0
+        """Return whether a fault has affected a call, or has kept a new connection from reaching its first one."""
+        if self._affected.get(fault.id, 0) > 0:
+            return True
+        # A client may wait for data that belongs to no call, such as the answer to PostgreSQL's request for TLS.
+        is_hang = fault.type == "blackhole" and "call" not in fault.parameters
+        connects = (call for call in self._calls.values() if call.kind is CallKind.CONNECT)
+        return is_hang and self.has_had_effect(fault) and any(call.proxy == fault.proxy for call in connects)
 
     def has_had_effect(self, fault: TrialFault) -> bool:
         """Return whether a fault has affected anything, even if that was only an idle connection."""

@@ -49,11 +49,16 @@ class Dependencies:
 
     async def open(self, upstream: str) -> None:
         for name in "ab":
-            listener = socket.create_server(("127.0.0.1", 0))
-            listener.setblocking(False)
-            self._addresses[name] = await self._plane.add_proxy(ProxySpec(name, "127.0.0.1:0", upstream), listener)
-            self._plane.inject(FaultSpec(f"{RUN}@{name}", "scan", name, {}, 1, self._plane.clock.boot() + 1000))
+            await self.add(name, upstream)
+
+    async def add(self, name: str, upstream: str) -> str:
+        """Add a dependency, and return the address of its proxy."""
+        listener = socket.create_server(("127.0.0.1", 0))
+        listener.setblocking(False)
+        self._addresses[name] = await self._plane.add_proxy(ProxySpec(name, "127.0.0.1:0", upstream), listener)
+        self._plane.inject(FaultSpec(f"{RUN}@{name}", "scan", name, {}, 1, self._plane.clock.boot() + 1000))
         self._plane.exchange_scan(ScanCommand(RUN, self._plane.clock.boot(), True))
+        return self._addresses[name]
 
     async def exchange(self, faults: Sequence[TrialFault], sought_values: Sequence[str] = ()) -> Trace:
         self.faults = tuple(replace(fault, parameters=encode_for_proxy(parse_trial_fault(fault))) for fault in faults)

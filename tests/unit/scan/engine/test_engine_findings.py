@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.experiments.results.scan_report import Criticality, Severity
+from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan import tracer
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import Check
@@ -19,6 +20,7 @@ from raftchaos.scan.procedures.learn import Period, WarmUp
 from raftchaos.scan.registry import load_check_file, select_checks
 from raftchaos.scan.secrets import MaskingSession
 from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.tracer import Tracer
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from tests.support.scanned_services import (
     CLIENT_TIMEOUT_SECONDS,
@@ -224,3 +226,24 @@ async def test_a_secret_in_the_path_of_a_call_appears_nowhere_in_the_result(depe
     result = await engine_for(session, [Endpoint("GET /notify", notify)]).run()
     assert result.findings[0].site.call == "POST /items/…'"
     assert "open-" not in repr(result)
+
+
+async def test_a_hang_takes_effect_while_postgresql_is_asked_for_tls(dependencies: Dependencies) -> None:
+    ssl_request = bytes.fromhex("0000000804d2162f")
+
+    async def decline_tls(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer):
+            await reader.readexactly(len(ssl_request))
+            writer.write(b"N")
+            await reader.read()
+
+    async with await asyncio.start_server(decline_tls, "127.0.0.1") as server:
+        address = await dependencies.add("database", f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
+        tracer = Tracer(dependencies)
+        (hang,) = await tracer.inject([TrialFault("blackhole", "database", "blackhole")])
+        assert not tracer.has_affected_traffic(hang)
+        _, writer = await asyncio.open_connection(*address.split(":"))
+        with contextlib.closing(writer):
+            writer.write(ssl_request)
+            assert await tracer.wait_until(lambda: tracer.has_affected_traffic(hang), 10.0)
+            await tracer.revert_all()
