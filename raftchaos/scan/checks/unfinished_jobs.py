@@ -12,7 +12,7 @@ from raftchaos.scan.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
 from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.settings import WorkerSettings
-from raftchaos.scan.wording.workers import describe_trials, share_of_jobs, was_or_were
+from raftchaos.scan.wording.workers import describe_trials, job_fix, share_of_jobs, was_or_were
 
 _REDELIVERY: Final = (
     "Acknowledge a job only after it has run, and let the queue hand out unacknowledged jobs again after a time that "
@@ -55,7 +55,7 @@ def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
-    fixes = [_fix(result, dependency.protocol) for result in (finding.evidence, *finding.further_evidence)]
+    fixes = [_fix(result, dependency) for result in (finding.evidence, *finding.further_evidence)]
     sentences = dict.fromkeys(sentence for fix in fixes for sentence in fix)
     return describe_trials(finding, "Jobs are not done", _effect, *sentences, _GUIDE)
 
@@ -70,9 +70,11 @@ def _effect(result: WorkerTrialResult) -> str:
     return f"{text}. {remaining} {was_or_were(remaining)} still missing at the end of the scan"
 
 
-def _fix(result: WorkerTrialResult, protocol: str) -> list[str]:
+def _fix(result: WorkerTrialResult, dependency: Dependency) -> list[str]:
     fault = result.trial.fault
-    if fault is WorkerFault.RESETS and protocol == CallProtocol.AMQP:
+    if result.is_outside_queue:
+        return job_fix(result, dependency)
+    if fault is WorkerFault.RESETS and dependency.protocol == CallProtocol.AMQP:
         return [_DELIVERY_LIMIT_FIX, "Acknowledge a message only after its job has run."]
     return [_UNFINISHED_FIXES[fault], _REDELIVERY]
 

@@ -8,7 +8,7 @@ from raftchaos.scan.history.jobs import WorkerState, WorkerTrialResult
 from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.settings import WorkerSettings
 from raftchaos.scan.wording.sentences import describe_exit
-from raftchaos.scan.wording.workers import describe_trials, queue_label
+from raftchaos.scan.wording.workers import describe_trials, job_fix, queue_label
 
 
 def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
@@ -20,11 +20,14 @@ def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     name = queue_label(dependency)
+    fix = [f"Catch errors from {name} in the loop that fetches and acknowledges jobs, and reconnect with a backoff."]
+    if finding.evidence.is_outside_queue:
+        fix = ["Keep the error of a job from ending the worker.", *job_fix(finding.evidence, dependency)]
     return describe_trials(
         finding,
         "The worker exits",
         lambda result: f"the worker {describe_exit(result.exit_code or 0)}",
-        f"Catch errors from {name} in the loop that fetches and acknowledges jobs, and reconnect with a backoff.",
+        *fix,
         "If a supervisor restarts the worker, accept the finding.",
     )
 

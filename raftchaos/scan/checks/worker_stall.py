@@ -6,10 +6,10 @@ from raftchaos.experiments.report.text import format_duration
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import NotTested
 from raftchaos.scan.check import JobCheck, Judgment, Weakness
-from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrial, WorkerTrialResult
+from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
 from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.settings import WorkerSettings
-from raftchaos.scan.wording.workers import describe_trials, queue_label, share_of_jobs
+from raftchaos.scan.wording.workers import describe_trials, job_fix, queue_label, share_of_jobs
 
 
 def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
@@ -23,7 +23,7 @@ def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
-    return describe_trials(finding, "The worker takes no more jobs", _effect, *_fix(finding.evidence.trial, dependency))
+    return describe_trials(finding, "The worker takes no more jobs", _effect, *_fix(finding.evidence, dependency))
 
 
 def _effect(result: WorkerTrialResult) -> str:
@@ -31,7 +31,10 @@ def _effect(result: WorkerTrialResult) -> str:
     return f"{text}, and {share_of_jobs(result.not_done, result)} not done" if result.not_done else text
 
 
-def _fix(trial: WorkerTrial, dependency: Dependency) -> list[str]:
+def _fix(result: WorkerTrialResult, dependency: Dependency) -> list[str]:
+    if result.is_outside_queue:
+        return job_fix(result, dependency)
+    trial = result.trial
     name = queue_label(dependency)
     if trial.fault is WorkerFault.HALF_OPEN:
         return [f"Give every call to {name} a timeout, including the blocking fetch, and reconnect when it expires."]

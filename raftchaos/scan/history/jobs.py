@@ -91,8 +91,9 @@ class WorkerTrial(Record, frozen=True):
         return Site(dependency=self.dependency, call=self.call, event=self.name)
 
     def matches(self, selector: str) -> bool:
-        """Return whether a text is the trial's kind of fault or its name, in any case."""
-        return selector.lower() in (self.fault.value, self.name.lower())
+        """Return whether a text, in any case, is the trial's kind of fault or its name. "at DEPENDENCY" may follow."""
+        names = (self.fault.value, self.name.lower())
+        return selector.lower().removesuffix(f" at {self.dependency.lower()}") in names
 
 
 class WorkerState(StrEnum):
@@ -149,6 +150,8 @@ class WorkerTrialResult(Record, frozen=True, kw_only=True):
     """If the worker has exited: its exit code, or the negated number of the signal that ended it."""
     are_duplicates_counted: bool = True
     """Whether `done_twice` is known. A file that was rewritten repeats completions that had already been read."""
+    is_outside_queue: bool = False
+    """Whether the dependency is one that only jobs use, and not the broker from which the worker takes them."""
     failed_write: FailedWrite | None = None
     lost_subscriptions: Texts | None = None
     """The names of the subscriptions at the dependency that did not return, or None if none was awaited."""

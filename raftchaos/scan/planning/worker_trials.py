@@ -15,7 +15,7 @@ from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.cases import Gap, Site
 from raftchaos.scan.history.jobs import WorkerFault, WorkerTrial
 from raftchaos.scan.history.writes import resource_of, stored_writes
-from raftchaos.scan.planning.learning import CallKey, call_key
+from raftchaos.scan.planning.learning import SETUP_KINDS, CallKey, call_key
 from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.results import Dependency
 from raftchaos.scan.settings import WorkerSettings
@@ -162,9 +162,21 @@ class DependencyUse:
 
     usual_calls: Collection[CallKey] = ()
     job_writes: Collection[CallKey] = ()
+    job_dependencies: Collection[str] = ()
+    """The dependencies that only jobs use."""
     subscriptions: Collection[CallKey] = ()
     unused_while_idle: Collection[str] = ()
     """The dependencies to which the idle worker has no connection."""
+
+
+def find_job_dependencies(busy_calls: Sequence[Call], idle_calls: Iterable[Call]) -> set[str]:
+    """Return the dependencies that are not the broker, or none if that is unknown.
+
+    A broker is what the idle worker polls or waits at, or what delivers messages to it. A pool's ping does not count.
+    """
+    brokers = {call.proxy for call in idle_calls if call.kind not in (*SETUP_KINDS, CallKind.CONTROL)}
+    brokers |= {call.proxy for call in busy_calls if call.name in _DELIVERY_CALLS}
+    return {call.proxy for call in busy_calls} - brokers if brokers else set()
 
 
 def find_job_writes(busy_calls: Iterable[Call], idle_calls: Iterable[Call]) -> list[CallKey]:

@@ -173,6 +173,7 @@ class WorkerTrialRunner:
             waited_seconds=recovery.waited_seconds,
             worker=recovery.state,
             exit_code=recovery.exit_code,
+            is_outside_queue=trial.dependency in self._use.job_dependencies,
             failed_write=failed_write,
             lost_subscriptions=lost_subscriptions,
         )

@@ -55,6 +55,20 @@ def queue_label(dependency: Dependency) -> str:
     return without_backticks(dependency.name) or "the queue"
 
 
+def job_fix(result: WorkerTrialResult, dependency: Dependency) -> list[str]:
+    """Return the sentences of the fix for a fault at a dependency that only jobs use."""
+    name = without_backticks(dependency.name)
+    sentences = [
+        f"The jobs call {name}, but do not come from it. Let the queue retry a job that has failed, with a new "
+        "connection and for longer than an outage lasts, as with `autoretry_for` in Celery."
+    ]
+    if result.trial.fault in (WorkerFault.PAUSE, WorkerFault.HALF_OPEN):
+        sentences.append(f"Give each call to {name} a timeout, so that a job fails instead of waiting forever.")
+    if result.trial.fault is WorkerFault.LOST_REPLY:
+        sentences.append("The failed call may have taken effect, so make the job idempotent.")
+    return sentences
+
+
 def was_or_were(count: int) -> str:
     """Return the verb that agrees with a number."""
     return "was" if count == 1 else "were"

@@ -37,6 +37,7 @@ from raftchaos.scan.planning.worker_trials import (
     QUIET_SECONDS,
     DependencyUse,
     WorkerSchedule,
+    find_job_dependencies,
     find_job_writes,
     plan_trials,
 )
@@ -47,6 +48,7 @@ from raftchaos.scan.results import ScanResult
 from raftchaos.scan.session import ScanSession
 from raftchaos.scan.targets.base import WorkerTarget
 from raftchaos.scan.tracer import Tracer
+from raftchaos.scan.wording.sentences import site_label
 from raftchaos.scan.workloads.base import Workload
 
 _ACKNOWLEDGMENT_SECONDS: Final = 0.25
@@ -130,6 +132,9 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
         return DependencyUse(
             usual_calls=set(map(call_key, (*busy_calls, *idle_calls))),
             job_writes=find_job_writes(busy_calls, idle_calls),
+            job_dependencies=find_job_dependencies(
+                busy_calls, [*idle_calls, *tracer.background.subscriptions.values()]
+            ),
             subscriptions=[
                 key
                 for key, call in tracer.background.subscriptions.items()
@@ -279,5 +284,5 @@ def _check_selection(selection: Sequence[str], schedule: WorkerSchedule) -> None
     """Raise `UsageError` for the name of a trial that does not exist. A kind of fault need not apply to each worker."""
     for selector in selection:
         if selector not in list(WorkerFault) and not any(trial.matches(selector) for trial in schedule.trials):
-            names = dict.fromkeys(trial.name for trial in (*schedule.trials, *schedule.unselected))
+            names = dict.fromkeys(site_label(trial.site) for trial in (*schedule.trials, *schedule.unselected))
             raise UsageError(f"this worker has no trial {selector!r}", hint=f"its trials are: {', '.join(names)}")

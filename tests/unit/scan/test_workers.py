@@ -34,6 +34,7 @@ from raftchaos.scan.registry import select_checks
 from raftchaos.scan.results import Dependency, ReportWithResult
 from raftchaos.scan.settings import WorkerSettings
 from raftchaos.scan.tracer import Tracer
+from raftchaos.scan.wording.sentences import site_label
 from raftchaos.scan.wording.summary import build_scan_report, with_result
 from raftchaos.scan.workloads.base import Workload
 from raftchaos.scan.workloads.jobs import JobWorkload
@@ -333,3 +334,26 @@ def test_a_lost_write_is_a_finding_only_if_the_job_stands_for_it(
     result = trial_result(WorkerFault.FAILED_WRITE, name, failed_write=msgspec.structs.replace(lost, **changes))
     (case,) = (case for case in report_of([result]).result.cases if case.check == "dropped_write")
     assert case.status.name.lower() == status
+
+
+def test_a_trial_is_selected_by_its_name_in_the_result() -> None:
+    at_queue = WorkerTrial(WorkerFault.RESTART, "queue", is_idle=True)
+    at_database = WorkerTrial(WorkerFault.RESTART, "database", is_idle=True)
+    settings = WorkerSettings(selection=(site_label(at_database.site),))
+    assert settings.selects(at_database)
+    assert not settings.selects(at_queue)
+
+
+def test_the_broker_is_what_the_idle_worker_waits_at() -> None:
+    fetch = call("BRPOP", CallKind.BLOCKING)
+    query = msgspec.structs.replace(call("SELECT", CallKind.READ), proxy="database")
+    ping = msgspec.structs.replace(query, kind=CallKind.CONTROL)
+    assert worker_trials.find_job_dependencies([fetch, query], [fetch, ping]) == {"database"}
+    assert worker_trials.find_job_dependencies([fetch, query], [ping]) == set()
+
+
+@pytest.mark.parametrize("damage", [{"not_done": 3}, {"worker": WorkerState.STALLED}, {"worker": WorkerState.EXITED}])
+@pytest.mark.parametrize("is_outside_queue", [True, False])
+def test_a_retry_is_advised_for_a_dependency_that_only_jobs_use(damage: dict[str, Any], is_outside_queue: bool) -> None:
+    (finding,) = report_of([trial_result(is_outside_queue=is_outside_queue, **damage)]).findings
+    assert ("retry a job" in finding.fix) is is_outside_queue
