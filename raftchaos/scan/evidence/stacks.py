@@ -25,6 +25,7 @@ _DISPATCHERS: Final = (
     *("org.apache.catalina", "org.eclipse.jetty.servlet", "org.springframework.web.servlet", "com.sun.net.httpserver"),
 )
 """The modules that pass a request to a handler. Code that calls one, such as a middleware, does not make the call."""
+_DISPATCHER_PACKAGES: Final = frozenset(module.partition(".")[0] for module in _DISPATCHERS)
 _COORDINATORS: Final = (
     *("asyncio.tasks", "asyncio.locks", "asyncio.queues", "asyncio.taskgroups", "asyncio.threads", "anyio", "asgiref"),
     *("threading", "concurrent", "queue", "gevent.hub", "java.lang", "java.util.concurrent", "jdk.internal.misc"),
@@ -52,6 +53,8 @@ class Frame(msgspec.Struct, frozen=True):
     module: str = ""
     """The Python module, the npm package or the Java class."""
     origin: Origin = Origin.PROJECT
+    forwards: bool = False
+    """Whether it is calling a function that it was given, as frameworks and wrappers do. Only Python reports this."""
 
 
 class Stack(msgspec.Struct, frozen=True, rename="camel"):
@@ -103,14 +106,67 @@ def find_caller(stacks: Sequence[Stack], command_words: Collection[str]) -> Call
 
     Args:
         command_words: The words of the service's command. If no file of the project has made the call, a package that
-            they name counts as the user's code.
+            they name counts as the user's code, and after that the package that handles the request.
     """
+    stacks = list(map(_without_wrappers, stacks))
+    named_packages = set(command_words) - _DISPATCHER_PACKAGES
     is_promises = any(stack.created_at is not None for stack in stacks)
-    for own_packages in ((), set(command_words) - {module.partition(".")[0] for module in _DISPATCHERS}):
+    for own_packages in ((), named_packages, set().union(*map(handling_packages, stacks))):
         callers = [caller for stack in stacks if (caller := _caller_in(stack, own_packages))]
         if any(map(_may_make_call, callers)):
             return _innermost_await(callers) if is_promises else _only_caller(callers)
     return None
+
+
+def handling_packages(stack: Stack) -> set[str]:
+    """Return the installed packages that act as the application in the stack of a request.
+
+    Control is inverted on the way to an application: servers, frameworks and middleware call functions that they were
+    given. The application is called in that way, but itself calls code of its own choice, which is then a library.
+    The innermost package is taken to be the client.
+    """
+    if stack.created_at is not None:  # The stack of a promise does not say who forwards.
+        return set()
+    frames = [
+        frame for frame in reversed(stack.frames) if frame.origin is not Origin.RUNTIME or _is_in(frame, _DISPATCHERS)
+    ]
+    runs = [list(run) for _, run in itertools.groupby(frames, _package_of)]
+    dispatching = [index for index, run in enumerate(runs) if any(_is_in(frame, _DISPATCHERS) for frame in run)]
+    packages = set()
+    for index in range(dispatching[0] + 1, len(runs) - 1) if dispatching else ():
+        caller = runs[index - 1][-1]
+        last = runs[index][-1]
+        is_framework = last.forwards or _package_of(last) in _DISPATCHER_PACKAGES or _is_in(last, _COORDINATORS)
+        if (caller.forwards or _is_in(caller, _DISPATCHERS)) and not is_framework:
+            packages.add(_package_of(last))
+            if index > dispatching[-1]:
+                break
+    return packages
+
+
+def _package_of(frame: Frame) -> str:
+    return frame.module.partition(".")[0]
+
+
+def _without_wrappers(stack: Stack) -> Stack:
+    """Leave out the code that a library calls only to have the call passed back to it, such as a query wrapper."""
+    frames = stack.frames
+    wrappers: set[int] = set()
+    for start, callee in enumerate(frames[:-1], start=1):
+        if callee.origin is not Origin.LIBRARY or not frames[start].forwards:
+            continue
+        end = next(
+            (index for index in range(start, len(frames)) if _package_of(frames[index]) == _package_of(callee)), None
+        )
+        if end is None or _is_in(frames[end], _DISPATCHERS):
+            continue
+        # A wrapper that has helpers of its own is known by returning to the very module that has called it.
+        between = [frame for frame in frames[start:end] if frame.origin is not Origin.RUNTIME]
+        if frames[end].module == callee.module or all(frame.forwards for frame in between):
+            wrappers.update(range(start, end))
+    return msgspec.structs.replace(
+        stack, frames=tuple(frame for index, frame in enumerate(frames) if index not in wrappers)
+    )
 
 
 def library_modules(stacks: Sequence[Stack], caller: Caller | None) -> tuple[str, ...]:

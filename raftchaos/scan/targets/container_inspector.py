@@ -10,7 +10,7 @@ from typing import Final
 
 from raftchaos.experiments.results.finding_details import SourceLine
 from raftchaos.scan.compose.replacement import Additions
-from raftchaos.scan.evidence.stacks import Frame, Origin, Stack
+from raftchaos.scan.evidence.stacks import Frame, Origin, Stack, handling_packages
 from raftchaos.scan.targets.compose_service import ComposeService
 from raftchaos.scan.targets.process_inspector import HookFolder, command_words, hook_variables, shown_path
 
@@ -53,7 +53,7 @@ class ContainerInspector:
         assert self._hooks is not None, "the hooks are installed"
         # The process IDs of a container mean nothing here.
         stacks = await self._hooks.snapshot(is_running=lambda pid: True)
-        own_packages = self.command_words
+        own_packages = self.command_words.union(*map(handling_packages, stacks or ()))
         for frame in (frame for stack in stacks or () for frame in stack.frames):
             if frame.origin is Origin.PROJECT or not own_packages.isdisjoint(re.split("[@./]", frame.module)):
                 self._seen_files.add(frame.file)

@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import functools
+import sys
+from collections.abc import Callable
+from typing import Any
+
 import pytest
+from msgspec.structs import replace
 
 from raftchaos.proxy.calls.sql_literals import without_literals
 from raftchaos.scan.evidence.logs import TrialLogs, error_messages, logged_frames
 from raftchaos.scan.evidence.redaction import Redactor, secrets_in
 from raftchaos.scan.evidence.stacks import Frame, Origin, Snapshots, Stack, find_caller, waiting_stacks
 from raftchaos.scan.evidence.timeline import normal_timeline, trial_timeline
+from raftchaos.scan.targets.hooks import python_stacks
 from raftchaos.scan.targets.process_inspector import command_words
 from tests.support.scan_traces import RESET, bad, call, interrupted, profile
 
@@ -33,6 +40,55 @@ def library(module: str) -> Frame:
 def test_only_a_certain_caller_is_named(stacks: list[tuple[Frame, ...]], expected: Frame | None) -> None:
     caller = find_caller([Stack(frames) for frames in stacks], {"uvicorn", "shop"})
     assert (caller and caller.frames[0]) == expected
+
+
+def forwarding(frame: Frame) -> Frame:
+    return replace(frame, forwards=True)
+
+
+DJANGO_QUERY = (library("psycopg.cursor"), library("django.db.backends.utils"))
+ORM = (library("django.db.backends.utils"), library("django.db.models.query"))
+DJANGO_SERVER = (library("django.core.handlers.base"), library("gunicorn.workers"))
+STORE = library("store.views")
+
+
+@pytest.mark.parametrize(
+    ("frames", "expected"),
+    [
+        ((*DJANGO_QUERY, forwarding(OTHER), *ORM, HANDLER, *DJANGO_SERVER), HANDLER),
+        ((*DJANGO_QUERY, OTHER, *ORM, HANDLER, *DJANGO_SERVER), OTHER),
+        ((*DJANGO_QUERY, forwarding(library("tagger")), *ORM, STORE, *DJANGO_SERVER), STORE),
+        ((*DJANGO_QUERY, forwarding(library("tagger")), *ORM, *DJANGO_SERVER), None),
+        ((library("redis"), library("django_redis"), library("django.contrib.sessions"), *DJANGO_SERVER), None),
+        ((library("redis"), library("kombu"), STORE, forwarding(library("framework")), library("waitress")), STORE),
+        ((library("urllib3"), library("requests"), forwarding(library("tracing")), STORE, *DJANGO_SERVER), STORE),
+        ((library("urllib3"), library("requests"), forwarding(library("executor"))), None),
+    ],
+)
+def test_the_line_is_in_the_application_and_not_in_a_wrapper(frames: tuple[Frame, ...], expected: Frame | None) -> None:
+    caller = find_caller([Stack(frames)], ())
+    assert (caller and caller.frames[0]) == expected
+
+
+def test_the_hook_sees_which_frames_call_a_function_that_they_were_given() -> None:
+    def execute() -> list[dict[str, Any]]:
+        return python_stacks._describe_stack(python_stacks._calling_frames(sys._getframe()))
+
+    def wrapper(function: Callable[[], Any]) -> Any:
+        return function()
+
+    class Middleware:
+        def __init__(self) -> None:
+            self.inner = functools.partial(wrapper, execute)
+
+        def __call__(self) -> Any:
+            return self.inner()
+
+    class Application:
+        def handle(self) -> Any:
+            return Middleware()()
+
+    assert [frame["forwards"] for frame in Application().handle()[:4]] == [False, True, True, False]
 
 
 def test_the_await_in_a_callback_is_named_rather_than_the_call_of_its_library() -> None:

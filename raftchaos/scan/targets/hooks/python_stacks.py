@@ -1,11 +1,12 @@
 """Reports the stacks of a Python process's threads, asyncio tasks and greenlets. It is copied to `sitecustomize.py`.
 
-It reports only file names, line numbers and function names. Until a snapshot is requested, it imports none of the
+It reports only positions in the code, and never a value. Until a snapshot is requested, it imports none of the
 modules that gevent patches, and keeps no file open that a daemon could close.
 """
 
 from __future__ import annotations
 
+import _functools
 import _signal  # type: ignore[import-not-found]
 import _thread
 import gc
@@ -13,11 +14,12 @@ import importlib
 import os
 import sys
 import time
+import types
 import warnings
 
 TYPE_CHECKING = False  # Importing `typing` would slow down the start of every Python process.
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
     from typing import Any
 
 _FOLDER = os.path.dirname(os.path.abspath(__file__))
@@ -26,8 +28,12 @@ _IDLE_POLL_SECONDS = 0.1
 _ACTIVE_POLL_SECONDS = 0.005
 _NATIVE_DRIVERS = ("psycopg2",)
 """The modules whose calls have no frames."""
+_CO_OPTIMIZED = 1
+"""The flag of a function's code. Importing it from `inspect` would be slow."""
 _MAX_LINKS = 8
 """The number of futures and tasks that are followed from a task to the one that awaits it."""
+_MAX_BINDINGS = 4
+"""The number of partial applications and bound methods that are followed to a function."""
 # gevent replaces these later, but the snapshots need a real thread.
 _sleep = time.sleep
 _start_thread = _thread.start_new_thread
@@ -91,9 +97,49 @@ def _stacks() -> list[dict[str, Any]]:
     innermost_frames = [frame for thread, frame in sys._current_frames().items() if thread != _thread_id()]
     if "gevent.hub" in sys.modules or "eventlet" in sys.modules:
         innermost_frames += [greenlet.gr_frame for greenlet in _instances(sys.modules["greenlet"].greenlet)]
-    threads = [{"frames": list(map(_describe, _calling_frames(frame)))} for frame in innermost_frames]
+    threads = [{"frames": _describe_stack(_calling_frames(frame))} for frame in innermost_frames]
     tasks = _task_stacks(sys.modules["asyncio"]) if "asyncio" in sys.modules else ()
-    return [*threads, *({"frames": list(map(_describe, frames)), "isTask": True} for frames in tasks)]
+    return [*threads, *({"frames": _describe_stack(frames), "isTask": True} for frames in tasks)]
+
+
+def _describe_stack(frames: Iterable[Any]) -> list[dict[str, Any]]:
+    descriptions = []
+    callee = None
+    for frame in frames:
+        description = _describe(frame)
+        if description["origin"] != "runtime":
+            description["forwards"] = callee is not None and _was_given(frame, callee.f_code)
+            callee = frame
+        descriptions.append(description)
+    return descriptions
+
+
+def _was_given(frame: Any, code: Any) -> bool:
+    """Return whether a frame has the function with this code in a variable, or in an attribute of `self`."""
+    if not frame.f_code.co_flags & _CO_OPTIMIZED:  # The variables of a module are what it has imported or defined.
+        return False
+    variables = dict(frame.f_locals)
+    owner = variables.pop("self", None)
+    values = list(variables.values())
+    # Unlike `getattr`, this runs no code of the service. The attributes are either in a dictionary or in the object.
+    for referent in gc.get_referents(owner):
+        values += list(referent.values()) if type(referent) is dict else [referent]
+    return any(_code_of(value) is code for value in values)
+
+
+def _code_of(value: Any) -> Any:
+    """Return the code that a call of a value runs, or None."""
+    for _ in range(_MAX_BINDINGS):
+        kind = type(value)
+        if kind is types.FunctionType:
+            return value.__code__
+        if kind is types.MethodType:
+            value = value.__func__
+        elif kind is _functools.partial:
+            value = value.func
+        else:
+            value = next((vars(base)["__call__"] for base in kind.__mro__ if "__call__" in vars(base)), None)
+    return None
 
 
 def _is_wait_callback(frame: Any) -> bool:
