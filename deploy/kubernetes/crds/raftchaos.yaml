@@ -315,8 +315,8 @@ spec:
                             type: string
                             maxLength: 4096
                           capture:
-                            description: 'Values to take from the response, by name: {header}, {jsonPath}, {formField} or
-                              {cookie}. The request fails if one is missing. Captured values are treated as secrets.'
+                            description: 'Values to take from the response, by name: {header}, {jsonPath}, {formField}, {cookie}
+                              or {regex}. The request fails if one is missing. Captured values are treated as secrets.'
                             type: object
                             maxProperties: 8
                             additionalProperties:
@@ -339,6 +339,12 @@ spec:
                                 cookie:
                                   description: Name of a cookie that this response or an earlier one has set.
                                   type: string
+                                regex:
+                                  description: Regular expression (RE2) for the body. The value is its first group, or else
+                                    the whole match.
+                                  type: string
+                                  minLength: 1
+                                  maxLength: 1024
                           expect:
                             description: 'The expected response: {status, maxLatencyMs, headers, body}.'
                             type: object
@@ -434,8 +440,8 @@ spec:
                             type: string
                             maxLength: 4096
                           capture:
-                            description: 'Values to take from the response, by name: {header}, {jsonPath}, {formField} or
-                              {cookie}. The request fails if one is missing. Captured values are treated as secrets.'
+                            description: 'Values to take from the response, by name: {header}, {jsonPath}, {formField}, {cookie}
+                              or {regex}. The request fails if one is missing. Captured values are treated as secrets.'
                             type: object
                             maxProperties: 8
                             additionalProperties:
@@ -458,6 +464,12 @@ spec:
                                 cookie:
                                   description: Name of a cookie that this response or an earlier one has set.
                                   type: string
+                                regex:
+                                  description: Regular expression (RE2) for the body. The value is its first group, or else
+                                    the whole match.
+                                  type: string
+                                  minLength: 1
+                                  maxLength: 1024
                           expect:
                             description: 'The expected response: {status, maxLatencyMs, headers, body}.'
                             type: object
@@ -645,8 +657,9 @@ spec:
                                 type: string
                                 maxLength: 4096
                               capture:
-                                description: 'Values to take from the response, by name: {header}, {jsonPath}, {formField}
-                                  or {cookie}. The request fails if one is missing. Captured values are treated as secrets.'
+                                description: 'Values to take from the response, by name: {header}, {jsonPath}, {formField},
+                                  {cookie} or {regex}. The request fails if one is missing. Captured values are treated as
+                                  secrets.'
                                 type: object
                                 maxProperties: 8
                                 additionalProperties:
@@ -669,6 +682,12 @@ spec:
                                     cookie:
                                       description: Name of a cookie that this response or an earlier one has set.
                                       type: string
+                                    regex:
+                                      description: Regular expression (RE2) for the body. The value is its first group, or
+                                        else the whole match.
+                                      type: string
+                                      minLength: 1
+                                      maxLength: 1024
                               expect:
                                 description: 'The expected response: {status, maxLatencyMs, headers, body}.'
                                 type: object

@@ -95,12 +95,30 @@ def _load_parameters_from_12(parameters: dict[str, Any]) -> dict[str, Any]:
     return parameters
 
 
+# ---- The addition of captures by a regular expression, which leaves earlier data valid
+
+
+def _command_from_13(command: list[Any]) -> list[Any]:
+    _version, *content = command
+    return [14, *content]
+
+
+def _snapshot_from_13(snapshot: list[Any]) -> list[Any]:
+    magic, _version, *content = snapshot
+    return [magic, 14, *content]
+
+
 MIGRATIONS: Final[dict[tuple[str, int], Migration]] = {
     ("backup", 12): _unchanged,
+    ("backup", 13): _unchanged,
     ("commands", 12): lambda data: _rewrite(data, _command_from_12),
+    ("commands", 13): lambda data: _rewrite(data, _command_from_13),
     ("data-directory", 11): _unchanged,
+    ("data-directory", 12): _unchanged,
     ("snapshot", 12): lambda data: _rewrite(data, _snapshot_from_12),
+    ("snapshot", 13): lambda data: _rewrite(data, _snapshot_from_13),
     ("task-report", 13): lambda data: _rewrite(data, _task_report_from_13),
+    ("task-report", 14): _unchanged,
 }
 """The migrations, by the name of the format and the version that they read."""
 

@@ -113,6 +113,17 @@ def search(pattern: str, text: str, *, full_match: bool = False) -> bool:
         TextTooLongError: The text is too long for a pattern of this size, and the part that could be searched has no
             definite match.
     """
+    return _find(pattern, text, full_match=full_match) is not None
+
+
+def extract(pattern: str, text: str) -> str | None:
+    """Return the first group of the first match, or the match if there is no group. Raises like `search`."""
+    match = _find(pattern, text, full_match=False)
+    value = None if match is None else match.group(min(1, _compile(pattern).groups))
+    return None if value is None else value.decode(errors="replace")
+
+
+def _find(pattern: str, text: str, *, full_match: bool) -> re2._Match[bytes] | None:
     regex = _compile(pattern)
     data = text.encode(errors="replace")
     find_match = regex.fullmatch if full_match else regex.search
@@ -123,10 +134,11 @@ def search(pattern: str, text: str, *, full_match: bool = False) -> bool:
         if match is None or match.end() == max_bytes:
             message = f"the text is too long ({len(data)} bytes): only the first {max_bytes} were searched"
             raise TextTooLongError(message, hint="use a simpler pattern")
-        return True
-    if find_match(data) is not None:
-        return True
-    return not full_match and data.endswith(b"\n") and find_match(data[:-1]) is not None
+        return match
+    match = find_match(data)
+    if match is None and not full_match and data.endswith(b"\n"):
+        return find_match(data[:-1])
+    return match
 
 
 def matches_shell_pattern(pattern: str, text: str) -> bool:

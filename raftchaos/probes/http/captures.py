@@ -9,6 +9,7 @@ from typing import Final
 
 from raftchaos.common import limits
 from raftchaos.common.schema.json_paths import find_all
+from raftchaos.common.schema.safe_regex import extract
 from raftchaos.probes.http.cookies import CookieStore
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.probes.probers.base import ProbeUnavailableError
@@ -36,6 +37,7 @@ def capture_value(capture: Capture, response: HttpResponse, cookies: CookieStore
 
     Raises:
         ProbeUnavailableError: The body is too large to evaluate a JSONPath on it.
+        TextTooLongError: The body is too long for the regular expression.
     """
     value: object
     if capture.header is not None:
@@ -44,6 +46,8 @@ def capture_value(capture: Capture, response: HttpResponse, cookies: CookieStore
         value = cookies.get(capture.cookie)
     elif capture.form_field is not None:
         value = _find_form_field(capture.form_field, response.text)
+    elif capture.regex is not None:
+        value = extract(capture.regex, response.text)
     else:
         value = _find_json_value(capture.json_path or "", response)
     if not isinstance(value, CapturedValue):

@@ -26,6 +26,7 @@ from raftchaos.probes.catalog.base import (
     SECRET_NAME,
     Latency,
     ProbeHeaders,
+    Regex,
     SecretReference,
     Text,
     TextExpected,
@@ -109,10 +110,13 @@ class Capture(SpecModel):
     json_path: Annotated[JsonPath | None, "JSONPath (RFC 9535) of a string or number in the body."] = None
     form_field: Annotated[Text | None, "Name of an `input` or `meta` element in the HTML of the body."] = None
     cookie: Annotated[HttpToken | None, "Name of a cookie that this response or an earlier one has set."] = None
+    regex: Annotated[
+        Regex | None, "Regular expression (RE2) for the body. The value is its first group, or else the whole match."
+    ] = None
 
     def validate(self) -> Violation | None:
         if len(self.to_document()) != 1:
-            return FieldConflict("exactly one of header, jsonPath, formField and cookie")
+            return FieldConflict("exactly one of header, jsonPath, formField, cookie and regex")
         return None
 
 
@@ -191,8 +195,8 @@ class SequenceRequest(SpecModel):
     ] = None
     capture: Annotated[
         Annotated[dict[CaptureName, Capture], Meta(max_length=limits.MAX_CAPTURES)] | None,
-        "Values to take from the response, by name: {header}, {jsonPath}, {formField} or {cookie}. The request fails "
-        "if one is missing. Captured values are treated as secrets.",
+        "Values to take from the response, by name: {header}, {jsonPath}, {formField}, {cookie} or {regex}. The "
+        "request fails if one is missing. Captured values are treated as secrets.",
     ] = None
     expect: Annotated[ResponseExpected | None, "The expected response: {status, maxLatencyMs, headers, body}."] = None
 

@@ -67,6 +67,15 @@ def test_an_unusable_value_is_not_captured(body: str) -> None:
     assert capture_value(Capture(json_path="$.a"), response(body), CookieStore()) is None
 
 
+@pytest.mark.parametrize(
+    ("regex", "expected"),
+    [(r'token: "(\w+)"', "a1"), (r"/orders/\d+", "/orders/7"), ("absent", None), ("(x)?token", None)],
+)
+def test_a_regular_expression_captures_its_first_group_or_its_match(regex: str, expected: str | None) -> None:
+    page = response('<script>start({token: "a1", next: "/orders/7"})</script>')
+    assert capture_value(Capture(regex=regex), page, CookieStore()) == expected
+
+
 def test_a_form_field_is_found_in_an_input_or_meta_element() -> None:
     page = "<input name='token2' value='no'><INPUT\nvalue='a&amp;b' name='token'/><meta name=\"csrf\" content=\"c\">"
     values = [capture_value(Capture(form_field=name), response(page), CookieStore()) for name in ("token", "csrf", "x")]
