@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from enum import Enum, auto
 from typing import Any, Final, NamedTuple, Protocol
 
 from raftchaos.proxy.calls.value_search import ValueSearch
@@ -11,6 +12,20 @@ from raftchaos.proxy.protocols.http1.parser import RequestHead
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 
 _CONTENT_HASH_BYTES: Final = 16
+
+
+class RowCount(Enum):
+    """What the count in the reply to a write says about its effect."""
+
+    EXACT = auto()
+    ONLY_IF_ZERO = auto()
+    """An upsert reports inserted and updated rows alike, and MySQL counts some of them twice."""
+    MEANINGLESS = auto()
+    """The count covers only a part of the call, such as the outer statement of a WITH."""
+
+    def rows_changed(self, count: int) -> int | None:
+        """Return the number of changed rows that a reported count proves, or None."""
+        return count if self is RowCount.EXACT or (self is RowCount.ONLY_IF_ZERO and count == 0) else None
 
 
 class CallDescription(NamedTuple):
@@ -29,6 +44,7 @@ class CallDescription(NamedTuple):
     sql: bytes = b""
     """The start of an SQL statement, with its literals."""
     is_message: bool = False
+    row_count: RowCount = RowCount.EXACT
 
 
 class CallFault(Protocol):

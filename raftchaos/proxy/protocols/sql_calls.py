@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from raftchaos.probes.traffic.operations import OTHER_OPERATIONS
-from raftchaos.proxy.calls.call import CallDescription
+from raftchaos.proxy.calls.call import CallDescription, RowCount
 from raftchaos.proxy.protocols.sql_names import statement_name
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
 
@@ -28,7 +28,7 @@ _SESSION_CONTROL: Final = re.compile(
     rb"|\s*+select\s++pg_advisory_unlock_all\b"  # asyncpg's pool resets a connection with this.
     rb"|\s*+rollback\s++(?:(?:work|transaction)\s++)?to\b"  # A rollback to a savepoint does not end the transaction.
 )
-_WRITING_SUBQUERY: Final = re.compile(rb"\s*+with\b.*?\(\s*+(?:insert|update|delete)\b", re.DOTALL)
+_WRITING_SUBQUERY: Final = re.compile(rb"\s*+with\b.*?\(\s*+(?:insert|update|delete|merge)\b", re.DOTALL)
 _FUNCTION_NAME: Final = re.compile(rb"(?P<type_or_alias>(?:\bas|::|\))\s*+)?(?<![\w.\"`])(?P<name>[\w.\"`]++)\s*+\(")
 _COMMON_TABLE: Final = re.compile(rb"(?<![\w\"`])[\w\"`]++\s*+\([\w\s,\"`]*+\)\s*+as\s*+\(")
 """The start of a common table expression with a list of columns, which looks like a call of a function."""
@@ -52,6 +52,17 @@ _UPSERT: Final = re.compile(rb"\bon\s++(?:conflict|duplicate\s++key)\b|\binsert\
 _RELATIVE_ASSIGNMENT: Final = re.compile(rb"=[\s(]*+[a-z_\"`][\w.\"`]*+\s*+(?:[-+*/]|\|\|)")
 """An assignment that depends on the old value of a column, such as `stock = stock - 1`."""
 _ROW_CHANGING_VERBS: Final = ("update", "delete", "replace", "merge", "truncate")
+_UPDATING_UPSERT: Final = re.compile(rb"\bdo\s++update\b|\bon\s++duplicate\s++key\b")
+_FURTHER_STATEMENT: Final = re.compile(rb";\s*+[^\s;]")
+
+
+def _row_count(verb: str, text: bytes) -> RowCount:
+    if _WRITING_SUBQUERY.match(text) or _FURTHER_STATEMENT.search(text):
+        return RowCount.MEANINGLESS
+    if verb in ("replace", "merge") or _UPDATING_UPSERT.search(text):
+        return RowCount.ONLY_IF_ZERO
+    # MySQL reports 0 rows for TRUNCATE and for changes of the schema.
+    return RowCount.EXACT if verb in ("insert", "update", "delete", "execute") else RowCount.MEANINGLESS
 
 
 def _calls_unknown_function(text: bytes) -> bool:
@@ -94,5 +105,6 @@ def describe_statement(protocol: CallProtocol, sql: bytes | None, *, in_transact
         kind=kind,
         is_idempotent=is_idempotent,
         in_transaction=in_transaction and kind is not CallKind.BEGIN,
+        row_count=_row_count(verb, text),
         sql=sql[:_MAX_KEPT_BYTES],
     )

@@ -320,3 +320,72 @@ def test_only_the_second_produce_request_is_refused(raftchaos: Chaos, brokers: M
                 )
                 producer.flush(TIMEOUT_SECONDS)
     assert failures == [False, True, False]
+
+
+@pytest.mark.servers
+def test_the_rows_that_postgresql_has_changed(database: RecordingProxy) -> None:
+    statements = [
+        ("INSERT /* POST /orders/?a='b' */ INTO orders VALUES (1), (2)", "INSERT orders", 2),
+        ("/* a=b */ UPDATE /* url */ orders SET id = 3 WHERE id = 2", "UPDATE orders", 1),
+        ("DELETE /* url */ FROM /* url */ orders WHERE id = 9;", "DELETE orders", 0),
+        ("insert into orders values (1) on conflict do nothing", "INSERT orders", 0),
+        ("insert into orders values (1), (4) on conflict do nothing", "INSERT orders", 1),
+        ("insert into orders values (1) on conflict (id) do update set id = 5", "INSERT orders", None),
+        ("insert into orders values (5) on conflict (id) do update set id = 6 where false", "INSERT orders", 0),
+        ("with new as (insert into orders values (7)) delete from orders where false", "DELETE orders", None),
+        ("with new as (select 8 as id) insert into orders select id from new", "INSERT orders", 1),
+        ("insert into orders values (10); delete from orders where false", "INSERT orders", None),
+    ]
+    with connect(database.port, autocommit=True) as connection:
+        database.record()
+        for sql, _, _ in statements:
+            connection.execute(sql.encode())
+        calls = database.calls()
+    assert [(call.name, call.rows_changed) for call in calls] == [(name, rows) for _, name, rows in statements]
+    assert {call.kind for call in calls} == {CallKind.WRITE}
+
+
+@pytest.mark.servers
+def test_the_rows_that_mariadb_has_changed(tmp_path: Path) -> None:
+    statements = [
+        ("INSERT /* POST /orders/?a='b' */ INTO orders VALUES (1), (2)", "INSERT orders", 2),
+        ("insert ignore into orders values (1), (3)", "INSERT orders", 1),
+        ("insert into orders values (1) on duplicate key update id = 4", "INSERT orders", None),
+        ("insert into orders values (4) on duplicate key update id = 4", "INSERT orders", 0),
+        ("replace into orders values (4)", "REPLACE orders", None),
+        ("truncate orders", "TRUNCATE orders", None),
+    ]
+    with (
+        real_servers.mariadb(tmp_path) as port,
+        contextlib.closing(RecordingProxy(port)) as proxy,
+        pymysql.connect(host="127.0.0.1", port=proxy.port, user="root", autocommit=True) as connection,
+    ):
+        for sql in ("create database shop", "use shop", "create table orders (id int primary key)"):
+            connection.cursor().execute(sql)
+        proxy.record()
+        for sql, _, _ in statements:
+            connection.cursor().execute(sql)
+        calls = proxy.calls()
+    assert [(call.name, call.rows_changed) for call in calls] == [(name, rows) for _, name, rows in statements]
+
+
+@pytest.mark.servers
+def test_only_a_count_of_changes_from_redis_is_recorded(tmp_path: Path) -> None:
+    commands = {
+        "SADD tags a b": 2,
+        "SADD tags a": 0,
+        "HSET user name ann": None,
+        "HSET user name bob": None,
+        "LPUSH jobs a": None,
+        "DEL tags user absent": 2,
+    }
+    with (
+        real_servers.redis(tmp_path) as port,
+        contextlib.closing(RecordingProxy(port)) as proxy,
+        redis.Redis(port=proxy.port) as client,
+    ):
+        client.ping()
+        proxy.record()
+        for command in commands:
+            client.execute_command(*command.split())
+        assert [call.rows_changed for call in proxy.calls()] == list(commands.values())

@@ -33,9 +33,9 @@ def client_library(handshake_response: bytes) -> bytes:
 
 
 def changed_rows(call: CallDescription, ok_payload: bytes) -> int | None:
-    """Return the number of affected rows in an OK packet, or None if the call does not write."""
+    """Return the number of affected rows in an OK packet, or None if that says nothing about the call's writes."""
     rows, _ = read_integer(ok_payload, 1)
-    return min(rows, _MAX_ROWS) if call.kind is CallKind.WRITE else None
+    return call.row_count.rows_changed(min(rows, _MAX_ROWS)) if call.kind is CallKind.WRITE else None
 
 
 def is_in_transaction(ok_payload: bytes) -> bool:

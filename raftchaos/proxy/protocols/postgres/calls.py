@@ -203,7 +203,7 @@ class PostgresCalls:
             if kind == BackendType.ERROR:
                 reply.call.has_failed = True
             elif kind == BackendType.COMMAND_COMPLETE and (changed_rows := _CHANGED_ROWS.match(message, HEADER_BYTES)):
-                reply.call.rows_changed = int(changed_rows[1])
+                reply.call.rows_changed = reply.call.description.row_count.rows_changed(int(changed_rows[1]))
         return kind == BackendType.READY_FOR_QUERY or (kind in _END_OF_EXECUTE and not reply.ends_with_ready)
 
     def _end_reply(self, message: bytes, now: float) -> None:

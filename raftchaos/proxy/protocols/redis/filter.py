@@ -30,7 +30,7 @@ from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.protocols.redis import misses, scripts, unblocking
-from raftchaos.proxy.protocols.redis.calls import describe_command
+from raftchaos.proxy.protocols.redis.calls import changed_entries, describe_command
 from raftchaos.proxy.protocols.redis.codec import CommandReader, RedisCommand, ReplyReader
 from raftchaos.proxy.protocols.redis.message_scripts import ScriptSourceReader, runs_message_script
 from raftchaos.proxy.protocols.redis.subscriptions import (
@@ -332,7 +332,9 @@ class RedisFilter(RequestResponseFilter):
                 if fragment.is_last and not fragment.is_push:
                     failed = fragment.is_error or (injected_reply is not None and injected_reply.rewrite is None)
                     self._on_reply_complete(failed=failed)
-                    self.calls.complete(self._awaiting_calls.pop(), now, failed=failed)
+                    if (call := self._awaiting_calls.pop()) is not None:
+                        call.rows_changed = changed_entries(call.description, reply_data)
+                    self.calls.complete(call, now, failed=failed)
                     self._add_injected_replies(output, now, out)
         finally:
             self.forward(DOWNSTREAM, b"".join(output), now, out, length=received_bytes)
