@@ -65,6 +65,7 @@ _TRAITS: Final[dict[str, ProtocolTraits]] = {
         error_reply=FaultTemplate("mongodb_error", {"error": "max_time_expired"}),
         demotion=FaultTemplate("mongodb_error", {"error": "not_primary"}),
     ),
+    CallProtocol.SMTP: ProtocolTraits(call_unit="mails"),
     CallProtocol.TLS: ProtocolTraits(unreadable=Gap.ENCRYPTED),
     CallProtocol.TCP: ProtocolTraits(unreadable=Gap.UNREADABLE_PROTOCOL),
 }

@@ -66,6 +66,7 @@ class TemporaryProxies(ClientBase):
         upstream: str,
         *,
         database: DatabaseProtocol = "",
+        smtp_host: str = "",
         forward_proxy: str = "",
         ca_files: tuple[str, ...] = (),
     ) -> ProxyView:
@@ -89,6 +90,7 @@ class TemporaryProxies(ClientBase):
                 name=name,
                 upstream=upstream,
                 database=database,
+                smtp_host=smtp_host,
                 forward_proxy=forward_proxy,
                 ca_files=ca_files,
             )

@@ -13,7 +13,7 @@ from msgspec import Meta
 from raftchaos.cluster.messages.faults import FilePath
 from raftchaos.common.schema.api_body import ApiRequestBody, ApiResponse, Name
 
-DatabaseProtocol = Literal["", "postgresql", "mysql"]
+DatabaseProtocol = Literal["", "postgresql", "mysql", "smtp"]
 """A protocol that negotiates TLS within the connection, or an empty string for any other."""
 
 _Upstream = Annotated[
@@ -30,14 +30,18 @@ class TemporaryProxyBody(ApiRequestBody, frozen=True):
     URL of the HTTP proxy through which such an upstream is reached, as in the variable `HTTPS_PROXY`. Its
     certificate is verified against the system's CAs and those in `caFiles`.
 
-    `database` says that the upstream is a PostgreSQL or MySQL server. If that server offers TLS only with the
+    `database` says that the upstream is a PostgreSQL, MySQL or SMTP server. If that server offers TLS only with the
     certificate that its installation has generated, the proxy terminates that TLS, so that it can read the statements.
+
+    `smtpHost` is the name by which clients know an SMTP server. The proxy then terminates STARTTLS with the certificate
+    that the peer issues for that name, which the caller must have made its clients trust.
     """
 
     owner: Name
     name: Annotated[str, Meta(min_length=1, max_length=300, description="a string of 1 to 300 characters")]
     upstream: _Upstream
-    database: Annotated[DatabaseProtocol, Meta(description="postgresql or mysql")] = ""
+    database: Annotated[DatabaseProtocol, Meta(description="postgresql, mysql or smtp")] = ""
+    smtp_host: Annotated[str, Meta(max_length=253, description="a host name or an IP address")] = ""
     forward_proxy: Annotated[str, Meta(max_length=1024, description="http://[USER:PASSWORD@]HOST[:PORT]")] = ""
     ca_files: Annotated[tuple[FilePath, ...], Meta(max_length=32, description="a list of at most 32 paths")] = ()
 

@@ -6,11 +6,15 @@ from collections.abc import Iterable
 from typing import Final
 
 SERVICES_BY_PORT: Final = {
+    25: "SMTP",
     389: "LDAP",
+    587: "SMTP",
+    1025: "SMTP",  # Mailpit, MailHog and MailDev
     1433: "SQL Server",
     1521: "Oracle",
     2181: "ZooKeeper",
     2379: "etcd",
+    2525: "SMTP",
     3306: "MySQL",
     3900: "S3",  # Garage
     4222: "NATS",
@@ -30,10 +34,12 @@ SERVICES_BY_PORT: Final = {
 """Well-known services by their default port."""
 
 _SERVICES_BY_PROGRAM: Final = {
+    "aiosmtpd": "SMTP",
     "clickhouse": "ClickHouse",
     "clickhouse-server": "ClickHouse",
     "dragonfly": "Redis",
     "etcd": "etcd",
+    "exim4": "SMTP",
     "garage": "S3",
     "keydb-server": "Redis",
     "mariadbd": "MySQL",

@@ -45,6 +45,7 @@ _SKIPPED_PROTOCOLS: Final = {
     OTHER_PROTOCOL_COUNTERS["mongodb"]: "MongoDB's protocol",
     OTHER_PROTOCOL_COUNTERS["mysql"]: "MySQL's protocol",
     OTHER_PROTOCOL_COUNTERS["postgresql"]: "PostgreSQL's protocol",
+    OTHER_PROTOCOL_COUNTERS["smtp"]: "SMTP",
     NOT_HTTP_COUNTER: "non-HTTP traffic",
 }
 """The counters of connections that use a different protocol than the fault, each with the name of that protocol."""

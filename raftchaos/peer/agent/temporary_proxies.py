@@ -29,7 +29,7 @@ from msgspec.structs import replace
 from raftchaos.cluster.messages.temporary_proxies import TemporaryProxyBody
 from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError, NotFound, RaftchaosError, Refused, UsageError
-from raftchaos.common.network.address import UNIX_PREFIX, parse_address, parse_service, unix_socket_name
+from raftchaos.common.network.address import UNIX_PREFIX, is_host, parse_address, parse_service, unix_socket_name
 from raftchaos.common.network.forward_proxy import ForwardProxy
 from raftchaos.common.network.own_addresses import on_all_addresses, reaches_listener
 from raftchaos.common.system import portability
@@ -233,6 +233,11 @@ class TemporaryProxyManager:
             file, trusted = await asyncio.to_thread(ensure_host_certificates, self._peer.certificates, host)
             spec = replace(spec, forward_proxy=request.forward_proxy, extra_cas=request.ca_files)
             return replace(spec, certificate=str(file), key=str(file)), trusted
+        if request.smtp_host:
+            if not is_host(request.smtp_host):
+                raise UsageError(f"found the SMTP host {request.smtp_host!r}, expected a host name or an IP address")
+            file, _ = await asyncio.to_thread(ensure_host_certificates, self._peer.certificates, request.smtp_host)
+            return replace(spec, certificate=str(file), key=str(file), tls="starttls", extra_cas=request.ca_files), None
         if request.database and await can_terminate_tls(request.database, host, port):
             file, _ = await asyncio.to_thread(
                 ensure_host_certificates, self._peer.certificates, _DATABASE_CERTIFICATE_HOST

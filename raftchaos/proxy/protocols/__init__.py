@@ -17,8 +17,8 @@ what they need in order to continue, such as an incomplete header.
 - `address_rewrite` is the base for replacing the addresses that the servers of a cluster announce.
 - `sql_names` derives the names under which SQL statements appear in statistics.
 - `http_calls`, `sql_calls`, `opaque_calls` and the protocols' modules `calls` describe requests as calls.
-- `http1`, `http2`, `websocket`, `amqp`, `redis`, `postgres`, `mysql`, `mongodb` and `kafka` each implement one
-  protocol.
+- `http1`, `http2`, `websocket`, `amqp`, `redis`, `postgres`, `mysql`, `mongodb`, `kafka` and `smtp` each implement
+  one protocol.
 
 A *toxic* is the state and behavior of one fault on one connection.
 """

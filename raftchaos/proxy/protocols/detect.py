@@ -26,6 +26,8 @@ from raftchaos.proxy.protocols.mysql.filter import MySqlFilter
 from raftchaos.proxy.protocols.postgres.filter import PostgresFilter
 from raftchaos.proxy.protocols.redis.codec import starts_with_inline_command
 from raftchaos.proxy.protocols.redis.filter import RedisFilter
+from raftchaos.proxy.protocols.smtp import GREETING as SMTP_GREETING
+from raftchaos.proxy.protocols.smtp import SmtpFilter
 from raftchaos.proxy.results.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, MissCause
 
 _TLS_HANDSHAKE_PREFIX = b"\x16\x03"  # The start of a handshake record in any TLS version.
@@ -45,8 +47,9 @@ _SIGNATURES: Final[tuple[tuple[str, int, re.Pattern[bytes], Callable[[Pipeline],
     ("kafka", UPSTREAM, _KAFKA_REQUEST, KafkaFilter),
     ("postgresql", UPSTREAM, _POSTGRESQL_STARTUP, PostgresFilter),
     ("mysql", DOWNSTREAM, _MYSQL_HANDSHAKE, MySqlFilter),
+    ("smtp", DOWNSTREAM, SMTP_GREETING, SmtpFilter),
 )
-"""The signatures of databases and brokers.
+"""The signatures of databases, brokers and mail servers.
 
 Each consists of the name of the protocol, the direction of the first message, a pattern for that message, and the
 filter class.

@@ -15,7 +15,7 @@ from raftchaos.common.records.record import Count, Finite, Record, Text
 CONNECT_CALL: Final = "connect"
 """The name of the call that stands for a new connection. A fault selects it only by this name, never by a pattern."""
 LOGIN_CALL: Final = "login"
-"""The name of the call that opens a PostgreSQL, MySQL or AMQP session."""
+"""The name of the call that opens a PostgreSQL, MySQL or AMQP session, and of each such step in SMTP."""
 TLS_HANDSHAKE_CALL: Final = "handshake"
 """The name of the call that sets up TLS which the proxy does not terminate."""
 OPAQUE_CALL: Final = "exchange"
@@ -24,6 +24,8 @@ AMQP_PUBLISH_CALL: Final = "basic.publish"
 """The name of the call that publishes an AMQP message. Its reply is the confirm, if the channel uses confirms."""
 AMQP_DELIVER_CALL: Final = "basic.deliver"
 """The name of the call that delivers an AMQP message to a consumer. The delivery is the reply; there is no request."""
+SMTP_MESSAGE_CALL: Final = "MAIL"
+"""The name of the call that delivers a mail. It lasts from the command MAIL until the server accepts the message."""
 
 
 class CallProtocol(StrEnum):
@@ -40,6 +42,7 @@ class CallProtocol(StrEnum):
     MYSQL = "mysql"
     MONGODB = "mongodb"
     KAFKA = "kafka"
+    SMTP = "smtp"
     TLS = "tls"
     """Any protocol within TLS that the proxy does not terminate."""
     TCP = "tcp"
@@ -115,7 +118,10 @@ class Call(Record, frozen=True, kw_only=True, omit_defaults=True):
     in_transaction: bool = False
     """Whether the call was made within a transaction. This is true for COMMIT, and false for BEGIN."""
     rows_changed: Count | None = None
-    """The number of rows that an SQL statement changed, if the server has reported it."""
+    """The number of rows, documents, keys or members that a write has changed, or None if its reply does not prove one.
+
+    It is None for a WITH that writes, and for an SQL upsert that may have updated a row.
+    """
     is_message: bool = False
     """Whether the call hands a message, a job or a mail to somebody else."""
     has_request_data: bool = False

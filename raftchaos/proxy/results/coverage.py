@@ -72,6 +72,7 @@ OTHER_PROTOCOL_COUNTERS: Final = {
     "mongodb": "skipped_mongodb",
     "mysql": "skipped_mysql",
     "postgresql": "skipped_postgresql",
+    "smtp": "skipped_smtp",
     "websocket": "skipped_websocket",
 }
 """For each protocol, the counter in which a fault for a different protocol counts the connections that use it."""

@@ -74,10 +74,10 @@ from raftchaos.proxy.runtime.upstream import (
 )
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from raftchaos.proxy.tls.alpn import connect_with_alpn
-from raftchaos.proxy.tls.mysql_upstream import MySqlUpstreamTls
 from raftchaos.proxy.tls.pinning import PinningDetector, TlsClientKey
 from raftchaos.proxy.tls.sni import PassthroughRelay, peek_client_hello
 from raftchaos.proxy.tls.starttls import POSTGRESQL_ALPN, StartTlsProtocol, StartTlsSession
+from raftchaos.proxy.tls.starttls_upstream import UpstreamStartTls
 from raftchaos.proxy.tls.termination import TlsTermination, defective_certificate_path
 from raftchaos.proxy.tls.upstream import UpstreamTls
 
@@ -162,6 +162,7 @@ class ProxyServer:
             forward_proxy = forward_proxy_url(host, port)
         self._forward_proxy = ForwardProxy.parse(forward_proxy) if forward_proxy else None
         self._handles_starttls = bool(spec.tls)
+        self._starttls_trust = UpstreamTls("", "", spec.extra_cas)
         self._starttls_termination = self._load_certificate() if spec.tls else None
         if self._starttls_termination is not None:
             self._starttls_termination.context.set_alpn_protocols([POSTGRESQL_ALPN])
@@ -575,7 +576,7 @@ class ProxyServer:
     def _upstream_protocol(self, endpoint: SocketEndpoint) -> asyncio.Protocol:
         client = endpoint.opposite.transport
         if self.cluster is None and client and (session := client.get_extra_info("starttls_session")):
-            return MySqlUpstreamTls(endpoint, session)
+            return UpstreamStartTls(endpoint, session, self._service_host, self._starttls_trust)
         if self.cluster is None or self.upstream is None:
             return endpoint
         return AddressRewritingLayer(endpoint, self.cluster, self.upstream[0])

@@ -1,15 +1,17 @@
-"""Recognition of database servers whose TLS a proxy can terminate without the client's consent.
+"""Recognition of database and mail servers whose TLS a proxy can terminate without the client's consent.
 
 Many PostgreSQL and MySQL clients use TLS whenever the server offers it, which hides their statements from a proxy. The
 handshake does not show whether a client merely prefers TLS, requires it, or verifies the certificate. Declining TLS
 would break the last two kinds, and terminating it only the last. A client can verify a certificate only if a person has
 set that up, so TLS is terminated only for servers that still have the certificate that their installation generated.
+Many mail clients verify by default, but none can accept such a certificate, or one that has expired.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import datetime
 import logging
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -23,7 +25,7 @@ _PROBE_TIMEOUT_SECONDS: Final = 2.0
 """A program waits for its first connection during the probe. A local server needs about ten milliseconds."""
 
 _DEBIAN_CERTIFICATE: Final = Path("/etc/ssl/certs/ssl-cert-snakeoil.pem")
-"""The certificate that the PostgreSQL packages of Debian and Ubuntu configure."""
+"""The certificate that the PostgreSQL packages of Debian and Ubuntu configure, as do those of Postfix."""
 _POSTGRESQL_SSL_REQUEST: Final = bytes.fromhex("0000000804d2162f")
 _POSTGRESQL_STARTUP_MESSAGE: Final = bytes.fromhex("00000017 00030000") + b"user\0postgres\0\0"
 """A StartupMessage: its length, the protocol version 3.0, and a user."""
@@ -46,8 +48,8 @@ log = logging.getLogger(__name__)
 
 
 async def can_terminate_tls(database: str, host: str, port: int) -> bool:
-    """Return whether a `postgresql` or `mysql` server offers TLS with a generated certificate. This connects to it."""
-    probe = _probe_postgresql if database == "postgresql" else _probe_mysql
+    """Connect to a `postgresql`, `mysql` or `smtp` server, and return whether no client verifies its certificate."""
+    probe = {"postgresql": _probe_postgresql, "mysql": _probe_mysql, "smtp": _probe_smtp}[database]
     try:
         async with asyncio.timeout(_PROBE_TIMEOUT_SECONDS):
             return await probe(host, port)
@@ -62,7 +64,7 @@ async def _probe_postgresql(host: str, port: int) -> bool:
         if await reader.readexactly(1) != _POSTGRESQL_ACCEPTS_TLS:
             return False
         certificate = await _fetch_certificate(writer)
-    if certificate != x509.load_pem_x509_certificate(await asyncio.to_thread(_DEBIAN_CERTIFICATE.read_bytes)):
+    if not await _is_debian_certificate(certificate):
         return False
     # The server must also accept connections without TLS. The proxy cannot open a TLS connection of its own, because
     # SCRAM's channel binding would detect that the client's connection is another one.
@@ -82,6 +84,23 @@ async def _probe_mysql(host: str, port: int) -> bool:
         writer.write(_MYSQL_SSL_REQUEST)
         subject = (await _fetch_certificate(writer)).subject.rfc4514_string()
     return _MYSQL_GENERATED_SUBJECT in subject
+
+
+async def _probe_smtp(host: str, port: int) -> bool:
+    async with _connection(host, port) as (reader, writer):
+        for command, expected_code in ((b"", b"220"), (b"EHLO localhost\r\n", b"250"), (b"STARTTLS\r\n", b"220")):
+            writer.write(command)
+            while (line := await reader.readline()).startswith(expected_code + b"-"):
+                pass
+            if not line.startswith(expected_code):
+                return False
+        certificate = await _fetch_certificate(writer)
+    has_expired = certificate.not_valid_after_utc < datetime.datetime.now(datetime.UTC)
+    return has_expired or await _is_debian_certificate(certificate)
+
+
+async def _is_debian_certificate(certificate: x509.Certificate) -> bool:
+    return certificate == x509.load_pem_x509_certificate(await asyncio.to_thread(_DEBIAN_CERTIFICATE.read_bytes))
 
 
 @contextlib.asynccontextmanager

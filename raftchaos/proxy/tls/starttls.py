@@ -1,8 +1,9 @@
-"""Termination or refusal of TLS that is negotiated inside PostgreSQL's or MySQL's protocol, as with STARTTLS.
+"""Termination or refusal of TLS that is negotiated inside PostgreSQL's or MySQL's protocol, or with SMTP's STARTTLS.
 
 This layer is the first to receive the data from the client's socket. To the server and to the rest of the proxy, the
 connection looks as if the client had never requested TLS. See "SSL Session Encryption" in PostgreSQL's protocol
-documentation, and "Connection Phase" in MySQL's.
+documentation, and "Connection Phase" in MySQL's. In SMTP, the command STARTTLS (RFC 3207) does reach the server, and
+each side then gets TLS of its own.
 
 The client's *endpoint* is the asyncio protocol that would own the socket without this layer.
 """
@@ -11,11 +12,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import ssl
 from collections.abc import Callable
 from typing import Any, Final, cast
 
 from raftchaos.common import limits
+from raftchaos.proxy.protocols.smtp import GREETING as SMTP_GREETING
 from raftchaos.proxy.runtime.endpoints import SocketEndpoint
 
 _POSTGRESQL_SSL_REQUEST: Final = b"\0\0\0\x08\x04\xd2\x16\x2f"
@@ -39,6 +42,8 @@ _MYSQL_SEQUENCE_ID_INDEX: Final = 3
 MYSQL_CLIENT_FLAG_INDEX: Final = 5
 """The index of the byte with CLIENT_SSL in the client's SSLRequest and HandshakeResponse packets."""
 _MAX_LOGIN_PACKET_BYTES: Final = 64 * 1024
+_SMTP_READY: Final = re.compile(rb"^220[ \r][^\n]*\n", re.MULTILINE)
+"""The last line of a reply with the code that only the greeting and the consent to STARTTLS have."""
 
 
 class StartTlsSession:
@@ -57,12 +62,15 @@ class StartTlsSession:
             context: The server context with which to terminate TLS, or None to refuse TLS.
             add_protocol_note: Reports how TLS was handled. It is called with the protocol's name and either `tls_ended`
                 (the proxy terminates TLS) or `tls_refused`.
-            encrypts_upstream: Whether `MySqlUpstreamTls` can repeat a MySQL client's SSLRequest to a server that
+            encrypts_upstream: Whether `UpstreamStartTls` can repeat a MySQL client's SSLRequest to a server that
                 offers TLS.
         """
         self._encrypts_upstream = encrypts_upstream
         self.mysql_ssl_request = b""
         """The SSLRequest to repeat to the server, once a MySQL client has sent one."""
+        self.has_started_smtp_tls = False
+        """Whether an SMTP server has agreed to STARTTLS, so that it now expects a handshake."""
+        self._has_smtp_greeting = False
         self._context = context
         self._add_protocol_note = add_protocol_note
         self._tls: ssl.SSLObject | None = None
@@ -73,7 +81,7 @@ class StartTlsSession:
         self._client_buffer = b""
         self._server_buffer = b""
         # Each handler consumes its buffer and returns the bytes to forward. Without a handler, data is unchanged.
-        # The first message reveals the protocol: in PostgreSQL the client sends it, and in MySQL the server does.
+        # The first message reveals the protocol: in PostgreSQL the client sends it, and otherwise the server does.
         self._client_handler: Callable[[], bytes] | None = self._handle_postgresql_request
         self._server_handler: Callable[[], bytes] | None = self._handle_mysql_handshake
 
@@ -174,14 +182,36 @@ class StartTlsSession:
         may_become_request = _POSTGRESQL_SSL_REQUEST[:-1].startswith(self._client_buffer)
         return b"" if may_become_request else self._pass_through()
 
+    # ---- SMTP: the client sends STARTTLS, and the server agrees.
+
+    def _handle_smtp_replies(self) -> bytes:
+        """Forward complete lines, and start TLS after the one with which the server agrees to it."""
+        lines, line_break, self._server_buffer = self._server_buffer.rpartition(b"\n")
+        if len(self._server_buffer) > _MAX_LOGIN_PACKET_BYTES:
+            raise ssl.SSLError("the reply is too large")
+        data = lines + line_break
+        if self._context is None or not _SMTP_READY.search(data):
+            return data
+        if not self._has_smtp_greeting:
+            self._has_smtp_greeting = True
+            return data
+        self._outgoing.write(data)
+        self._server_handler = None
+        self.has_started_smtp_tls = True
+        return self._start_tls("smtp", self._context)
+
     # ---- MySQL: the server offers TLS, and the client accepts with an SSLRequest.
 
     def _handle_mysql_handshake(self) -> bytes:
         """Rewrite the server's initial handshake to offer TLS (CLIENT_SSL) only if the proxy can terminate it.
 
-        Any other first message is forwarded unchanged.
+        Any other first message is forwarded unchanged, and that of an SMTP server selects its handler.
         """
         data = self._server_buffer
+        if self._context is not None and SMTP_GREETING.match(data):
+            self._client_handler = None
+            self._server_handler = self._handle_smtp_replies
+            return self._handle_smtp_replies()
         is_handshake = _MYSQL_HANDSHAKE_MARKER.startswith(data[2:5])
         if is_handshake and len(data) < max(5, _MYSQL_HEADER_BYTES + int.from_bytes(data[:2], "little")):
             return b""

@@ -15,9 +15,17 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from raftchaos.common.network.address import HTTPS_PREFIX, UNIX_PREFIX, is_host, is_wildcard_domain, parse_service
+from raftchaos.common.network.address import (
+    HTTPS_PREFIX,
+    UNIX_PREFIX,
+    is_host,
+    is_wildcard_domain,
+    parse_address,
+    parse_service,
+)
 from raftchaos.scan.capture.addresses import canonical_host, family_of, split_address
 
+_SMTP_PREFIX: Final = "smtp://"
 _RESOLVE_TIMEOUT_SECONDS: Final = 2.0
 _RESOLVE_INTERVAL_SECONDS: Final = 1.0
 """Names are resolved again for an unknown address, because large services change theirs, but at most this often."""
@@ -39,15 +47,19 @@ class HostPattern(NamedTuple):
     port: int | None = None
     is_https: bool = False
     """Whether the user has said that the port serves HTTPS."""
+    is_smtp: bool = False
+    """Whether the user has said that the port serves SMTP, and so has agreed to having its STARTTLS terminated."""
 
     @classmethod
     def parse(cls, text: str) -> HostPattern:
-        """Parse `HOST`, `HOST:PORT`, `https://HOST[:PORT]` or `unix:PATH`. Raise UsageError for anything else.
+        """Parse `HOST`, `HOST:PORT`, `https://HOST[:PORT]`, `smtp://HOST:PORT` or `unix:PATH`, or raise UsageError.
 
         A wildcard domain always means HTTPS, because only a TLS handshake tells which of its hosts a client wants.
         """
         if text.startswith(UNIX_PREFIX):
             return cls(UNIX_PREFIX + os.path.realpath(text.removeprefix(UNIX_PREFIX)))
+        if text.startswith(_SMTP_PREFIX):
+            return cls(*parse_address(text.lower().removeprefix(_SMTP_PREFIX)), is_smtp=True)
         if is_host(text):
             return cls(text.lower())
         if text.startswith("*"):

@@ -7,7 +7,7 @@ never gets faults itself.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -45,11 +45,13 @@ class HttpsPlan:
     """The URL of each forward proxy, by its address."""
     ca_files: tuple[str, ...] = ()
     """The CA bundles that the command is known to use. Temporary proxies trust them on its behalf."""
+    smtp_hosts: tuple[HostPattern, ...] = ()
+    """The mail servers whose STARTTLS is terminated. The command trusts their proxies in the same way."""
 
     @classmethod
     def create(
         cls,
-        named_hosts: Iterable[HostPattern],
+        named_hosts: Collection[HostPattern],
         configured_proxies: Iterable[ProxyView],
         environment: Mapping[str, str],
         options: ProcessOptions,
@@ -67,7 +69,12 @@ class HttpsPlan:
             if is_usual_https or (pattern.is_https and not is_ip_address(pattern.host)):
                 hosts.setdefault(HostPattern(pattern.host, pattern.port or _HTTPS_PORT), None)
         bundles = [*options.ca_files, *configured_bundles(environment, options.directory or Path()).values()]
-        return cls(hosts, _find_forward_proxies(environment), tuple(sorted({str(file.absolute()) for file in bundles})))
+        return cls(
+            hosts=hosts,
+            forward_proxies=_find_forward_proxies(environment),
+            ca_files=tuple(sorted({str(file.absolute()) for file in bundles})),
+            smtp_hosts=tuple(pattern for pattern in named_hosts if pattern.is_smtp),
+        )
 
     def find(self, host: str, port: int) -> HostPattern | None:
         """Return the key of `hosts` that covers a host, or None. An exact name takes precedence over a wildcard."""
@@ -83,7 +90,7 @@ class HttpsPlan:
         async with client.temporary_proxies() as trial_proxies:
             proxies = [
                 proxy or await trial_proxies.open("certificate", https_upstream(pattern.host, pattern.port))
-                for pattern, proxy in self.hosts.items()
+                for pattern, proxy in (*self.hosts.items(), *dict.fromkeys(self.smtp_hosts).items())
             ]
         return "".join(proxy.generated_certificate for proxy in proxies)
 

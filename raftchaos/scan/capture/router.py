@@ -48,7 +48,7 @@ _PEER_RETRY_SECONDS: Final = 15.0
 _MAX_UNTOUCHED_PER_REASON: Final = 50
 """The limit applies to each reason, so that the many ports of a test suite do not displace a remote database."""
 _MAX_CACHED_OWNERS: Final = 256
-DATABASE_PROTOCOLS: Final[dict[str, DatabaseProtocol]] = {"PostgreSQL": "postgresql", "MySQL": "mysql"}
+DATABASE_PROTOCOLS: Final[dict[str, DatabaseProtocol]] = {"PostgreSQL": "postgresql", "MySQL": "mysql", "SMTP": "smtp"}
 _LOCALHOST: Final = frozenset({"127.0.0.1", "::1"})
 _NO_PROXY: Final = Route(reason=UntouchedReason.NO_PROXY)
 
@@ -347,7 +347,12 @@ class Router:
                     if self._verifies_database_tls or decision.service is None
                     else DATABASE_PROTOCOLS.get(decision.service, "")
                 )
-                proxy = await self._proxies.open(decision.name, upstream, database=database)
+                smtp_hosts = (entry.host for entry in self._https.smtp_hosts if self._resolver.matches(entry, address))
+                smtp_host = next(smtp_hosts, "")
+                ca_files = self._https.ca_files if smtp_host else ()
+                proxy = await self._proxies.open(
+                    decision.name, upstream, database=database, smtp_host=smtp_host, ca_files=ca_files
+                )
             self._decisions[proxy.name] = decision
             self._record_dependency(proxy)
             return proxy

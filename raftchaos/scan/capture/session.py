@@ -24,7 +24,7 @@ class Capture:
 
     Args:
         client: A client of the peer on this machine.
-        hosts: Further destinations that get faults, each as `HOST`, `HOST:PORT`, `https://HOST[:PORT]` or `unix:PATH`.
+        hosts: Further destinations that get faults, in the forms that `HostPattern.parse` accepts.
         on_event: A function to call with each new dependency and each new untouched destination.
 
     Raises:

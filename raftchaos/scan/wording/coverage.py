@@ -55,7 +55,8 @@ _GAPS: Final = {
     Gap.CALL_NOT_HIT: "the call was not made again, perhaps because of a cache",
     Gap.NOT_REPRODUCED: "a problem showed once, but could not be confirmed",
     Gap.UNREADABLE_PROTOCOL: "raftchaos cannot read this protocol, so it cannot tell which calls write",
-    Gap.ENCRYPTED: "TLS hides the calls. Turn it off for the scan, as with `sslmode=disable` for PostgreSQL",
+    Gap.ENCRYPTED: "TLS hides the calls. Turn it off for the scan, as with `sslmode=disable` for PostgreSQL, "
+    "or name a mail server with `--allow-host smtp://HOST:PORT`",
     Gap.COLD_CALL: "only some sends make the call, such as the first after a start. If a cache is the reason, "
     "turn it off, or vary the request with `${unique}`",
     Gap.UNATTRIBUTED_CALL: "the calls may be background traffic. Stop pollers and other clients during the scan",

@@ -202,6 +202,18 @@ PROTOCOLS = {
             "frame": repeated(UPSTREAM, b"\1\0\1" + HUGE.to_bytes(4)),
         },
     ),
+    "smtp": Protocol(
+        "lose_reply",
+        [(DOWNSTREAM, b"220 mail\r\n"), (UPSTREAM, b"EHLO shop\r\n"), (DOWNSTREAM, b"250 mail\r\n")],
+        {
+            "message": repeated(DOWNSTREAM, b"354 go on\r\n", after=b"DATA\r\n")._replace(
+                reads=lambda number: [(UPSTREAM, FILLER)]
+            ),
+            "chunk": repeated(UPSTREAM, b"BDAT %d\r\n" % HUGE),
+            "line": repeated(UPSTREAM, b"MAIL FROM:"),
+            "unanswered": repeated(UPSTREAM, b"", b"RCPT TO:<a@example.org>\r\n" * 100),
+        },
+    ),
 }
 MALFORMED = {"client noise": repeated(UPSTREAM, b"", NOISE), "server noise": repeated(DOWNSTREAM, b"", NOISE)}
 CASES = [(name, stream) for name, protocol in PROTOCOLS.items() for stream in (*protocol.streams, *MALFORMED)]

@@ -1,7 +1,8 @@
-"""TLS from the proxy to a MySQL server, on behalf of a client whose own TLS the proxy terminates.
+"""TLS from the proxy to a MySQL or SMTP server, on behalf of a client whose own TLS the proxy terminates.
 
-A client that uses TLS sends its password in clear text for a first login with `caching_sha2_password`, and a server
-accepts that only over TLS. The server may also require TLS. So the client's SSLRequest is repeated to the server.
+A MySQL client that uses TLS sends its password in clear text for a first login with `caching_sha2_password`, and a
+server accepts that only over TLS. The server may also require TLS. So the client's SSLRequest is repeated to the
+server. An SMTP server has already received the client's STARTTLS.
 
 The server's *endpoint* is the asyncio protocol that would own the socket without this layer.
 """
@@ -10,27 +11,37 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ipaddress
+import logging
 import ssl
 from collections.abc import Callable
 from typing import Any, Final, cast
 
 from raftchaos.common import limits
+from raftchaos.common.network.address import is_ip_address, is_loopback
 from raftchaos.proxy.tls.starttls import MYSQL_CLIENT_FLAG_INDEX, MYSQL_CLIENT_SSL, StartTlsSession
-from raftchaos.proxy.tls.upstream import unverified_client_context
+from raftchaos.proxy.tls.upstream import UpstreamTls, unverified_client_context
 
 _CONTEXT: Final = unverified_client_context()
 
+log = logging.getLogger(__name__)
 
-class MySqlUpstreamTls(asyncio.Protocol):
+
+class UpstreamStartTls(asyncio.Protocol):
     """The asyncio protocol of the server's socket, which exchanges plaintext with the server's endpoint."""
 
-    def __init__(self, endpoint: asyncio.Protocol, client_session: StartTlsSession) -> None:
+    def __init__(
+        self, endpoint: asyncio.Protocol, client_session: StartTlsSession, host: str, trust: UpstreamTls
+    ) -> None:
+        """Create the protocol. A remote SMTP server must have a certificate for `host` that `trust` accepts."""
+        self._host = host
+        self._trust = trust
         self._endpoint = endpoint
         self._client_session = client_session
         self._tls: ssl.SSLObject | None = None
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
-        # The client's HandshakeResponse waits here during the TLS handshake. It is None once it has been sent.
+        # The client's first message waits here during the TLS handshake. It is None once it has been sent.
         self._login: bytearray | None = bytearray()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -58,12 +69,12 @@ class MySqlUpstreamTls(asyncio.Protocol):
 
     def _write(self, data: bytes) -> None:
         """Send data to the server, encrypted if the client uses TLS."""
-        if not self._client_session.mysql_ssl_request:
+        if not (self._client_session.mysql_ssl_request or self._client_session.has_started_smtp_tls):
             self._transport.write(data)
             return
         if self._tls is None:
             self._transport.write(self._client_session.mysql_ssl_request)
-            self._tls = _CONTEXT.wrap_bio(self._incoming, self._outgoing)
+            self._tls = self._wrap()
         if self._login is None:
             with contextlib.suppress(ssl.SSLError):  # The server has ended TLS, so the socket is about to close.
                 self._tls.write(data)
@@ -74,6 +85,11 @@ class MySqlUpstreamTls(asyncio.Protocol):
             self._login += data
             self._advance(self._tls)  # Nothing has been received since the last call, so there is no plaintext.
 
+    def _wrap(self) -> ssl.SSLObject:
+        if self._client_session.has_started_smtp_tls and not _is_nearby(self._host):
+            return self._trust.context("").wrap_bio(self._incoming, self._outgoing, server_hostname=self._host)
+        return _CONTEXT.wrap_bio(self._incoming, self._outgoing)
+
     def _advance(self, tls: ssl.SSLObject) -> bytes:
         """Continue the handshake, send the login once that is possible, and return the server's plaintext."""
         chunks = []
@@ -81,16 +97,23 @@ class MySqlUpstreamTls(asyncio.Protocol):
             with contextlib.suppress(ssl.SSLWantReadError, ssl.SSLZeroReturnError):
                 tls.do_handshake()
                 if self._login is not None and len(self._login) > MYSQL_CLIENT_FLAG_INDEX:
-                    self._login[MYSQL_CLIENT_FLAG_INDEX] |= MYSQL_CLIENT_SSL
+                    if self._client_session.mysql_ssl_request:
+                        self._login[MYSQL_CLIENT_FLAG_INDEX] |= MYSQL_CLIENT_SSL
                     tls.write(self._login)
                     self._login = None
                 while chunk := tls.read(limits.PROXY_BUFFER_BYTES):
                     chunks.append(chunk)
-        except ssl.SSLError:
+        except ssl.SSLError as error:
+            log.warning("TLS to %s has failed: %s", self._host, error)
             self._transport.abort()
             return b""
         self._transport.write(self._outgoing.read())
         return b"".join(chunks)
+
+
+def _is_nearby(host: str) -> bool:
+    """Return whether a host is this machine or a private address, such as a container's. "" is a Unix socket."""
+    return not host or is_loopback(host) or (is_ip_address(host) and ipaddress.ip_address(host).is_private)
 
 
 class _PlaintextTransport:
