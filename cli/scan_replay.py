@@ -30,6 +30,7 @@ _PUBLIC_OPTIONS: Final = frozenset(
         "trials",
         "hosts",
         "proxies",
+        "webhooks",
         "included",
         "excluded",
         "stop_signal",

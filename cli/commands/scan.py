@@ -55,6 +55,7 @@ _REQUEST_OPTIONS: Final = (
     "path_values",
     "allow_writes",
     "verify",
+    "webhooks",
     "timeout",
     "dry_run",
 )
@@ -82,6 +83,7 @@ class _Options:
     path_values: tuple[str, ...]
     allow_writes: bool
     verify: str | None
+    webhooks: tuple[str, ...]
     enqueue: str | None
     done: str | None
     done_command: str | None
@@ -175,6 +177,13 @@ class _Options:
     "--verify",
     metavar="COMMAND|URL",
     help="Check your data after each trial. The command must exit with 0, or the URL respond with 2xx.",
+)
+@click.option(
+    "--webhook",
+    "webhooks",
+    metavar="'METHOD PATH'",
+    multiple=True,
+    help="A request whose sender reads only the status, so that an error in the body excuses nothing. Repeatable.",
 )
 @click.option(
     "--enqueue",
@@ -487,6 +496,7 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
             timeout_seconds=options.timeout,
             recovery_seconds=options.timeout,
             budget_seconds=budget_seconds,
+            webhooks=options.webhooks,
             stop_signal=signal.Signals[options.stop_signal],
             stop_grace_seconds=options.stop_grace_period,
         ),

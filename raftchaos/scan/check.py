@@ -138,4 +138,7 @@ class CheckErrors:
 
 WHOLE_DEPENDENCY: Final = NotApplicable("whole_dependency", "the check tests the whole dependency, at its first call")
 """The plan for the other calls, if a check has one trial for each request and dependency."""
+NOT_A_SERVICE: Final = NotApplicable(
+    "not_a_service", "a command has no response, and serves no later or other requests"
+)
 SERVICE_EXITED: Final = NotTested("service_exited", "the service exited during the trial. Fix that first")

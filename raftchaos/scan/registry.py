@@ -50,7 +50,8 @@ def select_checks(
     plugins = [_load(f"the plug-in {entry.name}", entry.load) for entry in installed if entry.name not in skipped]
     checks: dict[str, BaseCheck] = {}
     for check in (*built_in_checks(), *plugins, *extra):
-        if not _CHECK_NAME.fullmatch(check.name) or check.name in checks:
+        # A rule that holds for requests and for jobs has a check of the same name for each.
+        if not _CHECK_NAME.fullmatch(check.name) or (check.name in checks and isinstance(check, kind)):
             raise UsageError(f"found a check named {check.name!r}, expected a unique name such as slow_failure")
         if isinstance(check, kind):
             checks[check.name] = check

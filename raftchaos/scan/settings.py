@@ -24,6 +24,8 @@ class ScanSettings:
     """How long a restarted service may take until it responds well."""
     budget_seconds: float = 600.0
     """The time after which the scan stops, and lists the remaining trials as not tested."""
+    webhooks: tuple[str, ...] = ()
+    """Patterns for the names of further requests whose senders read only the status of the response."""
     stop_signal: Signals = Signals.SIGTERM
     """The signal with which a deployment asks the service or the worker to stop."""
     stop_grace_seconds: float = 30.0

@@ -19,6 +19,7 @@ import dataclasses
 import time
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
+from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
 
@@ -417,10 +418,18 @@ class Scan:
             self._step_names = [step.name for step in steps]
             self.request_names = [request.name for request in singles] + self._step_names
             first_sends |= {step.name: step.first_send for step in steps if step.first_send}
+            self._check_webhooks()
         target = None
         if command is not None:
             target = RestartableService(command, declared, flows.origins, self._plan.start_timeout)
         return Service([*singles, *steps], target, WarmUp(start_seconds, first_sends))
+
+    def _check_webhooks(self) -> None:
+        """Raise `UsageError` for a pattern of `--webhook` that names no request."""
+        names = [*self.request_names, *(request.name for request in self.failing_requests)]
+        for pattern in self._plan.settings.webhooks:
+            if not any(fnmatchcase(name, pattern) for name in names):
+                raise UsageError(f"--webhook {pattern!r} names no request", hint=f"the requests are:{_listing(names)}")
 
     async def _prepare_container(self, container: ComposeService) -> Service:
         service = await container.start_and_wait_for(lambda: self._prepare_http_service(container))

@@ -14,7 +14,7 @@ from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
-from raftchaos.scan.check import SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.check import NOT_A_SERVICE, SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
@@ -43,7 +43,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     if call.protocol is not CallProtocol.REDIS or call.kind is not CallKind.READ:
         yield _NOT_A_LOOKUP
     elif profile.is_command:
-        yield Gap.NOT_CONCURRENT
+        yield NOT_A_SERVICE
     elif not call.is_regular:
         yield Gap.COLD_CALL
     elif any(may_write(other.example) for other in calls):

@@ -15,7 +15,7 @@ from raftchaos.experiments.report.text import count_of
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
-from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.content import Content, StableContent
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.history.requests import History
@@ -51,7 +51,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     if not has_body and call.kind not in (CallKind.READ, CallKind.UNKNOWN):
         yield _RETURNS_NO_DATA
     elif profile.is_command:
-        yield Gap.NOT_CONCURRENT
+        yield NOT_A_SERVICE
     elif not profile.content.filled_paths:
         yield _RETURNS_NO_DATA
     else:

@@ -15,7 +15,7 @@ from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
-from raftchaos.scan.check import SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.check import NOT_A_SERVICE, SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
@@ -59,7 +59,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     elif traits.demotion is None or call.protocol is CallProtocol.MONGODB:
         yield _NO_DEMOTION
     elif not profile.is_concurrent:
-        yield Gap.NOT_CONCURRENT
+        yield NOT_A_SERVICE if profile.is_command else Gap.NOT_CONCURRENT
     elif not call.is_regular:
         yield Gap.COLD_CALL
     else:

@@ -12,7 +12,16 @@ from raftchaos.common.records.record import Count, Finite, Texts
 from raftchaos.common.text import format_names
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import Gap, NotTested
-from raftchaos.scan.check import SERVICE_EXITED, WHOLE_DEPENDENCY, Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.check import (
+    NOT_A_SERVICE,
+    SERVICE_EXITED,
+    WHOLE_DEPENDENCY,
+    Check,
+    Evidence,
+    Judgment,
+    Plan,
+    Weakness,
+)
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -47,7 +56,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     if not profile.is_first_call(call):
         yield WHOLE_DEPENDENCY
     elif not profile.is_concurrent:
-        yield Gap.NOT_CONCURRENT
+        yield NOT_A_SERVICE if profile.is_command else Gap.NOT_CONCURRENT
     elif not call.is_regular:
         yield Gap.COLD_CALL
     elif not bystanders:

@@ -17,7 +17,7 @@ from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
-from raftchaos.scan.check import WHOLE_DEPENDENCY, Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.check import NOT_A_SERVICE, WHOLE_DEPENDENCY, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
@@ -55,7 +55,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         yield WHOLE_DEPENDENCY
     elif profile.is_command:
         # A command stands for an unknown number of requests, so the number of its calls means nothing.
-        yield Gap.NOT_CONCURRENT
+        yield NOT_A_SERVICE
     elif all(other.max_count < _MIN_REPETITIONS for other in calls):
         yield NotApplicable("no_repetition", f"the request makes no call {_MIN_REPETITIONS} times")
     elif gap := traits_of(call.protocol).unreadable:

@@ -13,7 +13,7 @@ from raftchaos.experiments.report.text import count_of, format_duration
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
-from raftchaos.scan.check import SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.check import NOT_A_SERVICE, SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning import faults
@@ -54,7 +54,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     if call.kind not in _DATA_KINDS:
         yield _CARRIES_NO_DATA
     elif not profile.is_concurrent:
-        yield Gap.NOT_CONCURRENT
+        yield NOT_A_SERVICE if profile.is_command else Gap.NOT_CONCURRENT
     elif not call.is_regular:
         yield Gap.COLD_CALL
     else:

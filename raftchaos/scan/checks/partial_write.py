@@ -2,6 +2,9 @@
 
 The normal transaction is the evidence that they belong together. Separate commits may or may not, so what a failed
 request leaves of those is only noted.
+
+A Redis transaction also breaks apart if its client reconnects after WATCH. EXEC then succeeds whatever others have
+written, which is a lost update.
 """
 
 from __future__ import annotations
@@ -13,14 +16,14 @@ from raftchaos.common.text import format_names
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
-from raftchaos.scan.history.effects import Effects, count_calls, left_behind, normal_transactions
+from raftchaos.scan.history.effects import Effects, count_calls, left_behind, names_of, normal_transactions
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.history.transactions import may_write
+from raftchaos.scan.history.transactions import Transaction, may_write, split_transactions
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, stored_writes, surely_writes
 from raftchaos.scan.planning import interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.planning.learning import CallKey, DistinctCall, RequestProfile, call_key
 from raftchaos.scan.results import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 
@@ -39,11 +42,17 @@ class PartlyCommitted(Evidence, frozen=True, tag="partly_committed"):
     outcome: Outcome
 
 
+class CommittedWithoutGuard(Evidence, frozen=True, tag="committed_without_guard"):
+    """Writes that normally follow WATCH were stored over a connection that watched nothing."""
+
+    writes: Texts
+
+
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
     transactions = interruptions.transactions_at(profile, call)
     if not isinstance(transactions, list):
         yield transactions
-    elif sum(map(may_write, profile.last_calls)) == 1:
+    elif sum(map(may_write, profile.last_calls)) == 1 and not any(each.is_guarded for each in transactions):
         yield _SINGLE_WRITE
     else:
         yield from interruptions.at_each_statement(profile, call, transactions)
@@ -56,6 +65,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return None
     interrupted = history.affected_calls[0]
     effects = Effects.of(history)
+    if (unguarded := _lost_guard(history, effects, profile)) is not None:
+        return Weakness(Severity.HIGH, CommittedWithoutGuard(names_of(unguarded.writes)), "lost_guard")
     groups = [
         writes
         for transaction in normal_transactions(profile)
@@ -83,6 +94,21 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     return judgment
 
 
+def _lost_guard(history: History, effects: Effects, profile: RequestProfile) -> Transaction | None:
+    """Return a transaction that always follows WATCH, but was committed without it after a fault."""
+
+    def signature(transaction: Transaction) -> tuple[bool, tuple[CallKey, ...]]:
+        return transaction.is_explicit, tuple(map(call_key, transaction.writes))
+
+    guarded_calls = (call for each in split_transactions(history.trace) if each.is_guarded for call in each.calls)
+    if not any(call.fault_ids for call in guarded_calls):
+        return None
+    normal = normal_transactions(profile)
+    always_guarded = {signature(each) for each in normal if each.is_guarded}
+    always_guarded -= {signature(each) for each in normal if not each.is_guarded}
+    return next((each for each in effects.committed if not each.is_guarded and signature(each) in always_guarded), None)
+
+
 def _resumes_in_the_middle(history: History, effects: Effects, profile: RequestProfile) -> bool:
     """Return whether the writes before the fault were lost, and the request went on as if they were not."""
     interrupted = history.affected_calls[0]
@@ -103,7 +129,15 @@ def _commits_after_failing(history: History, effects: Effects) -> bool:
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
     name = without_backticks(dependency.name)
-    evidence: PartlyCommitted = finding.evidence
+    evidence: PartlyCommitted | CommittedWithoutGuard = finding.evidence
+    if isinstance(evidence, CommittedWithoutGuard):
+        return Description(
+            title=f"Lost guard at {name}",
+            text=f"When the connection broke after WATCH, {request} ran EXEC with {format_names(evidence.writes)} on a "
+            "new one, which watched nothing. That overwrites what another client has stored meanwhile.",
+            fix="Give the transaction its own client that does not reconnect, or compare and write in one Lua script.",
+            problem=Problem.LOST_GUARD,
+        )
     missing = [f"another {write}" if write in evidence.stored else write for write in evidence.missing]
     return Description(
         title=f"Partial write to {name}: {without_backticks(finding.cause)}",
@@ -117,7 +151,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
 
 CHECK = Check(
     name="partial_write",
-    summary="The writes of a transaction all become permanent, or none of them does.",
+    summary="The writes of a transaction all become permanent, or none of them does. EXEC keeps its WATCH.",
     plan=plan,
     judge=judge,
     describe=describe,

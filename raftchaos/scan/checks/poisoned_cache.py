@@ -15,7 +15,7 @@ from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
-from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
@@ -49,7 +49,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     if call.is_regular or not (call.kind is CallKind.READ or may_write(call.example)):
         yield _FILLS_NO_CACHE
     elif not profile.is_concurrent:
-        yield Gap.NOT_CONCURRENT
+        yield NOT_A_SERVICE if profile.is_command else Gap.NOT_CONCURRENT
     elif call.occurrence is Occurrence.AFTER_START:
         yield from faults.lasting_failures(profile, call)
     elif call.occurrence is not Occurrence.AS_FALLBACK or call.fallback_for is None or not lookups:

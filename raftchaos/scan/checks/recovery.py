@@ -16,7 +16,7 @@ from raftchaos.experiments.report.text import count_of, format_duration
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallOutcome
 from raftchaos.scan.cases import Gap, NotTested
-from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.aftermath import SkippedWork
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
@@ -113,7 +113,7 @@ class ServiceExited(_Aftermath, frozen=True, tag="service_exited"):
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
     if profile.is_command:
-        yield Gap.NOT_CONCURRENT
+        yield NOT_A_SERVICE
         return
     yield from faults.resets(profile, call)
     if call.is_regular and profile.is_first_call(call):

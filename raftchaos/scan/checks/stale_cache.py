@@ -15,7 +15,7 @@ from raftchaos.experiments.report.text import format_duration
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
-from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
@@ -54,7 +54,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     elif not call.example.is_idempotent:
         yield _MAY_BE_COUNTER if call.kind is CallKind.UNKNOWN else _NO_INVALIDATION
     elif not profile.is_concurrent:
-        yield Gap.NOT_CONCURRENT
+        yield NOT_A_SERVICE if profile.is_command else Gap.NOT_CONCURRENT
     elif not call.is_regular:
         yield Gap.COLD_CALL
     elif not any(may_write(other.example) for other in profile.calls if other != call):

@@ -1,57 +1,46 @@
-"""The swallowed error check: a request must not report success if the write that it stands for has failed.
+"""The swallowed error check: a request must not report success if the effect that it stands for is missing.
 
-Services ignore many failed writes on purpose: to caches, counters, logs and "last seen" columns. The check therefore
-reports a lost write only with a sign that it is the purpose of the request:
+Most differences between a trial's effect and the usual one are harmless, because services ignore many failed writes on
+purpose. The check therefore reports only these:
 
-- the request stored nothing else of substance, or
-- it is the request's first INSERT, or
-- it is an HTTP call whose reset fails the request, so that only its error status goes unnoticed.
+- *Lost writes.* All essential writes are missing, or all that carry the request's own data. Or the write that has
+  failed is the request's first INSERT, or an HTTP call whose error status goes unnoticed although its reset does not.
+- *A skipped outside write.* A mail, a job or a call to another service is missing because a different call failed.
+- *Abandoned work.* After status 202, a later call fails, and the work ends without a further write.
 
 A write is also lost if its COMMIT fails or is answered with ROLLBACK, which is reported as a success without a commit.
-
-The signs are guesses, so a write that is lost without any of them counts as not tested.
+Any other missing write counts as not tested, and so does a trial in which the service has recorded the failure.
 """
 
 from __future__ import annotations
 
-import re
-from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Final
 
+from raftchaos.common.records.record import Finite, Text, Texts
+from raftchaos.common.text import format_names
 from raftchaos.experiments.report import fixes
+from raftchaos.experiments.report.text import format_duration
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.proxy.results.calls import Call, CallProtocol
-from raftchaos.scan.cases import Gap, NotApplicable, NotTested
+from raftchaos.proxy.results.calls import Call, CallKind
+from raftchaos.scan.cases import Gap, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
-from raftchaos.scan.history.effects import Effects
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.claims import Claim, claim_of
+from raftchaos.scan.history.effects import Effects, count_calls, names_of, usual_counts
+from raftchaos.scan.history.essential_writes import essential_writes
+from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import Transaction, may_write
-from raftchaos.scan.history.writes import (
-    BACKGROUND_WORK_SECONDS,
-    BOOKKEEPING_WORDS,
-    commit_points,
-    stored_writes,
-    surely_writes,
-    transactions,
-    words_of,
-)
-from raftchaos.scan.planning import interruptions
+from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, commit_points, resource_of
+from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.planning.learning import CallKey, DistinctCall, RequestProfile, UsualWrite, call_key
 from raftchaos.scan.planning.trials import Stage
 from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.results import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
-
-_REDIS_STORING_COMMANDS: Final = frozenset({"HSET", "HMSET", "LPUSH", "RPUSH", "SADD", "ZADD", "XADD"})
-"""The commands that add to a collection. The others, such as SET, DEL and INCR, mostly serve caches and rate limits."""
-_ASSIGNMENTS: Final = re.compile(r"UPDATE .+? SET (.+?) WHERE ", re.IGNORECASE)
-_ASSIGNED_COLUMN: Final = re.compile(r"""(\w+)["`]? ?=""")
-_LAST_USE_COLUMN: Final = re.compile(r"last_?(seen|login|sign_?in|used|activ|access|visit)", re.IGNORECASE)
-_ROW_TIMESTAMP_COLUMN: Final = re.compile(r"updated_?at", re.IGNORECASE)
-"""The column that ORMs add to every UPDATE."""
 
 MAY_BE_BEST_EFFORT: Final = NotTested(
     "may_be_best_effort",
@@ -59,9 +48,10 @@ MAY_BE_BEST_EFFORT: Final = NotTested(
     "it is one",
 )
 _MAY_REPORT_ERROR: Final = NotTested(
-    "may_report_error", "the response kept its status, but had another body. Make sure that it reports the error"
+    "may_report_error",
+    "a write was lost, and the response was a success with other content. Make sure that it reports the error or, if "
+    "its sender reads only the status, name the request with `--webhook`",
 )
-_ONLY_PROMISED: Final = NotApplicable("only_promised", "status 202 does not confirm a write")
 
 
 class FailedWriteConfirmed(Evidence, frozen=True, tag="failed_write_confirmed"):
@@ -78,108 +68,193 @@ class FailedCommitConfirmed(Evidence, frozen=True, tag="failed_commit_confirmed"
     """Whether the server answered COMMIT with ROLLBACK, because of an earlier error. Otherwise COMMIT itself failed."""
 
 
+class SkippedWritesConfirmed(Evidence, frozen=True, tag="skipped_writes_confirmed"):
+    """After another call had failed, the request did not even try its writes, yet it succeeded."""
+
+    outcome: Outcome
+    writes: Texts
+
+
+class OutsideWriteSkipped(Evidence, frozen=True, tag="outside_write_skipped"):
+    """After a call to one dependency had failed, the request left out its write to another."""
+
+    outcome: Outcome
+    dependency: Text
+    write: Text
+    waited_seconds: Finite
+
+
+class WorkAbandoned(Evidence, frozen=True, tag="work_abandoned"):
+    """A call failed after status 202, and no write followed it."""
+
+    writes: Texts
+    """The usual writes that were missing."""
+    waited_seconds: Finite
+
+
+_Evidence = FailedWriteConfirmed | FailedCommitConfirmed | SkippedWritesConfirmed | OutsideWriteSkipped | WorkAbandoned
+
+
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
     points = commit_points(profile, call)
     if not isinstance(points, list):
-        yield points
-    elif profile.is_command:
-        yield Gap.NOT_CONCURRENT
-    elif profile.outcome.status == HTTPStatus.ACCEPTED:
-        yield _ONLY_PROMISED
+        is_needed_read = call.kind is CallKind.READ and essential_writes(profile, knowledge.working_profiles)
+        yield from interruptions.failed_reads(profile, call) if is_needed_read else [points]
+    elif profile.is_command and not faults.is_affordable(profile, call):
+        yield Gap.NOT_SAMPLED
     else:
         for point in points:
             yield from interruptions.lasting_failures(profile, call, **(point.selector if point.call == call else {}))
 
 
-def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
-    trial = history.trial
-    if history.outcome.kind is OutcomeKind.NO_RESPONSE:
-        return Gap.NO_OUTCOME
-    if not history.outcome.is_good and history.outcome.status != HTTPStatus.CREATED:
-        return _MAY_REPORT_ERROR if history.outcome.kind is OutcomeKind.BAD_CONTENT else None
-    effects = Effects.of(history)
-    failed_commits = [
-        transaction
-        for transaction in effects.failed
-        if transaction.commit and transaction.is_explicit and any(call.fault_ids for call in transaction.calls)
-    ]
-    is_single_failure = trial.stage is Stage.SINGLE_FAILURE and not profile.is_command and not effects.unknown
-    if trial.stage is not Stage.LASTING_FAILURE and not (is_single_failure and failed_commits):
-        return None
-    if HTTPStatus.ACCEPTED in (profile.outcome.status, history.outcome.status):
-        return None
-    normal_writes = stored_writes(profile.last_calls)
-    stored = stored_writes(history.calls)
-    stored_keys = set(map(call_key, stored))
-    essential_writes = [write for write in normal_writes if _may_be_essential(write, profile, knowledge)]
-    failed_keys = {call_key(call) for call in history.affected_calls}
-    for final_call, writes in transactions(history.calls):
-        if final_call.fault_ids:
-            failed_keys.update(map(call_key, writes))
-    failed_keys.update(call_key(write) for transaction in failed_commits for write in transaction.attempted_writes)
-    missing_writes = Counter(map(call_key, normal_writes)) - Counter(map(call_key, stored))
-    complete_keys = stored_keys - missing_writes.keys()
-    if failed_keys <= complete_keys | {call_key(call) for call in history.calls if not may_write(call)}:
-        return None  # A retry has succeeded.
-    if not stored_keys <= set(map(call_key, normal_writes)) | profile.occasional_calls:
-        return MAY_BE_BEST_EFFORT  # The service may have written somewhere else instead, such as a queue of retries.
-    lost_writes = [write for write in essential_writes if call_key(write) in failed_keys - stored_keys]
-    if not lost_writes:
-        return MAY_BE_BEST_EFFORT
+@dataclass(frozen=True)
+class _Comparison:
+    """The effect of a trial beside the usual one."""
 
-    stored_nothing = not any(call_key(write) in stored_keys for write in essential_writes)
-    first_insert = next((write for write in essential_writes if _is_insert(write)), None)
+    history: History
+    profile: RequestProfile
+    effects: Effects
+    failure: Call
+    """The first call that has met the fault."""
+    essential: Sequence[UsualWrite]
+    missing: Sequence[UsualWrite]
+    """The essential writes that were made less often than usual."""
+
+    @property
+    def absent(self) -> list[UsualWrite]:
+        """The essential writes that were not made at all."""
+        counts = self.effects.missing(self.profile)
+        return [write for write in self.missing if counts[write.key] >= write.count]
+
+    @property
+    def failed_commits(self) -> list[Transaction]:
+        return [
+            transaction
+            for transaction in self.effects.failed
+            if transaction.commit and transaction.is_explicit and any(call.fault_ids for call in transaction.calls)
+        ]
+
+    @property
+    def failed_keys(self) -> set[CallKey]:
+        """The writes that have met the fault, themselves or by their COMMIT."""
+        writes = [write for transaction in self.failed_commits for write in transaction.attempted_writes]
+        return {call_key(call) for call in (*self.history.affected_calls, *writes) if may_write(call)}
+
+    @property
+    def later_writes(self) -> list[Call]:
+        """The permanent writes that follow the failure."""
+        return [write for write in self.effects.stored if write.id > self.failure.id]
+
+    @property
+    def is_accepted(self) -> bool:
+        return self.profile.outcome.status == HTTPStatus.ACCEPTED
+
+    @property
+    def waited_seconds(self) -> float:
+        return max(0.0, self.history.watched_until - self.history.responded_at)
+
+
+def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    if not history.has_response:
+        return Gap.NO_OUTCOME
+    claim = claim_of(history, profile, knowledge.settings)
+    is_single_send = history.trial.sends_once or history.trial.stage is Stage.LASTING_FAILURE
+    if claim is Claim.NO_SUCCESS or not is_single_send or not history.affected_calls:
+        return None
+    effects = Effects.of(history)
+    missing_counts = effects.missing(profile)
+    essential = essential_writes(profile, knowledge.working_profiles)
+    comparison = _Comparison(
+        history=history,
+        profile=profile,
+        effects=effects,
+        failure=history.affected_calls[0],
+        essential=essential,
+        missing=[write for write in essential if write.key in missing_counts],
+    )
+    if not comparison.missing:
+        unconfirmed_counts = usual_counts(profile) - count_calls(effects.stored)
+        return MAY_BE_BEST_EFFORT if comparison.failed_keys & (missing_counts or unconfirmed_counts).keys() else None
+    evidence = _abandoned_work(comparison) or _lost_writes(comparison, knowledge) or _skipped_outside_write(comparison)
+    if evidence is None or _has_written_elsewhere(comparison):
+        return MAY_BE_BEST_EFFORT
+    if claim is Claim.UNCLEAR:
+        return _MAY_REPORT_ERROR
+    # Work that normally follows the response may be retried after a pause, which no normal run reveals.
+    may_follow = comparison.is_accepted or any(write.seconds_after_response for write in comparison.missing)
+    grace_seconds = knowledge.settings.recovery_seconds if may_follow else BACKGROUND_WORK_SECONDS
+    if isinstance(evidence, OutsideWriteSkipped):
+        return Weakness(Severity.MEDIUM, evidence, f"{profile.name} skips {evidence.write}", grace_seconds)
+    return Weakness(Severity.HIGH, evidence, profile.name, grace_seconds)
+
+
+def _has_written_elsewhere(comparison: _Comparison) -> bool:
+    """Return whether the request has made an unusual write, perhaps to a queue of retries."""
+    profile = comparison.profile
+    usual_keys = {*usual_counts(profile), *(call.key for call in profile.calls), *profile.occasional_calls}
+    return not usual_keys.issuperset(count_calls(comparison.effects.stored))
+
+
+def _abandoned_work(comparison: _Comparison) -> WorkAbandoned | None:
+    """Return the evidence, unless a write follows the failure. That may record it, or schedule a retry."""
+    history = comparison.history
+    usual_calls = [call for call in comparison.profile.last_calls if call_key(call) == call_key(comparison.failure)]
+    # The work may begin just before the client has its response, so the normal run counts too.
+    is_later_call = comparison.failure.started_at > history.responded_at or all(
+        call.started_at > comparison.profile.last_responded_at for call in usual_calls
+    )
+    if not comparison.is_accepted or not is_later_call or not history.trial.call or comparison.later_writes:
+        return None
+    return WorkAbandoned(names_of(write.example for write in comparison.missing), comparison.waited_seconds)
+
+
+def _lost_writes(comparison: _Comparison, knowledge: Knowledge) -> _Evidence | None:
+    history = comparison.history
+    trial = history.trial
+    # A single failed write is judged once it fails for good. Outages and new connections add nothing to that.
+    is_decisive = comparison.failure.kind is CallKind.READ or bool(comparison.failed_commits)
+    if trial.stage is not Stage.LASTING_FAILURE and not (trial.stage is Stage.SINGLE_FAILURE and is_decisive):
+        return None
+    failed = [write for write in comparison.absent if write.key in comparison.failed_keys]
+    is_lost = comparison.absent == comparison.essential
+    if not comparison.is_accepted and not comparison.profile.is_command:
+        is_lost = is_lost or _lacks_request_data(comparison) or _has_lost_main_write(comparison, failed, knowledge)
+    # Only status 202 promises the work that follows a response, unless that very write has failed.
+    is_promised = comparison.is_accepted or any(write.seconds_after_response is None for write in comparison.absent)
+    if not is_lost or not (failed or is_promised):
+        return None
+    if comparison.is_accepted and comparison.later_writes:
+        return None
+    if not failed:
+        is_skipped = comparison.failure.kind is CallKind.READ or may_write(comparison.failure)
+        skipped_names = names_of(write.example for write in comparison.absent)
+        return SkippedWritesConfirmed(history.outcome, skipped_names) if is_skipped else None
+    if comparison.failed_commits:
+        return FailedCommitConfirmed(history.outcome, comparison.failed_commits[-1].is_aborted)
+    return FailedWriteConfirmed(history.outcome)
+
+
+def _lacks_request_data(comparison: _Comparison) -> bool:
+    """Return whether a value that only this request has is normally stored, and now is not."""
+    carriers = [write for write in comparison.essential if write.has_request_data]
+    is_stored = any(write.has_request_data and _is_essential(write, comparison) for write in comparison.effects.stored)
+    return bool(carriers) and not is_stored and all(write in comparison.absent for write in carriers)
+
+
+def _is_essential(write: Call, comparison: _Comparison) -> bool:
+    return any(call_key(write) == usual.key for usual in comparison.essential)
+
+
+def _has_lost_main_write(comparison: _Comparison, failed: Sequence[UsualWrite], knowledge: Knowledge) -> bool:
+    """Return whether the first INSERT has failed, or an HTTP call without whose reply the request fails."""
+    trial = comparison.history.trial
+    first_insert = next((write for write in comparison.essential if _is_insert(write.example)), None)
     ignores_status = trial.has_fault("http_error", "grpc") and any(
         past.trial.call == trial.call and past.trial.has_fault("reset_peer") and not past.outcome.is_good
         for past in knowledge.past_trials(trial.request, trial.dependency)
     )
-    if not (stored_nothing or first_insert in lost_writes or ignores_status):
-        return MAY_BE_BEST_EFFORT
-    return _judge_response(history, profile, failed_commits)
-
-
-def _judge_response(history: History, profile: RequestProfile, failed_commits: list[Transaction]) -> Judgment:
-    """Judge the response of a request that has lost an essential write."""
-    if history.outcome.status != HTTPStatus.CREATED and _has_other_message(history, profile):
-        return _MAY_REPORT_ERROR
-    evidence: Evidence = FailedWriteConfirmed(history.outcome)
-    if failed_commits:
-        evidence = FailedCommitConfirmed(history.outcome, failed_commits[-1].is_aborted)
-    return Weakness(Severity.HIGH, evidence, profile.name, BACKGROUND_WORK_SECONDS)
-
-
-def _has_other_message(history: History, profile: RequestProfile) -> bool:
-    """Return whether the response has a flag or a text that it had neither before nor after the fault."""
-    usual = profile.content
-    during = history.outcome.content
-    after = history.recovery.content
-    unusual_paths = {*usual.changed_in(during), *usual.added_in(during)} - during.number_paths
-    return bool(unusual_paths.difference(usual.changed_in(after), usual.added_in(after)))
-
-
-def _only_records_use(write: Call) -> bool:
-    """Return whether a statement updates nothing but columns such as `last_login`."""
-    assignments = _ASSIGNMENTS.match(write.statement)
-    if assignments is None:
-        return False
-    columns = [name for name in _ASSIGNED_COLUMN.findall(assignments[1]) if not _ROW_TIMESTAMP_COLUMN.fullmatch(name)]
-    return bool(columns) and all(map(_LAST_USE_COLUMN.match, columns))
-
-
-def _may_be_essential(write: Call, profile: RequestProfile, knowledge: Knowledge) -> bool:
-    """Return whether a write could be the purpose of the request, rather than a side effect."""
-    if not profile.writes or not surely_writes(write, profile) or _only_records_use(write):
-        return False
-    if write.protocol is CallProtocol.REDIS:
-        # Beside any other store, Redis is taken to be a cache.
-        sure_writes = (other for other in stored_writes(profile.last_calls) if surely_writes(other, profile))
-        if any(other.protocol is not CallProtocol.REDIS for other in sure_writes):
-            return False
-        return write.name.upper() in _REDIS_STORING_COMMANDS or profile.outcome.status == HTTPStatus.CREATED
-    # The words of the request's own name are its purpose: `POST /sessions` must store a session.
-    if not (BOOKKEEPING_WORDS - set(words_of(profile.name))).isdisjoint(words_of(write.name)):
-        return False
-    return not any(other.distinct_call(write) for other in knowledge.working_profiles if not other.writes)
+    is_before_response = first_insert is not None and first_insert.seconds_after_response is None
+    return (first_insert in failed and is_before_response) or (bool(failed) and ignores_status)
 
 
 def _is_insert(write: Call) -> bool:
@@ -187,33 +262,88 @@ def _is_insert(write: Call) -> bool:
     return is_insert and not write.is_idempotent
 
 
+def _skipped_outside_write(comparison: _Comparison) -> OutsideWriteSkipped | None:
+    """Return the evidence, unless a later update of the request's own table may have marked the work as failed."""
+    history = comparison.history
+    earlier_tables = {resource_of(write) for write in comparison.effects.stored if write.id < comparison.failure.id}
+    updates = [write for write in comparison.later_writes if write.name.upper().startswith("UPDATE")]
+    if comparison.profile.is_command or earlier_tables.intersection(map(resource_of, updates)):
+        return None
+    attempted_keys = {call_key(call) for call in history.calls}
+    for write in comparison.absent:
+        call = write.example
+        is_outside = call.is_message or (traits_of(call.protocol).is_http and not call.is_idempotent)
+        if is_outside and call.proxy not in history.trial.dependencies and write.key not in attempted_keys:
+            return OutsideWriteSkipped(history.outcome, call.proxy, call.name, comparison.waited_seconds)
+    return None
+
+
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
+    subject = without_backticks(finding.site.request)
     name = without_backticks(dependency.name)
-    evidence: FailedWriteConfirmed | FailedCommitConfirmed = finding.evidence
-    if isinstance(evidence, FailedCommitConfirmed):
-        result = "the transaction was not committed"
-        fix = "Let the request fail if COMMIT does."
-        if evidence.is_rolled_back:
-            result = "COMMIT was answered with ROLLBACK"
-            fix = "Any error aborts a PostgreSQL transaction. Let it fail the request, or roll back to a savepoint."
-        return Description(
-            title=f"Success without a commit to {name}: {without_backticks(finding.cause)}",
-            text=f"When {finding.site.call} failed, {result}, but {request} {describe_outcome(evidence.outcome)}.",
-            fix=fix,
-            problem=None if evidence.is_rolled_back else Problem.IGNORED_COMMIT_ERROR,
-        )
+    failure = f"When {finding.site.call or 'a call'} failed at {name}"
+    evidence: _Evidence = finding.evidence
+    match evidence:
+        case FailedCommitConfirmed():
+            return _describe_failed_commit(finding, name, evidence)
+        case FailedWriteConfirmed():
+            return Description(
+                title=f"Swallowed error from {name}: {subject}",
+                text=f"When {finding.site.call} never reached {name}, {request} still "
+                f"{describe_outcome(evidence.outcome)}.",
+                fix=paragraph(fixes.report_failure(name), "If this write may be lost, accept the finding."),
+                problem=Problem.IGNORED_WRITE_ERROR,
+            )
+        case SkippedWritesConfirmed():
+            return Description(
+                title=f"Swallowed error from {name}: {subject}",
+                text=f"{failure}, {request} left out {format_names(evidence.writes)}, but still "
+                f"{describe_outcome(evidence.outcome)}.",
+                fix="Let the request fail, with a 5xx status or an exit code other than 0, so that its sender tries "
+                "again. The sender of a webhook reads only the status.",
+            )
+        case OutsideWriteSkipped():
+            return Description(
+                title=f"A failure of {name} loses {without_backticks(evidence.write)}: {subject}",
+                text=f"{failure}, {request} {describe_outcome(evidence.outcome)}, but {evidence.write} did not reach "
+                f"{evidence.dependency}{_within(evidence.waited_seconds)}.",
+                fix="Retry the call that has failed, or store what is to be sent in the request's own transaction, and "
+                "send it from there (an outbox). If it may be lost, accept the finding.",
+            )
+        case WorkAbandoned():
+            return Description(
+                title=f"A failure of {name} abandons accepted work: {subject}",
+                text=f"{request} got 202. {failure} afterwards, {format_names(evidence.writes)} did not follow as "
+                f"usual{_within(evidence.waited_seconds)}, and no write recorded the failure.",
+                fix="Retry the failed call or the whole job, or mark the work as failed. If another program resumes it "
+                "later, accept the finding.",
+            )
+
+
+def _within(seconds: float) -> str:
+    """Return the limit of a wait, if it was long enough to be one for work in the background."""
+    return f" within {format_duration(seconds)}" if seconds >= 1 else ""
+
+
+def _describe_failed_commit(finding: Finding, name: str, evidence: FailedCommitConfirmed) -> Description:
+    request = request_label(finding.site.request)
+    result = "the transaction was not committed"
+    fix = "Let the request fail if COMMIT does."
+    if evidence.is_rolled_back:
+        result = "COMMIT was answered with ROLLBACK"
+        fix = "Any error aborts a PostgreSQL transaction. Let it fail the request, or roll back to a savepoint."
     return Description(
-        title=f"Swallowed error from {name}: {without_backticks(finding.cause)}",
-        text=f"When {finding.site.call} never reached {name}, {request} still {describe_outcome(evidence.outcome)}.",
-        fix=paragraph(fixes.report_failure(name), "If this write may be lost, accept the finding."),
-        problem=Problem.IGNORED_WRITE_ERROR,
+        title=f"Success without a commit to {name}: {without_backticks(finding.site.request)}",
+        text=f"When {finding.site.call} failed, {result}, but {request} {describe_outcome(evidence.outcome)}.",
+        fix=fix,
+        problem=None if evidence.is_rolled_back else Problem.IGNORED_COMMIT_ERROR,
     )
 
 
 CHECK = Check(
     name="swallowed_error",
-    summary="A request does not report success if the write that it stands for has failed.",
+    summary="A request does not report success if the writes, the mails or the jobs that it stands for are lost.",
     plan=plan,
     judge=judge,
     describe=describe,

@@ -12,7 +12,7 @@ from raftchaos.common.records.record import Integer
 from raftchaos.experiments.report import fixes
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import Gap
-from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning import faults
@@ -37,7 +37,7 @@ class MisleadingStatus(Evidence, frozen=True, tag="misleading_status"):
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
     if profile.is_command:
-        yield Gap.NOT_CONCURRENT
+        yield NOT_A_SERVICE
         return
     yield from faults.resets(profile, call)
     yield from faults.lasting_failures(profile, call)

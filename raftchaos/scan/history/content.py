@@ -29,6 +29,9 @@ class Content:
     number_paths: frozenset[str] = frozenset()
     zero_paths: frozenset[str] = frozenset()
     header_names: frozenset[str] = frozenset()
+    has_new_words: bool = False
+    lacks_words: bool = False
+    """Whether a page has a word that no normal response had, and whether it lacks one that all of them had."""
 
     @classmethod
     def of(cls, body: str, header_names: Iterable[str] = ()) -> Content:

@@ -26,7 +26,6 @@ from raftchaos.scan.planning.learning import (
     UsualWrite,
     call_key,
 )
-from raftchaos.scan.planning.trials import Trial
 from raftchaos.scan.protocols import traits_of
 
 
@@ -55,7 +54,7 @@ def with_effect(profile: RequestProfile, samples: Sequence[Sample], background: 
 
 def with_known_writes(profile: RequestProfile, calls: Iterable[Call]) -> RequestProfile:
     """Return a profile that also knows the writes among some calls, which were made without faults."""
-    writes = {(call_key(call), call.statement) for call in calls if may_write(call)}
+    writes = {(call_key(call), call.statement) for call in calls if may_write(call) and call.rows_changed != 0}
     return replace(profile, known_writes=profile.known_writes | writes)
 
 
@@ -100,7 +99,7 @@ class Effects:
         by_result: dict[_Result, list[Transaction]] = {result: [] for result in _Result}
         for transaction in split_transactions(history.trace or history.calls):
             if any(write.id in own_ids for write in transaction.attempted_writes):
-                by_result[_result(transaction, history.trial)].append(transaction)
+                by_result[_result(transaction, history)].append(transaction)
         return cls(*map(tuple, by_result.values()))
 
     @property
@@ -114,19 +113,20 @@ class Effects:
         return usual_counts(profile) - count_calls(writes)
 
 
-def _result(transaction: Transaction, trial: Trial) -> _Result:
+def _result(transaction: Transaction, history: History) -> _Result:
+    trial = history.trial
     commit = transaction.commit
     if commit is None or transaction.is_aborted or commit.outcome is CallOutcome.ERROR:
         return _Result.FAILED
     if commit.outcome is CallOutcome.ANSWERED:
         return _Result.COMMITTED
+    key = (trial.dependency, trial.call)
     # A fault also cuts off the calls that are pipelined with the one that it has selected.
-    if commit.fault_ids and call_key(commit) == (trial.dependency, trial.call):
-        if trial.has_fault("lose_reply", "blackhole"):
-            return _Result.COMMITTED
-        if trial.has_fault("reset_peer"):
-            return _Result.FAILED
-    return _Result.UNKNOWN
+    selected = [call for call in history.trace or history.calls if call.fault_ids and call_key(call) == key]
+    if commit in selected and trial.has_fault("lose_reply", "blackhole"):
+        return _Result.COMMITTED
+    is_behind_reset = any(call.connection == commit.connection and call.id <= commit.id for call in selected)
+    return _Result.FAILED if trial.has_fault("reset_peer") and is_behind_reset else _Result.UNKNOWN
 
 
 def count_calls(calls: Iterable[Call]) -> Counter[CallKey]:

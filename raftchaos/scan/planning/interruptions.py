@@ -56,6 +56,13 @@ def lasting_failures(profile: RequestProfile, call: DistinctCall, **selector: st
     return trials
 
 
+def failed_reads(profile: RequestProfile, call: DistinctCall) -> list[Trial | Gap]:
+    """Return the trials in which a read fails, on which the writes of a request may depend."""
+    if profile.is_command:
+        return [*faults.lasting_failures(profile, call)] if faults.is_affordable(profile, call) else [Gap.NOT_SAMPLED]
+    return [*faults.resets(profile, call), *faults.lasting_failures(profile, call)]
+
+
 def late_reply(profile: RequestProfile, statement: Call) -> Trial:
     """Return the trial in which the reply to a statement arrives well after its client has given up."""
     call = profile.all_calls[call_key(statement)]

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from functools import cached_property
+from http import HTTPStatus
 from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
@@ -219,7 +220,7 @@ class RequestProfile(RequestTraits):
     effect: tuple[UsualWrite, ...] = ()
     """What every send makes permanent, in order; see `raftchaos.scan.history.effects`."""
     known_writes: frozenset[tuple[CallKey, str]] = frozenset()
-    """The key and the statement of each write that any send or the idle service has attempted without faults."""
+    """The key and the statement of each write that has changed something without faults, in any send or while idle."""
 
     @cached_property
     def all_calls(self) -> Mapping[CallKey, DistinctCall]:
@@ -239,6 +240,11 @@ class RequestProfile(RequestTraits):
     def response_timeout_seconds(self) -> float:
         """The time within which the request ends unless something holds it up, even on a busy machine."""
         return _RESPONSE_TIMEOUT_BASE_SECONDS + _RESPONSE_TIMEOUT_FACTOR * self.seconds
+
+    @property
+    def is_refused(self) -> bool:
+        """Whether the request is meant to get an error status, as when a flow tries what is not allowed."""
+        return (self.outcome.status or 0) >= HTTPStatus.BAD_REQUEST
 
     @property
     def trailing_seconds(self) -> float:

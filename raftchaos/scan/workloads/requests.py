@@ -18,6 +18,7 @@ from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested, ScanS
 from raftchaos.scan.check import Check, Judgment, Plan
 from raftchaos.scan.evidence.stacks import Stack
 from raftchaos.scan.evidence.timeline import normal_timeline, trial_timeline
+from raftchaos.scan.history.effects import Effects, with_known_writes
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.planning import faults, interruptions, matrix
@@ -373,6 +374,13 @@ class RequestWorkload(Workload[Check, Trial, History]):
             control = await self._runner.run(replace(history.trial, faults=()))
         if await self._probe_damaged_request(history) is not None:
             return False
+        if control.trace and not history.trial.context:
+            profile = self._knowledge.profiles[history.trial.request]
+            # The scan's own writes may have changed what a normal run does, as when they have filled a quota.
+            self._knowledge.profiles[profile.name] = with_known_writes(profile, control.trace)
+            missing_writes = Effects.of(history).missing(profile) if history.outcome.is_good and history.trace else None
+            if missing_writes and missing_writes <= Effects.of(control).missing(profile):
+                return False
         # The scan's own writes may have removed a value that was always there during learning.
         usual_content = self._knowledge.profiles[history.trial.request].content
         is_cold_success = history.trial.preparation is Preparation.RESTART and history.outcome.is_good

@@ -134,7 +134,7 @@ def test_a_restart_of_a_stalled_worker_does_not_hide_its_backlog(queue: Queue) -
         ("stalls-when-idle", "sound", "restart while idle", "worker_stall"),
         ("catches-up", "sound", "restart while idle", "worker_stall"),
         ("subscribes-once", "subscribes", "restart while idle", "worker_subscription"),
-        ("drops-webhook", "sound", "failed_write", "dropped_write"),
+        ("drops-webhook", "sound", "failed_write", "swallowed_error"),
         ("strands", "sound", "stop", "unfinished_jobs"),
     ],
 )

@@ -200,7 +200,9 @@ def test_tls_is_named_if_it_hides_the_writes(check):
     ("normal", "observed", "expected"),
     [
         pytest.param([sql("INSERT orders")], [sql("INSERT orders", **RESET)], SWALLOWED, id="only write"),
-        pytest.param(transaction(), transaction(**RESET), SWALLOWED, id="commit"),
+        pytest.param(
+            transaction(), transaction(**RESET), swallowed_error.FailedCommitConfirmed(good(201)), id="commit"
+        ),
         pytest.param([call("redis", "HSET")], [call("redis", "HSET", **RESET)], SWALLOWED, id="only store"),
         pytest.param(
             [sql("UPDATE users"), sql("INSERT orders")],
@@ -233,7 +235,8 @@ def test_tls_is_named_if_it_hides_the_writes(check):
 )
 def test_swallowed_error(normal, observed, expected):
     request = profile("POST /orders", normal, status=201)
-    trial = planned(swallowed_error, request)[0]
+    failed_call = next(each for each in observed if each.fault_ids)
+    trial = next(trial for trial in planned(swallowed_error, request) if trial.call == failed_call.name)
     result = evidence(swallowed_error, request, trial, calls=in_sequence(observed))
     assert result == expected
 
@@ -250,8 +253,12 @@ def test_an_ignored_status_is_swallowed_only_if_the_call_is_not_best_effort(outc
     )
 
 
-def test_a_request_that_only_promises_a_write_cannot_swallow_one():
-    assert planned(swallowed_error, profile("POST /orders", [sql("UPDATE users")], 202)) == []
+def test_a_request_may_promise_a_write_only_if_it_normally_confirms_it():
+    calls = in_sequence([sql("UPDATE users", **RESET)])
+    for usual_status, expected in [(200, None), (202, swallowed_error.FailedWriteConfirmed(good(202)))]:
+        request = profile("POST /orders", [sql("UPDATE users")], usual_status)
+        trial = planned(swallowed_error, request)[0]
+        assert evidence(swallowed_error, request, trial, good(202), calls=calls) == expected
 
 
 @pytest.mark.parametrize(("name", "expected"), [("POST /graphql", SWALLOWED), ("GET /orders", UNDECIDED)])

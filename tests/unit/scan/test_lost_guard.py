@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.scan.checks import duplicate_write, lost_guard
+from raftchaos.scan.checks import duplicate_write, partial_write
 from tests.support.scan_traces import (
     RESET,
     call,
@@ -29,11 +29,11 @@ DEPOSIT = profile("POST /deposits", guarded(1))
 
 
 @pytest.mark.parametrize(
-    ("retry", "expected"), [(guarded(2)[1:], lost_guard.CommittedWithoutGuard(("SET",))), (guarded(2), None)]
+    ("retry", "expected"), [(guarded(2)[1:], partial_write.CommittedWithoutGuard(("SET",))), (guarded(2), None)]
 )
 def test_a_new_connection_must_watch_again(retry, expected):
     history = interrupted(DEPOSIT, [call("redis", "WATCH"), call("redis", "GET", **RESET), *retry], good())
-    assert judged(lost_guard.CHECK, DEPOSIT, history) == expected
+    assert judged(partial_write.CHECK, DEPOSIT, history) == expected
 
 
 @pytest.mark.parametrize(("value", "expected"), [("2", duplicate_write.WriteRepeated(2, is_guarded=True)), ("1", None)])

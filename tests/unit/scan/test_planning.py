@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import pytest
+from multidict import CIMultiDict
 
 from raftchaos.experiments.results.scan_report import Criticality
+from raftchaos.probes.http.response import HttpResponse
 from raftchaos.scan.check import Check
-from raftchaos.scan.history.content import Content
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning import matrix
+from raftchaos.scan.planning.learning import WARM_SENDS
 from raftchaos.scan.planning.minimal_sets import SetResult, search_minimal_sets
 from raftchaos.scan.planning.schedule import Schedule
 from raftchaos.scan.planning.trials import Stage, Trial
@@ -131,5 +133,6 @@ def test_a_cell_claims_only_what_the_outage_has_shown(outcome, seconds, critical
 )
 def test_a_response_that_loses_content_is_recognized(usual, body, is_missing):
     content = UsualContent()
-    content.add(Content.of(usual), len(usual))
-    assert content.is_missing_from(Content.of(body), len(body)) is is_missing
+    for _ in range(WARM_SENDS + 1):
+        content.outcome_of(HttpResponse(200, CIMultiDict(), usual, is_complete=True))
+    assert content.outcome_of(HttpResponse(200, CIMultiDict(), body, is_complete=True)).lacks_content is is_missing

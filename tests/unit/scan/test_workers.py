@@ -332,7 +332,7 @@ def test_a_lost_write_is_a_finding_only_if_the_job_stands_for_it(
         waited_seconds=30.0,
     )
     result = trial_result(WorkerFault.FAILED_WRITE, name, failed_write=msgspec.structs.replace(lost, **changes))
-    (case,) = (case for case in report_of([result]).result.cases if case.check == "dropped_write")
+    (case,) = (case for case in report_of([result]).result.cases if case.check == "swallowed_error")
     assert case.status.name.lower() == status
 
 

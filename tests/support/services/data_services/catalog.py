@@ -27,7 +27,7 @@ from tests.support.services.sample_shops.deployment import JARS, running_depende
 DATA_CHECKS = frozenset(
     {
         *("partial_write", "effect_without_commit", "swallowed_error", "leaked_transaction", "late_write"),
-        *("lost_guard", "stale_cache", "poisoned_cache", "duplicate_write"),
+        *("fail_open", "stale_cache", "poisoned_cache", "duplicate_write"),
     }
 )
 SOURCES = Path(__file__).with_name("samples")
@@ -124,7 +124,7 @@ SERVICES = (
     DataService(
         "ioredis-timeout", "late_write", "ioredis_command_timeout.js", advice="ioredis", problems=(Problem.LATE_WRITE,)
     ),
-    DataService("ioredis-watch", "lost_guard", "ioredis_watch.js", advice="ioredis-watch"),
+    DataService("ioredis-watch", "partial_write", "ioredis_watch.js", advice="ioredis-watch"),
     DataService("node-redis", None, "node_redis_defaults.js", advice="node-redis", unfixed=("failover",)),
     DataService(
         "node-redis-listener",
@@ -172,8 +172,8 @@ SERVICES = (
     DataService("hikari", None, "HikariDefaults.java", advice="hikari"),
     DataService("java-http", None, "HttpClientDefaults.java", advice="java-http"),
     DataService("caught-error", "swallowed_error"),
-    DataService("iovalkey-watch", "lost_guard"),
-    DataService("glide-watch", "lost_guard", "python_services.py"),
+    DataService("iovalkey-watch", "partial_write"),
+    DataService("glide-watch", "partial_write", "python_services.py"),
     DataService("pottery", "duplicate_write", "python_services.py"),
     DataService("ignored-invalidation", "stale_cache", methods=("POST", "GET")),
     DataService("cached-failure", "poisoned_cache", methods=("GET",)),

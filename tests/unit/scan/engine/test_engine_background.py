@@ -85,7 +85,8 @@ async def test_a_pause_of_the_machine_does_not_hide_a_poller(
     knowledge = Knowledge(SETTINGS)
     async with asyncio.TaskGroup() as tasks:
         poller = tasks.create_task(poll())
-        await learn.learn([Endpoint("GET /cart", cart)], Tracer(dependencies), knowledge, lambda event: None, WarmUp())
+        requests = {"GET /cart": Endpoint("GET /cart", cart)}
+        await learn.learn(requests, Tracer(dependencies), knowledge, lambda event: None, WarmUp())
         poller.cancel()
 
     assert len(knowledge.background.calls) > 15
@@ -111,7 +112,8 @@ async def test_a_request_that_other_clients_also_send_is_repeated_until_its_call
     endpoints = [Endpoint(f"GET /carts/{number}", cart) for number in range(request_count)]
     async with asyncio.TaskGroup() as tasks:
         other_client = tasks.create_task(use_as_other_client())
-        await learn.learn(endpoints, Tracer(dependencies), knowledge, lambda event: None, WarmUp())
+        requests = {endpoint.name: endpoint for endpoint in endpoints}
+        await learn.learn(requests, Tracer(dependencies), knowledge, lambda event: None, WarmUp())
         other_client.cancel()
 
     assert {profile.dependencies for profile in knowledge.profiles.values()} == {attributed}

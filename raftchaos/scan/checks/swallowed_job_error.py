@@ -1,6 +1,6 @@
-"""The dropped write check: a job must not count as done if the write that it stands for has failed.
+"""The swallowed error check of a worker: a job must not count as done if the write that it stands for has failed.
 
-As for a request's swallowed error, the write must appear to be the purpose of the job: the job stored nothing else of
+As for a request, the write must appear to be the purpose of the job: the job stored nothing else of
 substance, or it is the job's first INSERT. Any other write that is lost counts as not tested.
 """
 
@@ -54,7 +54,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
 
 
 CHECK = JobCheck(
-    name="dropped_write",
+    name="swallowed_error",
     summary="A job does not count as done if the write that it stands for has failed.",
     judge=judge,
     describe=describe,

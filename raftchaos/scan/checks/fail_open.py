@@ -1,0 +1,202 @@
+"""The fail open check: a failed call must not make a request do what it would not do otherwise.
+
+Code that turns an error into a default goes on as if the answer had been "nothing there". The check reports three
+results of that, each only if the request then succeeds:
+
+- After a failed read, the request makes an UPDATE or a DELETE that no normal run makes.
+- A request that is normally refused succeeds.
+- A request overwrites or deletes an object, although its write beside that object, such as a backup, has failed.
+
+An UPDATE may also record the failure, which is right. Only the names of its columns tell that, so it counts as not
+tested.
+"""
+
+from __future__ import annotations
+
+import re
+from http import HTTPStatus
+from typing import Final
+
+from raftchaos.common.records.record import Integer, Text, Texts
+from raftchaos.common.text import format_names
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
+from raftchaos.scan.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.claims import Claim, claim_of
+from raftchaos.scan.history.effects import Effects, names_of
+from raftchaos.scan.history.essential_writes import assigned_columns, essential_writes, is_bookkeeping
+from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, is_query, surely_writes
+from raftchaos.scan.planning import faults, interruptions
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
+
+_FAILURE_COLUMN: Final = re.compile("error|fail|retr|attempt|stale|pending|check", re.IGNORECASE)
+_ACCESS_REFUSALS: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+
+MAY_RECORD_FAILURE: Final = NotTested(
+    "may_record_failure", "the failed call caused an unusual write. Make sure that it only records the failure"
+)
+MAY_FAIL_OPEN: Final = NotTested(
+    "may_fail_open",
+    "a request that is normally refused succeeded, which is right for a rate limit or a fallback. Make sure that it "
+    "is one",
+)
+_DECIDES_NOTHING: Final = NotApplicable("decides_nothing", "no write and no refusal depends on the call")
+
+
+class UnusualWrite(Evidence, frozen=True, tag="unusual_write"):
+    """After a read had failed, the request changed rows in a way that no normal run does, and succeeded."""
+
+    write: Text
+    outcome: Outcome
+
+
+class RefusalSkipped(Evidence, frozen=True, tag="refusal_skipped"):
+    """A request that is normally refused succeeded."""
+
+    usual_status: Integer
+    status: Integer
+    writes: Texts
+
+
+class OverwrittenWithoutCopy(Evidence, frozen=True, tag="overwritten_without_copy"):
+    """A write to an object store failed, and the request went on to overwrite or delete an object beside it."""
+
+    write: Text
+    outcome: Outcome
+
+
+def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    may_change_data = profile.writes or bool(profile.effect)
+    if _is_read(call.example) and (may_change_data or profile.is_refused):
+        yield from interruptions.failed_reads(profile, call)
+    elif call.is_regular and any(_overwrites_beside(later, call.example) for later in profile.last_calls):
+        yield from faults.lasting_failures(profile, call)
+    else:
+        yield _DECIDES_NOTHING
+
+
+def _is_read(call: Call) -> bool:
+    return call.kind is CallKind.READ or (traits_of(call.protocol).is_http and is_query(call.name))
+
+
+def _overwrites_beside(later: Call, earlier: Call) -> bool:
+    """Return whether an HTTP write is followed by one that destroys another object of the same collection.
+
+    A PUT does that if it always goes to the same path. One to a new ID each time creates an object.
+    """
+    if earlier.protocol is not CallProtocol.HTTP or not earlier.name.startswith(("PUT ", "POST ")):
+        return False
+    method, _, path = later.name.partition(" ")
+    is_destructive = method == "DELETE" or (method == "PUT" and not path.endswith("*"))
+    is_same_collection = (later.proxy, later.name.split("/")[1:2]) == (earlier.proxy, earlier.name.split("/")[1:2])
+    return later.id > earlier.id and later.name != earlier.name and is_destructive and is_same_collection
+
+
+def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    if not history.has_response:
+        return Gap.NO_OUTCOME
+    if not history.trial.sends_once or not history.affected_calls:
+        return None
+    failure = history.affected_calls[0]
+    effects = Effects.of(history)
+    later_writes = [write for write in effects.stored if write.id > failure.id]
+    if profile.is_refused:
+        return _judge_refusal(history, profile, later_writes)
+    claim = claim_of(history, profile, knowledge.settings)
+    if claim is Claim.NO_SUCCESS:
+        return None
+    if _is_read(failure):
+        judgment = _judge_unusual_writes(history, profile, later_writes)
+    else:
+        essential_keys = {write.key for write in essential_writes(profile, knowledge.working_profiles)}
+        lost_keys = essential_keys & effects.missing(profile).keys()
+        overwrite = next((write for write in later_writes if _overwrites_beside(write, failure)), None)
+        # A copy of the old content cannot have the request's new data.
+        if overwrite is None or call_key(failure) not in lost_keys or failure.has_request_data:
+            return None
+        evidence = OverwrittenWithoutCopy(overwrite.name, history.outcome)
+        judgment = Weakness(Severity.MEDIUM, evidence, profile.name, BACKGROUND_WORK_SECONDS)
+    return MAY_RECORD_FAILURE if judgment is not None and claim is Claim.UNCLEAR else judgment
+
+
+def _judge_refusal(history: History, profile: RequestProfile, later_writes: list[Call]) -> Judgment:
+    status = history.outcome.status
+    usual_status = profile.outcome.status
+    if status is None or usual_status is None or status >= HTTPStatus.MULTIPLE_CHOICES:
+        return None
+    known_keys = {key for key, _ in profile.known_writes}
+    writes = [
+        write
+        for write in later_writes
+        if call_key(write) not in known_keys and surely_writes(write, profile) and not is_bookkeeping(write, profile)
+    ]
+    is_proven = bool(writes) or usual_status in _ACCESS_REFUSALS
+    if not is_proven or profile.outcome.is_rate_limited or status == HTTPStatus.ACCEPTED:
+        return MAY_FAIL_OPEN
+    return Weakness(Severity.HIGH, RefusalSkipped(usual_status, status, names_of(writes)), profile.name)
+
+
+def _judge_unusual_writes(history: History, profile: RequestProfile, later_writes: list[Call]) -> Judgment:
+    judgment = None
+    for write in later_writes:
+        if not traits_of(write.protocol).is_database or not write.name.upper().startswith(("UPDATE", "DELETE")):
+            continue
+        known_statements = [statement for key, statement in profile.known_writes if key == call_key(write)]
+        new_columns = assigned_columns(write.statement).difference(*map(assigned_columns, known_statements))
+        if (known_statements and not new_columns) or is_bookkeeping(write, profile):
+            continue
+        # Work in the background has no response in which to report a failure, so it must record that.
+        is_background = write.started_at > history.responded_at or profile.outcome.status == HTTPStatus.ACCEPTED
+        if is_background or any(map(_FAILURE_COLUMN.search, new_columns)):
+            judgment = MAY_RECORD_FAILURE
+            continue
+        return Weakness(Severity.HIGH, UnusualWrite(write.name, history.outcome), profile.name)
+    return judgment
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    request = request_label(finding.site.request)
+    subject = without_backticks(finding.site.request)
+    name = without_backticks(dependency.name)
+    failure = f"When {finding.site.call or 'a call'} failed at {name}"
+    evidence: UnusualWrite | RefusalSkipped | OverwrittenWithoutCopy = finding.evidence
+    match evidence:
+        case UnusualWrite():
+            return Description(
+                title=f"A failure of {name} changes data: {subject}",
+                text=f"{failure}, {request} stored {evidence.write} in a way that no normal run does, and "
+                f"{describe_outcome(evidence.outcome)}.",
+                fix="Tell an error from the answer that nothing was found, and change nothing after an error. If the "
+                "write only records the failure, accept the finding.",
+            )
+        case RefusalSkipped():
+            writes = f", and stored {format_names(evidence.writes)}" if evidence.writes else ""
+            return Description(
+                title=f"A failure of {name} lets a refused request through: {subject}",
+                text=f"{failure}, {request} got {evidence.status} (normally {evidence.usual_status}){writes}.",
+                fix="Let the request fail with 503 if the call that decides about it fails.",
+            )
+        case OverwrittenWithoutCopy():
+            return Description(
+                title=f"Data is overwritten after a failed write to {name}: {subject}",
+                text=f"{failure}, {request} still sent {evidence.write}, and {describe_outcome(evidence.outcome)}.",
+                fix="If the failed write keeps the old data, let the request fail before it destroys that. Otherwise "
+                "accept the finding.",
+            )
+
+
+CHECK = Check(
+    name="fail_open",
+    summary="A failed call does not cause a change of data, or a success, that a normal run does not have.",
+    plan=plan,
+    judge=judge,
+    describe=describe,
+    compares_requests=True,
+)

@@ -1,0 +1,49 @@
+"""What a response tells its client: that the request has succeeded, or that it has not."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from fnmatch import fnmatchcase
+from http import HTTPStatus
+
+from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.planning.learning import RequestProfile
+from raftchaos.scan.settings import ScanSettings
+
+
+class Claim(Enum):
+    """The message of a response to a request that normally succeeds."""
+
+    SUCCESS = auto()
+    """The client cannot tell the response from a usual one."""
+    UNCLEAR = auto()
+    """The response differs from the usual ones, but the scan does not know whether its client would notice."""
+    NO_SUCCESS = auto()
+
+
+def claim_of(history: History, profile: RequestProfile, settings: ScanSettings) -> Claim:
+    """Return what the response in a trial claims. For a command, that is what its exit code says."""
+    outcome = history.outcome
+    if profile.is_refused or outcome.kind not in (OutcomeKind.GOOD, OutcomeKind.BAD_CONTENT):
+        return Claim.NO_SUCCESS
+    if outcome.status == HTTPStatus.CREATED:
+        return Claim.SUCCESS
+    if outcome.status != profile.outcome.status:
+        return Claim.NO_SUCCESS if outcome.status == HTTPStatus.ACCEPTED or outcome.is_rejected else Claim.UNCLEAR
+    is_webhook = profile.is_webhook or any(fnmatchcase(profile.name, pattern) for pattern in settings.webhooks)
+    if is_webhook or (outcome.is_good and not _has_other_message(history, profile)):
+        return Claim.SUCCESS
+    return Claim.NO_SUCCESS if outcome.is_rejected else Claim.UNCLEAR
+
+
+def _has_other_message(history: History, profile: RequestProfile) -> bool:
+    """Return whether the response has a flag or a text that it had neither before nor after the fault."""
+    usual = profile.content
+    during = history.outcome.content
+    after = history.recovery.content
+    # Some pages have a new word each time, such as a random name. Then only the loss of a usual one counts.
+    if during.has_new_words and (not after.has_new_words or during.lacks_words > after.lacks_words):
+        return True
+    unusual_paths = {*usual.changed_in(during), *usual.added_in(during)} - during.number_paths
+    return bool(unusual_paths.difference(usual.changed_in(after), usual.added_in(after)))
