@@ -29,7 +29,7 @@ help:
 	@echo "make test-system  test real processes with kills and pauses: FOLDERS=cluster MARKERS=gate (about an hour for all)"
 	@echo "make test-wheel   build the wheel, and run the demo from it in an empty environment"
 	@echo "make applications check verdicts on six third-party applications: WORDS=gitea JOBS=2 BUSY=8 (about ten minutes)"
-	@echo "make applications-scan scan those applications and two more, and replay the findings: WORDS=gitea JOBS=2 (about fifteen minutes)"
+	@echo "make applications-scan scan those applications and five more, and replay the findings: WORDS=gitea JOBS=2"
 	@echo "make verdicts     check verdicts against real services with known behavior (as root)"
 	@echo "make scans        scan three sample shops with planted weaknesses, replay the findings, and scan their repaired versions ten times each"
 	@echo "make data-scans   scan services on real libraries that damage data, and their repaired versions: WORDS=pony RUNS=5"
@@ -116,7 +116,7 @@ verdicts: $(READY)
 applications: $(READY)
 	$(BIN)/python -m tests.applications $(if $(JOBS),--jobs $(JOBS)) $(if $(BUSY),--busy $(BUSY)) $(WORDS)
 
-# The same applications and two more, each started and scanned by `raftchaos scan`.
+# The same applications and five more, each started and scanned by `raftchaos scan`.
 applications-scan: $(READY)
 	$(BIN)/python -m tests.applications.scan --jobs $(or $(JOBS),2) $(WORDS)
 

@@ -7,12 +7,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.applications.client import Client, Page
+from tests.applications.client import PASSWORD, USER, Client, Page
 from tests.applications.experiments import Check, Experiment, Json, Ledger, document, sequence_name
-from tests.applications.processes import ProcessGroup
+from tests.applications.processes import ProcessGroup, ServerCommand
 
-USER = "alice"
-PASSWORD = "only-for-this-test-1"
 PASSWORD_SECRET = {"valueFrom": "password"}
 """How documents refer to `PASSWORD`."""
 BASIC_AUTHORIZATION = "Basic " + base64.b64encode(f"{USER}:{PASSWORD}".encode()).decode()
@@ -62,6 +60,32 @@ class Application:
     """The request with which a scan creates a new record each time, if there is no ledger."""
     finish_migrations: Callable[[Deployment], None] | None = None
     """Does the work that a new installation leaves to the background, so that a scan and its replays see the same."""
+
+
+@dataclass(frozen=True)
+class KnownWeakness:
+    """A weakness that was confirmed without raftchaos, and that a scan must therefore report."""
+
+    description: str
+    check: str
+    call: str | None = None
+    """A call that the finding must name."""
+    source_folder: str | None = None
+    """A folder in which the finding's source line must lie."""
+
+
+@dataclass(frozen=True)
+class FlowApplication:
+    """A third-party application that is scanned with flows."""
+
+    name: str
+    dependencies: Sequence[str]
+    install: Callable[[], Path]
+    configure: Callable[[Deployment], ServerCommand]
+    """Configures the application, fills its database, and returns the command that starts it."""
+    flows: Sequence[str]
+    """The names of modules in `flows`."""
+    known_weaknesses: Sequence[KnownWeakness] = ()
 
 
 def application_document(application: Application, base_url: str) -> Json:

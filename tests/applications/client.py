@@ -17,6 +17,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Any
 
+USER = "alice"
+PASSWORD = "only-for-this-test-1"
 INTERVAL_SECONDS = 0.5
 """The time between two requests for a page. A request does not wait for the previous one."""
 _OBSERVATION_TIMEOUT_SECONDS = 4.0
@@ -43,6 +45,7 @@ class Response:
 
     status: int
     body: bytes
+    location: str | None = None
 
     def text(self) -> str:
         return self.body.decode(errors="replace")
@@ -63,7 +66,7 @@ class Observation:
 
 
 class UnexpectedResponse(Exception):
-    """The application has rejected a request that prepares it for the experiments."""
+    """The application has rejected a request that prepares it for the experiments, or a step of a flow."""
 
 
 class Client:
@@ -144,4 +147,5 @@ class Client:
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=timeout)) as connection:
             connection.request(method, path, body, all_headers)
             response = connection.getresponse()
-            return Response(response.status, response.read()), response.headers.get_all("Set-Cookie", [])
+            cookie_headers = response.headers.get_all("Set-Cookie", [])
+            return Response(response.status, response.read(), response.getheader("Location")), cookie_headers

@@ -5,20 +5,22 @@ from __future__ import annotations
 import json
 import os
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from raftchaos.common.subprocesses.ports import free_port
-from tests.applications.client import Client
-from tests.applications.installation import install_from_conda_forge, install_server
-from tests.applications.processes import ProcessGroup, is_listening
+from tests.applications.client import PASSWORD, USER, Client
+from tests.applications.installation import build_file, install_from_conda_forge, install_from_pypi, install_server
+from tests.applications.processes import Command, ProcessGroup, is_listening
 from tests.support.requirements import find_program
 from tests.support.services import real_servers
 
+IMAP = "imap"
 MYSQL = "mysql"
 POSTGRESQL = "postgresql"
 REDIS = "redis"
 S3 = "s3"
+SMTP = "smtp"
 
 DATABASE_USER = "application"
 DATABASE_NAME = "postgres"
@@ -32,6 +34,8 @@ S3_ENVIRONMENT = {
     "AWS_DEFAULT_REGION": "us-east-1",
 }
 SEAWEEDFS_VERSION = "4.18"
+_MIGRATION_TIMEOUT_SECONDS = 1800.0
+"""The migrations of pretix take minutes even on an idle machine."""
 
 
 def database_url(port: int) -> str:
@@ -43,6 +47,52 @@ def query(processes: ProcessGroup, port: int, statement: str) -> list[str]:
     """Run an SQL statement with psql, and return one line for each row."""
     options = ["--no-psqlrc", "--no-align", "--tuples-only", "--command", statement]
     return processes.run([find_program("psql"), *options, database_url(port)]).splitlines()
+
+
+def run_sql_file(processes: ProcessGroup, port: int, file: Path) -> None:
+    """Run the statements of a file with psql. Raises `SuiteError` if one fails."""
+    options = ["--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", "--single-transaction", f"--file={file}"]
+    processes.run([find_program("psql"), *options, database_url(port)])
+
+
+def fill_database(
+    name: str, processes: ProcessGroup, port: int, commands: Sequence[Command], environment: Mapping[str, str]
+) -> None:
+    """Run the commands that fill the empty database, or load the dump that the same commands have left in the cache.
+
+    The path of an installed program changes with its pins, so a new version gets a new dump.
+    """
+    is_filled = False
+
+    def fill_and_dump(dump: Path) -> None:
+        nonlocal is_filled
+        for command in commands:
+            processes.run(command, environment, timeout=_MIGRATION_TIMEOUT_SECONDS)
+        pg_dump = find_program("initdb").resolve().with_name("pg_dump")
+        processes.run([pg_dump, f"--file={dump}", database_url(port)])
+        is_filled = True
+
+    dump = build_file(f"{name}-database", repr(commands), fill_and_dump)
+    if not is_filled:
+        run_sql_file(processes, port, dump)
+
+
+def _start_imap(processes: ProcessGroup) -> int:
+    port = free_port()
+    options = ["--host", "127.0.0.1", "--port", str(port), "--no-tls", "--no-service", "managesieve"]
+    mailbox = ["dict", "--demo-user", USER, "--demo-password", PASSWORD]
+    processes.start(IMAP, [install_from_pypi("mail-servers") / "pymap", *options, *mailbox])
+    processes.wait_until(lambda: is_listening(port), "the IMAP server listens")
+    return port
+
+
+def _start_smtp(processes: ProcessGroup) -> int:
+    """Start a server that accepts all mail, and writes it to its log."""
+    port = free_port()
+    command = [install_from_pypi("mail-servers") / "aiosmtpd", "--nosetuid", "--listen", f"127.0.0.1:{port}"]
+    processes.start(SMTP, command, {"PYTHONUNBUFFERED": "1"})
+    processes.wait_until(lambda: is_listening(port), "the SMTP server listens")
+    return port
 
 
 def _start_mysql(processes: ProcessGroup) -> int:
@@ -103,9 +153,11 @@ def _start_seaweedfs(processes: ProcessGroup) -> int:
 
 
 STARTERS: dict[str, Callable[[ProcessGroup], int]] = {
+    IMAP: _start_imap,
     MYSQL: _start_mysql,
     POSTGRESQL: _start_postgresql,
     REDIS: _start_redis,
     S3: _start_seaweedfs,
+    SMTP: _start_smtp,
 }
 """For each dependency, the function that starts its server and returns its port."""

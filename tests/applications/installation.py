@@ -117,6 +117,11 @@ def install_java_program(source: Path, jars: Sequence[Path]) -> str:
     return f"{classes}{os.pathsep}{libraries}"
 
 
+def build_file(name: str, recipe: str, build: Callable[[Path], None]) -> Path:
+    """Return a file of the cache, after calling `build` to write it unless that was done for the same recipe."""
+    return _install_once(name, recipe, lambda processes: build(processes.folder / name)) / name
+
+
 def _install_once(name: str, pins: str, install: Callable[[ProcessGroup], None]) -> Path:
     """Return the folder of an installation, after calling `install` in it unless an earlier call has succeeded."""
     cache = Path(os.environ.get("RAFTCHAOS_APPLICATIONS_CACHE", _DEFAULT_CACHE)).resolve()

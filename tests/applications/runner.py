@@ -18,8 +18,8 @@ import yaml
 
 from raftchaos.common.subprocesses.ports import free_port
 from tests.applications import dependencies
-from tests.applications.application import PASSWORD, SECRETS_FOLDER, Application, Deployment, application_document
-from tests.applications.client import Client, Observation
+from tests.applications.application import SECRETS_FOLDER, Application, Deployment, application_document
+from tests.applications.client import PASSWORD, Client, Observation
 from tests.applications.experiments import LEDGER_PREFIX, RECOVERY_SECONDS, Check, Experiment, Json, experiment_document
 from tests.applications.processes import ProcessGroup, SuiteError, is_listening, wait_until
 from tests.applications.truth import (

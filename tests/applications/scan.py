@@ -1,30 +1,43 @@
 """Scan the real applications, each started by `raftchaos scan` and configured with the true addresses of its servers.
 
-The findings have no independent truth, so a person must confirm them. The exit code is 0 if every scan ended with a
-verdict, and 2 otherwise.
+Most findings have no independent truth, so a person must confirm them. The exit code is 0 if every scan ended with a
+verdict, reported the application's known weaknesses and replayed each finding, and 2 otherwise.
 """
 
 from __future__ import annotations
 
 import argparse
 import json
+import shlex
 import signal
 import sys
 import tempfile
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import msgspec
 import yaml
 
 from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.scan.results import Finding, ReportWithResult
 from tests.applications import dependencies
-from tests.applications.application import PASSWORD, SECRETS_FOLDER, Application, Deployment, application_document
-from tests.applications.catalog import SCANNED_APPLICATIONS
-from tests.applications.client import Client, UnexpectedResponse
+from tests.applications.application import (
+    SECRETS_FOLDER,
+    Application,
+    Deployment,
+    FlowApplication,
+    KnownWeakness,
+    application_document,
+)
+from tests.applications.catalog import FLOW_APPLICATIONS, SCANNED_APPLICATIONS
+from tests.applications.client import PASSWORD, Client, UnexpectedResponse
 from tests.applications.experiments import LEDGER_RECORD, Json
-from tests.applications.processes import Interrupted, ProcessGroup, SuiteError, interrupted, is_listening
+from tests.applications.processes import Interrupted, ProcessGroup, ServerCommand, SuiteError, interrupted, is_listening
+from tests.support.paths import REPOSITORY_ROOT
 
 _RAFTCHAOS = Path(sys.executable).with_name("raftchaos")
+_FLOWS = Path(__file__).with_name("flows")
 _PASSED = 0
 _FAILED = 1
 _SCAN_TIMEOUT_SECONDS = 900.0
@@ -43,10 +56,26 @@ def scanned_document(application: Application, base_url: str) -> Json:
     return document
 
 
-def scan(application: Application, processes: ProcessGroup, report_file: Path) -> str:
-    """Prepare an application's data, scan its pages, replay each finding, and return the output of the scan."""
-    server_ports = {name: dependencies.STARTERS[name](processes) for name in application.dependencies}
-    deployment = Deployment(processes, application.install(), free_port(), server_ports)
+def is_reported(weakness: KnownWeakness, finding: Finding) -> bool:
+    """Return whether a finding is that of a known weakness."""
+    folders = Path(finding.details.location[0].file).parts if finding.details.location else ()
+    return (
+        finding.check == weakness.check
+        and weakness.call in (None, *finding.calls)
+        and weakness.source_folder in (None, *folders)
+    )
+
+
+def _prepare_flows(application: FlowApplication, deployment: Deployment) -> tuple[ServerCommand, list[str]]:
+    """Prepare an application's data, and return its command and the options that name its flows."""
+    python = ["env", f"PYTHONPATH={REPOSITORY_ROOT}", sys.executable]
+    flows = [shlex.join([*python, f"{_FLOWS / name}.py", str(deployment.port)]) for name in application.flows]
+    return application.configure(deployment), [f"--flow={flow}" for flow in flows]
+
+
+def _prepare_pages(application: Application, deployment: Deployment) -> tuple[ServerCommand, list[str]]:
+    """Prepare an application's data, and return its command and the options that name its requests."""
+    processes = deployment.processes
     deployment.add_secret("password", PASSWORD)
     application.start(deployment)
     processes.wait_until(lambda: is_listening(deployment.port), f"{application.name} listens")
@@ -54,6 +83,28 @@ def scan(application: Application, processes: ProcessGroup, report_file: Path) -
     server = processes.stop(application.name)
     if application.finish_migrations:
         application.finish_migrations(deployment)
+    document = scanned_document(application, deployment.base_url)
+    (processes.folder / "application.yaml").write_text(json.dumps(document, indent=2))
+    return server, ["--application", "application.yaml"]
+
+
+def scan(
+    application: Application | FlowApplication, processes: ProcessGroup, report_file: Path, options: Sequence[str]
+) -> None:
+    """Prepare an application's data, scan it with further options, print the result, and replay each finding.
+
+    Raises:
+        SuiteError: The scan has no verdict or has missed a known weakness, or a finding did not occur in its replay.
+    """
+    server_ports = {name: dependencies.STARTERS[name](processes) for name in application.dependencies}
+    deployment = Deployment(processes, application.install(), free_port(), server_ports)
+    (processes.folder / SECRETS_FOLDER).mkdir()
+    if isinstance(application, FlowApplication):
+        server, request_options = _prepare_flows(application, deployment)
+        known_weaknesses = application.known_weaknesses
+    else:
+        server, request_options = _prepare_pages(application, deployment)
+        known_weaknesses = ()
 
     peer_address = f"127.0.0.1:{free_port()}"
     peer_settings = {
@@ -63,9 +114,7 @@ def scan(application: Application, processes: ProcessGroup, report_file: Path) -
         "data-dir": str(processes.folder / "peer"),
         "secrets": str(processes.folder / SECRETS_FOLDER),
     }
-    document = scanned_document(application, deployment.base_url)
     (processes.folder / "peer.yaml").write_text(yaml.safe_dump(peer_settings))
-    (processes.folder / "application.yaml").write_text(json.dumps(document, indent=2))
 
     # The home folder is private, so that the user's own logins and settings have no effect.
     folder_variables = ("HOME", "XDG_CONFIG_HOME", "XDG_STATE_HOME", "XDG_RUNTIME_DIR")
@@ -74,53 +123,63 @@ def scan(application: Application, processes: ProcessGroup, report_file: Path) -
     processes.run([_RAFTCHAOS, "status", "--wait", "--peer", peer_address], environment)
 
     def run_scan(option: str, exit_codes: tuple[int, ...]) -> str:
-        options = ["--application", "application.yaml", "--peer", peer_address, option]
         return processes.run(
-            [_RAFTCHAOS, "scan", *options, "--", *server.command],
+            [_RAFTCHAOS, "scan", *request_options, *options, "--peer", peer_address, option, "--", *server.command],
             environment | dict(server.environment),
             timeout=_SCAN_TIMEOUT_SECONDS,
             exit_codes=exit_codes,
         )
 
     output = run_scan(f"--report={report_file}", (_PASSED, _FAILED))
-    for finding in json.loads(report_file.read_text())["findings"]:
-        run_scan(f"--replay={finding['replay']}", (_FAILED,))
-    return output
+    print(f"==== {application.name}\n{output}", flush=True)
+    findings = msgspec.json.decode(report_file.read_bytes(), type=ReportWithResult).result.findings
+    for weakness in known_weaknesses:
+        if not any(is_reported(weakness, finding) for finding in findings):
+            raise SuiteError(f"The scan has missed {weakness}.")
+    for finding in findings:
+        run_scan(f"--replay={finding.replay}", (_FAILED,))
 
 
-def _scan_and_print(application: Application, output_folder: Path) -> bool:
-    """Return whether the scan had a verdict, and each of its findings was replayed."""
+def _try_scan(application: Application | FlowApplication, output_folder: Path, options: Sequence[str]) -> bool:
+    """Return whether `scan` has succeeded, and print the reason if not."""
     report_file = output_folder / f"{application.name}-scan.json"
     with tempfile.TemporaryDirectory(prefix=f"raftchaos-{application.name}-") as folder_name:
         folder = Path(folder_name)
         folder.chmod(0o711)  # PostgreSQL may run as another user.
         try:
             with ProcessGroup(folder) as processes:
-                print(f"==== {application.name}\n{scan(application, processes, report_file)}", flush=True)
+                scan(application, processes, report_file, options)
         except Interrupted:
             return False
         except (SuiteError, UnexpectedResponse, OSError) as error:
-            print(f"{application.name} could not be scanned: {error}", file=sys.stderr, flush=True)
+            print(f"The scan of {application.name} has failed: {error}", file=sys.stderr, flush=True)
             return False
     return True
 
 
 def main() -> int:
     """Scan the selected applications, and return the exit code."""
-    names = [application.name for application in SCANNED_APPLICATIONS]
+    applications: list[Application | FlowApplication] = [*FLOW_APPLICATIONS, *SCANNED_APPLICATIONS]
+    names = [application.name for application in applications]
     parser = argparse.ArgumentParser(prog="python -m tests.applications.scan", description=__doc__)
     parser.add_argument("names", nargs="*", help=f"scan only these of {', '.join(names)}")
     parser.add_argument("--output", type=Path, default=Path("build/applications"), help="folder for the reports")
     parser.add_argument("--jobs", type=int, default=1, help="number of applications that are scanned at the same time")
+    parser.add_argument(
+        "--options", type=shlex.split, default=[], help="further scan options, as in --options='--check timeout'"
+    )
     arguments = parser.parse_args()
     if unknown_names := set(arguments.names) - set(names):
         parser.error(f"there is no application {', '.join(sorted(unknown_names))}")
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: interrupted.set())
     arguments.output.mkdir(parents=True, exist_ok=True)
-    selected = [application for application in SCANNED_APPLICATIONS if application.name in (arguments.names or names)]
+    selected = [application for application in applications if application.name in (arguments.names or names)]
     with ThreadPoolExecutor(arguments.jobs) as pool:
-        scans = [pool.submit(_scan_and_print, application, arguments.output.resolve()) for application in selected]
+        scans = [
+            pool.submit(_try_scan, application, arguments.output.resolve(), arguments.options)
+            for application in selected
+        ]
     return 0 if all(finished.result() for finished in scans) else 2
 
 

@@ -7,8 +7,8 @@ import re
 from pathlib import Path
 
 from tests.applications import faults
-from tests.applications.application import BASIC_AUTHORIZATION, PASSWORD, PASSWORD_SECRET, USER, Application, Deployment
-from tests.applications.client import Client, Page
+from tests.applications.application import BASIC_AUTHORIZATION, PASSWORD_SECRET, Application, Deployment
+from tests.applications.client import PASSWORD, USER, Client, Page
 from tests.applications.dependencies import DATABASE_NAME, DATABASE_USER, POSTGRESQL, REDIS
 from tests.applications.experiments import LEDGER_RECORD, Check, Ledger, experiments
 from tests.applications.installation import install_from_conda_forge

@@ -5,8 +5,8 @@ from __future__ import annotations
 import base64
 import functools
 
-from tests.applications.application import PASSWORD, USER, Application, Deployment
-from tests.applications.client import Client, Page
+from tests.applications.application import Application, Deployment
+from tests.applications.client import PASSWORD, USER, Client, Page
 from tests.applications.dependencies import MYSQL, MYSQL_DATABASE_NAME
 from tests.applications.installation import install_from_pypi
 

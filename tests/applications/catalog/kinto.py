@@ -5,8 +5,8 @@ from __future__ import annotations
 import functools
 import textwrap
 
-from tests.applications.application import BASIC_AUTHORIZATION, PASSWORD, Application, Deployment
-from tests.applications.client import Client, Page
+from tests.applications.application import BASIC_AUTHORIZATION, Application, Deployment
+from tests.applications.client import PASSWORD, Client, Page
 from tests.applications.dependencies import POSTGRESQL, database_url
 from tests.applications.installation import install_from_pypi
 

@@ -6,8 +6,8 @@ import functools
 import json
 
 from tests.applications import faults
-from tests.applications.application import PASSWORD, PASSWORD_SECRET, USER, Application, Deployment
-from tests.applications.client import Client, Page
+from tests.applications.application import PASSWORD_SECRET, Application, Deployment
+from tests.applications.client import PASSWORD, USER, Client, Page
 from tests.applications.dependencies import DATABASE_NAME, DATABASE_USER, POSTGRESQL
 from tests.applications.experiments import LEDGER_RECORD, Check, Ledger, experiments
 from tests.applications.installation import install_from_pypi

@@ -7,8 +7,8 @@ import functools
 import json
 
 from tests.applications import faults
-from tests.applications.application import BASIC_AUTHORIZATION, PASSWORD, PASSWORD_SECRET, USER, Application, Deployment
-from tests.applications.client import Client, Page
+from tests.applications.application import BASIC_AUTHORIZATION, PASSWORD_SECRET, Application, Deployment
+from tests.applications.client import PASSWORD, USER, Client, Page
 from tests.applications.dependencies import BUCKET, S3, S3_ENVIRONMENT
 from tests.applications.experiments import Check, Json, experiments
 from tests.applications.installation import install_from_npm

@@ -5,8 +5,8 @@ from __future__ import annotations
 import functools
 
 from tests.applications import faults
-from tests.applications.application import PASSWORD, PASSWORD_SECRET, USER, Application, Deployment
-from tests.applications.client import Client, Page
+from tests.applications.application import PASSWORD_SECRET, Application, Deployment
+from tests.applications.client import PASSWORD, USER, Client, Page
 from tests.applications.dependencies import DATABASE_NAME, DATABASE_USER, POSTGRESQL, REDIS
 from tests.applications.experiments import Check, experiments
 from tests.applications.installation import install_from_pypi

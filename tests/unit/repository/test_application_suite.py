@@ -10,13 +10,17 @@ from pathlib import Path
 import pytest
 
 from raftchaos.cli.files import experiments_of, read_documents
+from raftchaos.experiments.results.finding_details import FindingDetails, SourceLine
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.scan.cases import Site
+from raftchaos.scan.results import Finding
 from tests.applications import client
 from tests.applications.application import Application, application_document
-from tests.applications.catalog import APPLICATIONS, SCANNED_APPLICATIONS
+from tests.applications.catalog import APPLICATIONS, SCANNED_APPLICATIONS, oscar
 from tests.applications.client import INTERVAL_SECONDS, Observation
 from tests.applications.experiments import experiment_document
 from tests.applications.runner import Result
-from tests.applications.scan import scanned_document
+from tests.applications.scan import is_reported, scanned_document
 from tests.applications.summary import summarize
 from tests.applications.truth import FaultPeriod, Grade, Usage, Verdict, acceptable_verdicts, grade, page_evidence
 
@@ -131,3 +135,19 @@ def test_every_experiment_is_valid(application: Application, tmp_path: Path) -> 
 def test_every_scan_has_a_writing_request(application: Application) -> None:
     requests = scanned_document(application, "http://127.0.0.1:3000")["spec"]["requests"]
     assert {request["method"] for request in requests} - {"GET"}
+
+
+@pytest.mark.parametrize(("file", "expected"), [("/lib/oscar/utils.py", True), ("urls.py", False), (None, False)])
+def test_a_known_weakness_needs_its_source_line(file: str | None, expected: bool) -> None:
+    (weakness,) = oscar.APPLICATION.known_weaknesses
+    finding = Finding(
+        fingerprint="mail",
+        check=weakness.check,
+        cause="",
+        severity=Severity.HIGH,
+        sites=(Site("POST /checkout/preview/", "postgresql", "COMMIT"),),
+        evidence=None,
+        replay="",
+        details=FindingDetails(location=() if file is None else (SourceLine(file, 1),)),
+    )
+    assert is_reported(weakness, finding) is expected

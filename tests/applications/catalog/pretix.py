@@ -1,0 +1,70 @@
+"""pretix, a ticket shop on Django. One command starts its web server and its Celery worker."""
+
+from __future__ import annotations
+
+import functools
+import shlex
+
+from tests.applications.application import Deployment, FlowApplication
+from tests.applications.client import PASSWORD
+from tests.applications.dependencies import DATABASE_NAME, DATABASE_USER, POSTGRESQL, REDIS, SMTP, fill_database
+from tests.applications.installation import install_from_pypi
+from tests.applications.processes import ServerCommand
+
+_SEED = f"""
+from django_scopes import scopes_disabled
+from pretix.base.models import Organizer
+from pretix.base.settings import GlobalSettingsObject
+GlobalSettingsObject().settings.update_check_perform = False
+with scopes_disabled():
+    club = Organizer.objects.create(name="Club", slug="club")
+    concert = club.events.create(name="Concert", slug="concert", currency="EUR", date_from="2099-06-01T20:00Z")
+    ticket = concert.items.create(name="Ticket", default_price=20, admission=True)
+    concert.quotas.create(name="Seats", size=10**6).items.add(ticket)
+    team = club.teams.create(name="API", all_events=True, all_event_permissions=True)
+    team.tokens.create(name="Flow", token={PASSWORD!r})
+"""
+
+
+def _settings(deployment: Deployment) -> dict[str, str]:
+    ports = deployment.proxy_ports
+    redis = f"redis://127.0.0.1:{ports[REDIS]}"
+    return {
+        "PRETIX_PRETIX_URL": deployment.base_url,
+        "PRETIX_PRETIX_DATADIR": str(deployment.processes.folder / "data"),
+        "PRETIX_DATABASE_BACKEND": "postgresql",
+        "PRETIX_DATABASE_HOST": "127.0.0.1",
+        "PRETIX_DATABASE_PORT": str(ports[POSTGRESQL]),
+        "PRETIX_DATABASE_NAME": DATABASE_NAME,
+        "PRETIX_DATABASE_USER": DATABASE_USER,
+        "PRETIX_MAIL_HOST": "127.0.0.1",
+        "PRETIX_MAIL_PORT": str(ports[SMTP]),
+        "PRETIX_MAIL_FROM": "tickets@example.com",
+        "PRETIX_REDIS_LOCATION": f"{redis}/0",
+        "PRETIX_CELERY_BACKEND": f"{redis}/1",
+        "PRETIX_CELERY_BROKER": f"{redis}/2",
+        "PRETIX_DJANGO_SECRET": PASSWORD,
+    }
+
+
+def _configure(deployment: Deployment) -> ServerCommand:
+    processes = deployment.processes
+    programs = deployment.installation
+    environment = _settings(deployment)
+    (processes.folder / "data").mkdir()
+    pretix = [programs / "python", "-m", "pretix"]
+    commands = [[*pretix, "migrate"], [*pretix, "shell", "--command", _SEED]]
+    fill_database("pretix", processes, deployment.proxy_ports[POSTGRESQL], commands, environment)
+    worker = [f"{programs}/celery", "--app", "pretix.celery_app", "worker", "--concurrency", "1"]
+    server = [f"{programs}/gunicorn", "--bind", f"127.0.0.1:{deployment.port}", "--threads", "16"]
+    server += ["--timeout", "120", "--no-control-socket", "pretix.wsgi"]
+    return ServerCommand(["sh", "-c", f"{shlex.join(worker)} & {shlex.join(server)} & wait"], environment)
+
+
+APPLICATION = FlowApplication(
+    name="pretix",
+    dependencies=(POSTGRESQL, REDIS, SMTP),
+    install=functools.partial(install_from_pypi, "pretix"),
+    configure=_configure,
+    flows=("pretix_payment",),
+)

@@ -1,0 +1,21 @@
+"""Create an order through the API of pretix, and mark it as paid, which makes the worker send a mail."""
+
+from __future__ import annotations
+
+import uuid
+
+from tests.applications.client import PASSWORD, Client
+from tests.applications.flows.steps import expect_text, run
+
+_ORDERS = "/api/v1/organizers/club/events/concert/orders/"
+
+
+def pay(client: Client) -> None:
+    client.headers["Authorization"] = f"Token {PASSWORD}"
+    order = {"email": f"{uuid.uuid4().hex}@example.com", "payment_provider": "manual", "positions": [{"item": 1}]}
+    code = expect_text(client.send("POST", _ORDERS, order), r'"code":\s*"(\w+)"')[1]
+    expect_text(client.send("POST", f"{_ORDERS}{code}/mark_paid/", {"send_email": True}), r'"status":\s*"p"')
+
+
+if __name__ == "__main__":
+    run(pay)
