@@ -19,10 +19,8 @@ STEP_DESCRIPTIONS: Final = {
     ComposeStep.STOPPING_SERVICE: "Stopping the service's container. A copy takes its place until the end.",
     ComposeStep.RESTORING_PROJECT: "Restoring the Compose project.",
 }
-_OPTIONS: Final = (
-    click.option(
-        "--compose", default="", metavar="SERVICE", help="A service of the Docker Compose project in this folder."
-    ),
+_SERVICE_HELP: Final = "A service of the Docker Compose project in this folder."
+_PROJECT_OPTIONS: Final = (
     click.option(
         "--compose-options",
         default="",
@@ -37,13 +35,23 @@ _OPTIONS: Final = (
 
 def with_compose_options(command: F) -> F:
     """Add the parameters `compose`, `compose_options` and `docker_host` to a command."""
-    for option in reversed(_OPTIONS):
+    return click.option("--compose", default="", metavar="SERVICE", help=_SERVICE_HELP)(_with_project_options(command))
+
+
+def with_repeatable_compose_options(command: F) -> F:
+    """Add the same parameters, of which `compose` is a tuple of a service and its workers."""
+    help_text = f"{_SERVICE_HELP} Repeat it to add the service's workers."
+    return click.option("--compose", multiple=True, metavar="SERVICE", help=help_text)(_with_project_options(command))
+
+
+def _with_project_options(command: F) -> F:
+    for option in reversed(_PROJECT_OPTIONS):
         command = option(command)
     return command
 
 
 def parse_compose_options(
-    service: str | None, arguments: str, docker_host: str, program: Sequence[str] = ()
+    service: str | None, arguments: str, docker_host: str, program: Sequence[str] = (), workers: Sequence[str] = ()
 ) -> ComposeOptions | None:
     """Return the values of those parameters, or None if they name no service. Raises `UsageError`."""
     refuse_compose_up(program)
@@ -54,7 +62,7 @@ def parse_compose_options(
     if program:
         raise UsageError("found both --compose and a command", hint="leave out the command; the Compose file has it")
     try:
-        return ComposeOptions(service, tuple(shlex.split(arguments)), docker_host)
+        return ComposeOptions(service, tuple(shlex.split(arguments)), docker_host, tuple(workers))
     except ValueError as error:
         raise UsageError(f"--compose-options is incomplete: {str(error).lower()}") from None
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from click.core import ParameterSource
 
-from raftchaos.cli.compose_options import parse_compose_options, with_compose_options
+from raftchaos.cli.compose_options import parse_compose_options, with_repeatable_compose_options
 from raftchaos.cli.options import client_options
 from raftchaos.cli.scan_config import DEFAULT_CONFIG, CommandWithConfig
 from raftchaos.cli.scan_run import (
@@ -34,6 +34,7 @@ from raftchaos.experiments.report import SCAN_FORMATS, format_for_path
 
 if TYPE_CHECKING:
     from raftchaos.experiments.results.scan_report import AcceptedFinding, ScanReport
+    from raftchaos.scan.compose.options import ComposeOptions
     from raftchaos.scan.plan import ApplicationFile, ScanPlan, WorkerPlan
     from raftchaos.scan.results import ScanResult
     from raftchaos.scan.workflow import Scan
@@ -70,7 +71,7 @@ class _Options:
 
     program: tuple[str, ...]
     config: Path | None
-    compose: str
+    compose: tuple[str, ...]
     compose_options: str
     docker_host: str
     urls: tuple[str, ...]
@@ -122,7 +123,7 @@ class _Options:
     metavar="FILE",
     help=f"Saved options and command, as `init` writes them; default without COMMAND: {DEFAULT_CONFIG}.",
 )
-@with_compose_options
+@with_repeatable_compose_options
 @click.option(
     "--url",
     "urls",
@@ -314,7 +315,8 @@ def command(**values: Any) -> int:
     command is run again for each trial. Without COMMAND, the scan repeats the saved one, or else uses the configured
     proxies of a service that is already running.
 
-    With --compose, a service of your unchanged Compose project takes the place of COMMAND.
+    With --compose, a service of your unchanged Compose project takes the place of COMMAND. Further ones are its
+    workers.
 
     With --enqueue, COMMAND is the worker of a job queue. The scan keeps it busy, disturbs its connections, kills it,
     and counts the jobs that are not done or are done twice.
@@ -383,6 +385,8 @@ def _worker_plan(options: _Options) -> WorkerPlan | None:
         return None
     if options.compose and options.fault_producer:
         raise UsageError("--fault-producer does not apply to --compose", hint="scan the producing service with --url")
+    if len(set(options.compose)) > 1:
+        raise UsageError("--enqueue scans one worker, found several services", hint="give --compose only once")
     if not (options.program or options.compose):
         raise UsageError("--enqueue needs a worker", hint="put the command that starts it after `--`")
     done: Path | str | tuple[str, ...]
@@ -441,6 +445,11 @@ def _operation_options(options: _Options) -> OperationOptions:
     return OperationOptions(options.included, options.excluded, path_values)
 
 
+def _compose_options(options: _Options) -> ComposeOptions | None:
+    service, *workers = dict.fromkeys(options.compose or [""])
+    return parse_compose_options(service, options.compose_options, options.docker_host, options.program, workers)
+
+
 def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanPlan:
     from raftchaos.cli.local_peer import project_secret_dir
     from raftchaos.cli.onboarding.recorded import parse_header
@@ -486,7 +495,7 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
         verify=verify,
         worker=worker,
         command=options.program,
-        compose=parse_compose_options(options.compose, options.compose_options, options.docker_host, options.program),
+        compose=_compose_options(options),
         has_stop_signal=_is_chosen("stop_signal"),
         has_stop_grace_period=_is_chosen("stop_grace_period"),
         hosts=options.hosts,

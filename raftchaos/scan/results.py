@@ -167,6 +167,15 @@ class SkippedRequest(Record, frozen=True):
     request: Text
 
 
+class LeftOutService(Record, frozen=True):
+    """A running program that uses dependencies of the scanned one, but was not captured."""
+
+    name: Text
+    dependencies: Texts
+    is_container: bool
+    """Whether the name is that of a Compose service, as opposed to a process of this machine."""
+
+
 class ScanResult(Record, frozen=True):
     """Everything that a scan learned and found."""
 
@@ -186,6 +195,7 @@ class ScanResult(Record, frozen=True):
     undisturbed_dependencies: Texts = ()
     """The dependencies in use at which no fault took effect."""
     untouched_destinations: tuple[UntouchedDestination, ...] = ()
+    left_out_services: tuple[LeftOutService, ...] = ()
     trials: Count = 0
     duration_seconds: Finite = 0.0
     stopped_by: Gap | None = None

@@ -57,7 +57,7 @@ from raftchaos.scan.procedures.verify import Verifier
 from raftchaos.scan.progress import ScanEvent
 from raftchaos.scan.registry import select_checks
 from raftchaos.scan.replay import Replay
-from raftchaos.scan.results import ScannedRequest, ScanResult, SkippedRequest
+from raftchaos.scan.results import LeftOutService, ScannedRequest, ScanResult, SkippedRequest
 from raftchaos.scan.secrets import MaskingSession, known_secrets
 from raftchaos.scan.targets.compose_service import ComposeService, RelayedSession, ScannedProgram
 from raftchaos.scan.targets.container_inspector import ContainerInspector
@@ -68,6 +68,7 @@ from raftchaos.scan.targets.http_service import (
     silent_command_error,
 )
 from raftchaos.scan.targets.inspector import Inspector
+from raftchaos.scan.targets.other_clients import find_other_clients
 from raftchaos.scan.targets.process import ScannedCommand, public_name
 from raftchaos.scan.targets.process_inspector import ProcessInspector
 from raftchaos.scan.tracer import now
@@ -283,7 +284,7 @@ class Scan:
         )
         subject = {
             "Command": public_name(self._plan.command) if self._plan.command else "",
-            "Compose service": self._plan.compose.service if self._plan.compose else "",
+            "Compose service": ", ".join(self._plan.compose.services) if self._plan.compose else "",
             "Address": ", ".join(self._origins or (self._flows.origins if self._flows else ())),
             "Flows": ", ".join(self._flows.program_names if self._flows else ()),
             "Date": f"{self._started_at:%Y-%m-%d %H:%M} UTC",
@@ -334,11 +335,21 @@ class Scan:
         try:
             await asyncio.wait([trials])
             result = await self._verify_suite(trials.result())
+            if not result.is_replay:
+                result = replace(result, left_out_services=await self._find_left_out_services())
         except asyncio.CancelledError:
             engine.cancel()
             await self._finish(session, await trials)
             raise
         return await self._finish(session, result)
+
+    async def _find_left_out_services(self) -> tuple[LeftOutService, ...]:
+        if self._compose is not None:
+            return await self._compose.left_out_services()
+        # A worker's producer is a client of its queue, and without a command, the service itself is another program.
+        if self._plan.worker is not None or not self._plan.command:
+            return ()
+        return await asyncio.to_thread(find_other_clients, self.addresses())
 
     async def _verify_suite(self, result: ScanResult) -> ScanResult:
         """Run the tests once more without faults, since any trial may have left data behind that breaks them."""

@@ -18,13 +18,20 @@ _SUBCOMMANDS: Final = ("up", "start", "run", "exec")
 
 @dataclass(frozen=True)
 class ComposeOptions:
-    """A service, and the way to its project."""
+    """A service with its workers, and the way to their project."""
 
     service: str = ""
     arguments: tuple[str, ...] = ()
     """The options of `docker compose` itself, such as `--file` and `--profile`."""
     docker_host: str = ""
     """The address of the engine, if the user has named it."""
+    workers: tuple[str, ...] = ()
+    """Further services whose connections go through the same proxies."""
+
+    @property
+    def services(self) -> tuple[str, ...]:
+        """The service, if there is one, followed by its workers."""
+        return (self.service, *self.workers) if self.service else ()
 
 
 class ComposeStep(Enum):

@@ -9,9 +9,11 @@ from __future__ import annotations
 import ipaddress
 import itertools
 import json
+from collections.abc import Sequence
 from typing import Final
 
 from raftchaos.common.network.container_engine import COMPOSE_PROJECT_LABEL, REPLACED_PROJECT_LABEL
+from raftchaos.scan.compose.docker import Container
 from raftchaos.scan.compose.replacement import Replacement
 from raftchaos.scan.compose.sidecar_client import sidecar_image
 
@@ -43,5 +45,29 @@ async def start_placeholders(replacement: Replacement) -> None:
         first_after_gateway = own.network[2]
         gap_count = int(own.ip) - int(first_after_gateway) - sum(other.ip < own.ip for other in addresses.values())
         for _ in range(gap_count if gap_count <= _MAX_PER_NETWORK else 0):
-            container_name = f"{replacement.name}-placeholder-{next(numbers)}"
+            container_name = f"{replacement.name}-{replacement.service}-placeholder-{next(numbers)}"
             await docker.run("run", "--detach", f"--name={container_name}", f"--network={name}", *labels, *program)
+
+
+def in_address_order(containers: Sequence[Container]) -> list[Container]:
+    """Return running containers in the order in which they must start again in order to get the same addresses.
+
+    If two networks call for different orders, some addresses change.
+    """
+    remaining = list(containers)
+    ordered = []
+    while remaining:
+        lowest = (entry for entry in remaining if not any(_is_below(other, entry) for other in remaining))
+        ordered.append(next(lowest, remaining[-1]))
+        remaining.remove(ordered[-1])
+    return ordered
+
+
+def _is_below(first: Container, second: Container) -> bool:
+    """Return whether the first container has the lower address in a network that both are in."""
+    endpoints = second.network_settings.networks or {}
+    return any(
+        ipaddress.IPv4Address(endpoint.ipv4) < ipaddress.IPv4Address(endpoints[name].ipv4)
+        for name, endpoint in (first.network_settings.networks or {}).items()
+        if endpoint.ipv4 and name in endpoints and endpoints[name].ipv4
+    )

@@ -12,7 +12,7 @@ import re
 import time
 from collections import Counter
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from subprocess import PIPE, STDOUT
 from typing import Any, Final
@@ -96,7 +96,7 @@ class Project:
 
     @classmethod
     async def load(cls, options: ComposeOptions) -> Project:
-        """Read the project, and check the service if the options name one. This changes nothing.
+        """Read the project, and check the services that the options name. This changes nothing.
 
         Raises:
             HostEnvironmentError: There is no engine.
@@ -104,20 +104,27 @@ class Project:
         """
         engine = await DockerEngine.connect(options.docker_host)
         model = await _read_model(engine.docker, options.arguments)
-        if options.service and options.service not in model["services"]:
+        if disabled := [service for service in options.services if service not in model["services"]]:
             services = (await _read_model(engine.docker, (*options.arguments, "--profile=*")))["services"]
-            if options.service not in services:
+            if unknown := [service for service in disabled if service not in services]:
                 raise UsageError(
-                    f"the Compose project {model['name']} has no service {options.service!r}",
+                    f"the Compose project {model['name']} has no service {unknown[0]!r}",
                     hint=f"use one of {', '.join(services)}",
                 )
             # As in Compose, a service that is named needs no profile.
-            for key, value in (await _read_model(engine.docker, options.arguments, options.service)).items():
+            for key, value in (await _read_model(engine.docker, options.arguments, *disabled)).items():
                 model[key] = model.get(key, {}) | value if isinstance(value, dict) else value
         project = cls(engine, options, model)
-        if options.service:
-            project._check_service()
+        for view in project.per_service():
+            view._check_service()
         return project
+
+    def per_service(self) -> list[Project]:
+        """Return the project once for the chosen service and once for each worker, with only that one chosen."""
+        return [
+            replace(self, options=replace(self.options, service=service, workers=()))
+            for service in self.options.services
+        ]
 
     @property
     def name(self) -> str:
@@ -247,6 +254,11 @@ class Project:
                 name for name, definition in self.services.items() if reached & {*definition.get("depends_on", ())}
             }
         return reached - {self.options.service}
+
+    def entry_ports(self, containers: Sequence[Container]) -> set[int]:
+        """Return the host's ports that lead to the chosen service, or to one that depends on it, such as nginx."""
+        services = {self.options.service, *self.dependents()}
+        return {port for container in containers if container.service in services for port in container.published_ports}
 
     def image_name(self, service: str) -> str:
         """Return the name of the image that Compose pulls or builds for a service."""

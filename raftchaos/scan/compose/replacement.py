@@ -24,7 +24,6 @@ _OMITTED_KEYS: Final = frozenset(
     {"build", "depends_on", "develop", "deploy", "links", "profiles", "restart", "scale", "labels", "label_file"}
 )
 _COPY_LOGGING: Final = {"driver": "json-file", "options": {"max-size": "16m", "max-file": "2"}}
-SIDECAR_SERVICE: Final = "raftchaos-sidecar"
 DEFAULT_GRACE_SECONDS: Final = 10
 """The default of `stop_grace_period`."""
 
@@ -43,25 +42,35 @@ class Replacement:
     """The two containers that stand in for a service."""
 
     name: str
-    """The name of their project."""
+    """The name of their project, which the replacements of a service and of its workers share."""
     project: Project
     containers: Sequence[Container]
     """The containers of the user's project."""
 
     @property
+    def service(self) -> str:
+        """The name of the service."""
+        return self.project.options.service
+
+    @property
     def sidecar_name(self) -> str:
-        """The name of the sidecar's container."""
-        return f"{self.name}-sidecar"
+        """The name of the sidecar's container and service."""
+        return f"{self.name}-{self.service}-sidecar"
 
     @property
     def copy_name(self) -> str:
         """The name of the copy's container."""
-        return f"{self.name}-copy"
+        return f"{self.name}-{self.service}-copy"
 
     @property
     def original(self) -> Container:
         """A container of the service, if possible a running one. Raises `UsageError` if it has none."""
-        return max(self._containers_of(self.project.options.service), key=lambda container: container.state.running)
+        return max(self._containers_of(self.service), key=lambda container: container.state.running)
+
+    @property
+    def running_originals(self) -> list[Container]:
+        """The containers of the service that must be stopped."""
+        return [container for container in self._containers_of(self.service) if container.state.running]
 
     def _containers_of(self, service: str) -> list[Container]:
         containers = [container for container in self.containers if container.service == service]
@@ -77,7 +86,7 @@ class Replacement:
             copy["healthcheck"] = {"disable": True}
         volumes = {mount["source"] for mount in copy["volumes"] if mount["type"] == "volume" and "source" in mount}
         return {
-            "services": {SIDECAR_SERVICE: self._sidecar() | sidecar, self.project.options.service: copy},
+            "services": {self.sidecar_name: self._sidecar() | sidecar, self.service: copy},
             "networks": _external(self.project.definition["networks"], user_model["networks"]),
             "volumes": _external(volumes, user_model.get("volumes", {})),
             **{key: user_model[key] for key in ("secrets", "configs", "models") if key in user_model},
@@ -85,8 +94,7 @@ class Replacement:
 
     def _sidecar(self) -> Json:
         definition = self.project.definition
-        service = self.project.options.service
-        names = [service, *(container.name.lstrip("/") for container in self._containers_of(service))]
+        names = [self.service, *(container.name.lstrip("/") for container in self._containers_of(self.service))]
         networks = {name: dict(settings or {}) for name, settings in definition["networks"].items()}
         for settings in networks.values():
             settings["aliases"] = list(dict.fromkeys([*settings.get("aliases", ()), *names]))
@@ -119,7 +127,7 @@ class Replacement:
         if str(port.get("published", "")).lstrip("0").isdecimal():
             return [port]
         chosen = []
-        for replica in self._containers_of(self.project.options.service):
+        for replica in self._containers_of(self.service):
             host_ports = [number for number, target in replica.published_ports.items() if target == port["target"]]
             if host_ports:
                 chosen.append(port | {"published": str(host_ports[0])})
@@ -136,7 +144,7 @@ class Replacement:
             copy.setdefault("stop_grace_period", f"{DEFAULT_GRACE_SECONDS}s")
         return copy | {
             "container_name": self.copy_name,
-            "network_mode": f"service:{SIDECAR_SERVICE}",
+            "network_mode": f"service:{self.sidecar_name}",
             "pull_policy": "never",
             "deploy": {"resources": definition.get("deploy", {}).get("resources", {})},
             "environment": definition.get("environment", {}) | additions.environment,
@@ -163,6 +171,15 @@ class Replacement:
         for target, source in additions.mounts.items():
             mounts[target] = {"type": "bind", "source": str(source), "target": target, "bind": {"selinux": "z"}}
         return list(mounts.values())
+
+
+def merge_models(models: Sequence[Json]) -> Json:
+    """Return one Compose file with the contents of those of several replacements."""
+    merged: Json = {}
+    for model in models:
+        for section, entries in model.items():
+            merged[section] = merged.get(section, {}) | entries
+    return merged
 
 
 def _external(keys: Iterable[str], declared: Mapping[str, Json]) -> Json:

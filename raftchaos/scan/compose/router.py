@@ -1,4 +1,4 @@
-"""Chooses the proxy for each connection that the sidecar has redirected.
+"""Chooses the proxy for each connection that a sidecar has redirected.
 
 If a proxy cannot reach its server, its upstream is a *return port* on loopback, which leads back through the tunnel.
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import io
 import ipaddress
 import json
@@ -14,7 +15,7 @@ import logging
 import socket
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from subprocess import DEVNULL, PIPE
 from typing import Final
 
@@ -52,20 +53,38 @@ log = logging.getLogger(__name__)
 
 @dataclass
 class _ReturnPort:
-    """A port on loopback whose connections the sidecar continues to a destination."""
+    """A port on loopback whose connections a sidecar continues to a destination."""
 
+    sidecar: SidecarClient
+    """The sidecar that has asked last. Another one may not be in the destination's network."""
     destination: Address
-    """The address that the service has asked for last. The replicas of a dependency share one port."""
+    """The address that it has asked for. The replicas of a dependency share one port."""
     listen: str
+
+    def forwarder(self) -> asyncio.BaseProtocol:
+        """Return the protocol for a new connection."""
+        destination = self.destination
+        return self.sidecar.data.forwarder(lambda _: destination)
+
+
+@dataclass
+class _Networks:
+    """The networks that a sidecar is in."""
+
+    subnets: list[str] = field(default_factory=list)
+    gateways: list[str] = field(default_factory=list)
+
+    def __contains__(self, host: str) -> bool:
+        return any(ipaddress.ip_address(host) in ipaddress.ip_network(subnet, strict=False) for subnet in self.subnets)
 
 
 class Router:
-    """The proxies of a captured service, and the rules that lead its connections to them."""
+    """The proxies that a captured service shares with its workers, and the rules that lead connections to them."""
 
     def __init__(
         self,
         project: Project,
-        sidecar: SidecarClient,
+        sidecars: Sequence[SidecarClient],
         proxies: TemporaryProxies,
         hosts: Sequence[HostPattern],
         on_event: Callable[[CaptureEvent], None],
@@ -77,7 +96,7 @@ class Router:
         self.verifies_database_tls = False
         self._project = project
         self._docker = project.engine.docker
-        self._sidecar = sidecar
+        self._sidecars = sidecars
         self._proxies = proxies
         self._hosts = hosts
         self._on_event = on_event
@@ -85,8 +104,7 @@ class Router:
         """The running containers of the project, by each of their IP addresses."""
         self._foreign_addresses: set[str] = set()
         self._refresh_lock = asyncio.Lock()
-        self._subnets: list[str] = []
-        self._gateways: list[str] = []
+        self._networks = {sidecar: _Networks() for sidecar in sidecars}
         self._resolved: defaultdict[str, set[str]] = defaultdict(set)
         self._return_ports: dict[str, _ReturnPort] = {}
         self._creation_locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
@@ -94,15 +112,18 @@ class Router:
         """The upstream of the proxy for each destination."""
         self._refused: list[Address] = []
         self._listeners: ListenerTable | None = None
-        self._name_relay = NameRelay(self._route_by_server_name)
+        self._name_relays = {
+            sidecar: NameRelay(functools.partial(self._route_by_server_name, sidecar)) for sidecar in sidecars
+        }
         self._forward_proxy = NameRelay(self._route_from_https_proxy)
         self._cleanup = contextlib.AsyncExitStack()
 
     @contextlib.asynccontextmanager
     async def running(self, supervision: Supervision) -> AsyncIterator[None]:
-        """Redirect the connections during a block. The sidecar must be running."""
+        """Redirect the connections during a block. The sidecars must be running."""
         async with self._cleanup as stack:
-            stack.push_async_callback(self._name_relay.close)
+            for relay in self._name_relays.values():
+                stack.push_async_callback(relay.close)
             stack.push_async_callback(self._forward_proxy.close)
             await stack.enter_async_context(supervision.running(self._follow_containers()))
             await asyncio.gather(self._read_networks(), self._read_containers(), self._resolve_hosts())
@@ -111,7 +132,8 @@ class Router:
             await stack.enter_async_context(supervision.running(_repeat(self.collect_untouched, _REFRESH_SECONDS)))
             if portability.IS_LINUX:  # Elsewhere, a proxy resets connections instead of closing its port.
                 self._listeners = stack.enter_context(contextlib.closing(ListenerTable()))
-                self._sidecar.data.before_reset = self._send_refusals
+                for sidecar in self._sidecars:
+                    sidecar.data.before_reset = self._send_refusals
                 await stack.enter_async_context(
                     supervision.running(_repeat(self.apply_refusals, _REFUSAL_POLL_SECONDS))
                 )
@@ -120,12 +142,13 @@ class Router:
     # ---- Addresses and rules
 
     async def _read_networks(self) -> None:
-        names = self._sidecar.container.network_settings.networks or {}
-        for network in json.loads(await self._docker.run("network", "inspect", *names)):
-            for pool in network["IPAM"]["Config"] or ():
-                self._subnets.append(pool["Subnet"])
-                first_address = ipaddress.ip_network(pool["Subnet"], strict=False)[1]
-                self._gateways.append(pool.get("Gateway", str(first_address)).partition("/")[0])
+        for sidecar, networks in self._networks.items():
+            names = sidecar.container.network_settings.networks or {}
+            for network in json.loads(await self._docker.run("network", "inspect", *names)):
+                for pool in network["IPAM"]["Config"] or ():
+                    networks.subnets.append(pool["Subnet"])
+                    first_address = ipaddress.ip_network(pool["Subnet"], strict=False)[1]
+                    networks.gateways.append(pool.get("Gateway", str(first_address)).partition("/")[0])
 
     async def _read_containers(self) -> None:
         async with self._refresh_lock:
@@ -140,7 +163,8 @@ class Router:
             if old_run != new_run and new_run is not None:
                 # A script that waits for a port must not get the sidecar's handshake while that port is closed.
                 for port in self._containers[address].exposed_ports[:_MAX_PROBED_PORTS]:
-                    self._sidecar.data.notify("accepts", address, port)
+                    for sidecar in self._sidecars:
+                        sidecar.data.notify("accepts", address, port)
 
     async def _follow_containers(self) -> None:
         """Read the addresses again whenever a container joins or leaves a network."""
@@ -154,19 +178,20 @@ class Router:
 
     def _check_originals_stopped(self) -> None:
         """Raise `Conflict` if an original runs. It gets no faults, and would do the work at which the copy fails."""
-        service = self._project.options.service
+        services = self._project.options.services
         label, _, value = NOT_ONE_OFF.partition("=")
         for container in self._containers.values():
-            if container.service == service and container.state.running and container.label(label) == value:
-                raise Conflict(f"{service} was started beside its copy, perhaps by `docker compose up`")
+            if container.service in services and container.state.running and container.label(label) == value:
+                raise Conflict(f"{container.service} was started beside its copy, perhaps by `docker compose up`")
 
     async def _resolve_hosts(self) -> bool:
         """Resolve the allowed hosts as the service would, and return whether one has a new address."""
         has_changed = False
         for name in {pattern.host for pattern in self._hosts if not is_wildcard_domain(pattern.host)}:
-            addresses = set(await self._sidecar.call("resolve", name))
-            has_changed |= not addresses <= self._resolved[name]
-            self._resolved[name] |= addresses
+            for sidecar in self._sidecars:
+                addresses = set(await sidecar.call("resolve", name))
+                has_changed |= not addresses <= self._resolved[name]
+                self._resolved[name] |= addresses
         return has_changed
 
     async def _follow_hosts(self) -> None:
@@ -177,28 +202,31 @@ class Router:
         named = {(address, pattern.port or 0) for pattern in self._hosts for address in self._resolved[pattern.host]}
         # A large service may give each lookup other addresses, so only the TLS handshake tells its connections apart.
         named |= {(network, pattern.port or 0) for pattern in self.https.hosts for network in _ALL_NETWORKS}
-        await self._sidecar.call("redirect", sorted(named), self._subnets, self._gateways)
+        for sidecar, networks in self._networks.items():
+            await sidecar.call("redirect", sorted(named), networks.subnets, networks.gateways)
 
-    async def is_starting(self, service: str) -> bool:
+    async def is_starting(self, sidecar: SidecarClient, service: str) -> bool:
         """Return whether a running container of a service declares ports, but accepts connections on none of them."""
         for address, container in self._containers.items():
             ports = container.exposed_ports[:_MAX_PROBED_PORTS]
             is_ipv4 = ipaddress.ip_address(address).version == 4  # Many servers never listen on IPv6.
-            if container.service == service and ports and is_ipv4 and self._is_nearby(address):
-                return not any(await asyncio.gather(*(self._sidecar.call("accepts", address, port) for port in ports)))
+            if container.service == service and ports and is_ipv4 and address in self._networks[sidecar]:
+                return not any(await asyncio.gather(*(sidecar.call("accepts", address, port) for port in ports)))
         return False
 
     async def collect_untouched(self) -> None:
-        """Count the connections that the sidecar has let pass. Raises `SidecarFailed`."""
-        for host, port in await self._sidecar.call("take_untouched"):
-            self.untouched.record(format_address(host, port), UntouchedReason.OUTSIDE_PROJECT)
+        """Count the connections that the sidecars have let pass. Raises `SidecarFailed`."""
+        for sidecar in self._sidecars:
+            for host, port in await sidecar.call("take_untouched"):
+                self.untouched.record(format_address(host, port), UntouchedReason.OUTSIDE_PROJECT)
 
     async def apply_refusals(self) -> None:
-        """Make the sidecar refuse the destinations whose proxies have closed their ports. Raises `SidecarFailed`."""
+        """Make the sidecars refuse the destinations whose proxies have closed their ports. Raises `SidecarFailed`."""
         was_refusing = bool(self._refused)
         self._send_refusals()
         if was_refusing or self._refused:
-            await self._sidecar.call("ping")
+            for sidecar in self._sidecars:
+                await sidecar.call("ping")
 
     def _send_refusals(self) -> None:
         if self._listeners is not None:
@@ -206,33 +234,37 @@ class Router:
             refused = [address for address, proxy in proxies if proxy and not self._listeners.find(proxy.listen)]
             if refused != self._refused:
                 self._refused = refused
-                self._sidecar.data.notify("refuse", refused)
+                for sidecar in self._sidecars:
+                    sidecar.data.notify("refuse", refused)
 
     # ---- Connections
 
-    async def dial(self, destination: Address) -> socket.socket:
-        """Return a connection to the place where one of the service continues. Raises OSError."""
-        return await connect(split_address(await self._route(destination)), limits.PROXY_CONNECT_TIMEOUT)
+    async def dial(self, sidecar: SidecarClient, destination: Address) -> socket.socket:
+        """Return a connection to the place where one from a sidecar continues. Raises OSError."""
+        return await connect(split_address(await self._route(sidecar, destination)), limits.PROXY_CONNECT_TIMEOUT)
 
-    async def _route(self, destination: Address) -> str:
+    async def _route(self, sidecar: SidecarClient, destination: Address) -> str:
         host, port = destination
         container = await self._find_container(host)
         patterns = [pattern for pattern in self._hosts if pattern.port in (None, port)]
         allowed_name = next((pattern.host for pattern in patterns if host in self._resolved[pattern.host]), "")
         may_be_https = any(pattern.port == port for pattern in self.https.hosts) and allowed_name != host
         if may_be_https and (container is None or allowed_name):
-            return self._name_relay.listen_for(format_address(host, port), is_forward_proxy=False)[0]
+            return self._name_relays[sidecar].listen_for(format_address(host, port), is_forward_proxy=False)[0]
         if container is None:
             if allowed_name:
-                return await self._route_to_dependency(allowed_name, destination, None)
-            return await self._route_untouched(destination, host, UntouchedReason.OUTSIDE_PROJECT)
+                return await self._route_to_dependency(sidecar, allowed_name, destination, None)
+            for service, other in zip(self._project.options.services, self._sidecars, strict=True):
+                if host in other.container.addresses:
+                    return await self._route_untouched(sidecar, destination, service, UntouchedReason.OWN_PROCESS)
+            return await self._route_untouched(sidecar, destination, host, UntouchedReason.OUTSIDE_PROJECT)
         program = policy.Program(container.path, (container.path, *container.args))
         if program.is_tunnel and not allowed_name:
-            return await self._route_untouched(destination, container.service, UntouchedReason.TUNNEL)
-        return await self._route_to_dependency(container.service, destination, program.service)
+            return await self._route_untouched(sidecar, destination, container.service, UntouchedReason.TUNNEL)
+        return await self._route_to_dependency(sidecar, container.service, destination, program.service)
 
     def _is_nearby(self, host: str) -> bool:
-        return any(ipaddress.ip_address(host) in ipaddress.ip_network(subnet, strict=False) for subnet in self._subnets)
+        return any(host in networks for networks in self._networks.values())
 
     async def _find_container(self, host: str) -> Container | None:
         async with self._refresh_lock:
@@ -242,20 +274,26 @@ class Router:
             self._foreign_addresses.add(host)
         return self._containers.get(host)
 
-    async def _route_untouched(self, destination: Address, name: str, reason: UntouchedReason) -> str:
+    async def _route_untouched(
+        self, sidecar: SidecarClient, destination: Address, name: str, reason: UntouchedReason
+    ) -> str:
         self.untouched.record(format_address(name, destination[1]), reason)
-        return await self._return_port(format_address(*destination), destination)
+        return await self._return_port(sidecar, format_address(*destination), destination)
 
-    async def _route_to_dependency(self, name: str, destination: Address, known_service: str | None) -> str:
+    async def _route_to_dependency(
+        self, sidecar: SidecarClient, name: str, destination: Address, known_service: str | None
+    ) -> str:
         _, port = destination
         address = format_address(name, port)
-        return_port = await self._return_port(address, destination)
+        return_port = await self._return_port(sidecar, address, destination)
         async with self._creation_locks[address]:
-            upstream = self._upstreams.get(destination) or await self._direct_upstream(destination) or return_port
+            upstream = (
+                self._upstreams.get(destination) or await self._direct_upstream(sidecar, destination) or return_port
+            )
             proxy = self._proxies.get(upstream)
             dependency = self.dependencies.get(address)
             if proxy is None or dependency is None or proxy.name != dependency.proxy:
-                if not await self._sidecar.call("accepts", *destination):
+                if not await sidecar.call("accepts", *destination):
                     raise ConnectionRefusedError(f"{address} accepts no connection")
                 if proxy is not None:  # Another dependency has had this IP address, and its proxy still points there.
                     upstream = return_port
@@ -263,24 +301,24 @@ class Router:
                     proxy = await self._point_proxy_at(upstream, name, port, known_service)
                 except RaftchaosError as error:
                     log.debug("There is no proxy for %s: %s", address, error)
-                    return await self._route_untouched(destination, name, UntouchedReason.NO_PROXY)
+                    return await self._route_untouched(sidecar, destination, name, UntouchedReason.NO_PROXY)
             self._upstreams[destination] = upstream
         return proxy.listen
 
-    async def _direct_upstream(self, destination: Address) -> str | None:
+    async def _direct_upstream(self, sidecar: SidecarClient, destination: Address) -> str | None:
         """Return the address at which a proxy can reach a container without the tunnel, or None."""
         host, port = destination
         container = self._containers.get(host)
-        networks = self._project.definition["networks"].values()
+        networks = [entry for view in self._project.per_service() for entry in view.definition["networks"].values()]
         # The dependency would see the gateway as its client. A fixed address suggests that it admits only that one.
         has_fixed_address = any("ipv4_address" in (settings or ()) for settings in networks)
-        if container is None or has_fixed_address or not self._sidecar.has_shortcut:
+        if container is None or has_fixed_address or not sidecar.has_shortcut:
             return None
         has_several_addresses = any(
             other.service == container.service and address != host and self._is_nearby(address)
             for address, other in self._containers.items()
         )
-        if has_several_addresses or source_host(host) not in self._gateways:
+        if has_several_addresses or source_host(host) not in self._networks[sidecar].gateways:
             return None
         try:
             (await connect(destination, SHORTCUT_SECONDS)).close()
@@ -301,11 +339,13 @@ class Router:
         self._record_dependency(proxy, address, label)
         return proxy
 
-    async def _route_by_server_name(self, address: str, host: str, port: int) -> str:
+    async def _route_by_server_name(self, sidecar: SidecarClient, address: str, host: str, port: int) -> str:
         destination = split_address(address)
         if (pattern := self.https.find(host, port)) is None:
-            return await self._route_untouched(destination, host or destination[0], UntouchedReason.OUTSIDE_PROJECT)
-        await self._return_port(https_upstream(host, port), destination)
+            return await self._route_untouched(
+                sidecar, destination, host or destination[0], UntouchedReason.OUTSIDE_PROJECT
+            )
+        await self._return_port(sidecar, https_upstream(host, port), destination)
         upstream = https_upstream(pattern.host, port)
         label = upstream.removeprefix(HTTPS_PREFIX).replace("*", "any")
         # The proxy must verify the host's name, so it reaches the return port as if through a forward proxy.
@@ -316,7 +356,7 @@ class Router:
             )
         except RaftchaosError as error:
             log.debug("There is no proxy for %s: %s", host, error)
-            return await self._route_untouched(destination, host, UntouchedReason.NO_PROXY)
+            return await self._route_untouched(sidecar, destination, host, UntouchedReason.NO_PROXY)
         self._record_dependency(proxy, upstream, label)
         return proxy.listen
 
@@ -324,18 +364,19 @@ class Router:
         return_port = self._return_ports.get(https_upstream(host, port))
         return None if return_port is None else return_port.listen
 
-    async def _return_port(self, key: str, destination: Address) -> str:
+    async def _return_port(self, sidecar: SidecarClient, key: str, destination: Address) -> str:
         """Point the return port with this key at a destination, and return its address."""
         if key not in self._return_ports:
             listener = socket.create_server((_LOOPBACK, 0))
-            return_port = _ReturnPort(destination, format_address(*listener.getsockname()))
+            return_port = _ReturnPort(sidecar, destination, format_address(*listener.getsockname()))
             self._return_ports[key] = return_port
             server = await asyncio.get_running_loop().create_server(
-                lambda: self._sidecar.data.forwarder(lambda _: return_port.destination),
+                return_port.forwarder,
                 sock=listener,
                 backlog=limits.PROXY_BACKLOG,
             )
             self._cleanup.callback(server.close)
+        self._return_ports[key].sidecar = sidecar
         self._return_ports[key].destination = destination
         return self._return_ports[key].listen
 

@@ -1,10 +1,11 @@
-"""`ComposeCapture`, which replaces a Compose service by a copy whose connections go through the local proxies."""
+"""`ComposeCapture`, which replaces Compose services by copies whose connections go through the local proxies."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import dataclasses
+import functools
 import json
 import logging
 import time
@@ -26,15 +27,17 @@ from raftchaos.scan.capture.untouched import UntouchedDestination
 from raftchaos.scan.compose import trust
 from raftchaos.scan.compose.container import ServiceContainer
 from raftchaos.scan.compose.docker import Container
+from raftchaos.scan.compose.left_out import find_left_out_services
 from raftchaos.scan.compose.options import ComposeOptions, ComposeStep
 from raftchaos.scan.compose.placeholders import start_placeholders
-from raftchaos.scan.compose.project import Project, wait_for_condition
-from raftchaos.scan.compose.replacement import Additions, Replacement
+from raftchaos.scan.compose.project import Json, Project, wait_for_condition
+from raftchaos.scan.compose.replacement import Additions, Replacement, merge_models
 from raftchaos.scan.compose.router import Router
 from raftchaos.scan.compose.sidecar_client import SidecarClient, check_sidecar, sidecar_command, sidecar_image
 from raftchaos.scan.compose.supervision import Supervision
 from raftchaos.scan.compose.volumes import VolumePolicy
 from raftchaos.scan.compose.watchdog import Watchdog
+from raftchaos.scan.results import LeftOutService
 
 _KEYS_THAT_COMPOSE_APPLIES_AT_START: Final = frozenset({"secrets", "configs", "post_start"})
 _HOOK_KEYS: Final = frozenset({"post_start", "pre_stop"})
@@ -47,7 +50,7 @@ log = logging.getLogger(__name__)
 
 
 class ComposeCapture:
-    """A captured service. `copy` is available within `running`.
+    """A captured service and its workers. The copies are available within `running`.
 
     Args:
         client: A client of the peer on this machine.
@@ -59,8 +62,6 @@ class ComposeCapture:
     Raises:
         UsageError: One of the hosts is invalid, or the peer is on another machine.
     """
-
-    copy: ServiceContainer
 
     def __init__(
         self,
@@ -79,20 +80,28 @@ class ComposeCapture:
         self.project = project
         self.proxies = client.temporary_proxies()
         self.supervision = Supervision()
-        self.customize: Callable[[Path, Mapping[str, str]], Additions] = lambda folder, environment: Additions()
-        """Returns additions to the copy, given a private folder and the variables of the service."""
+        self.copies: dict[str, ServiceContainer] = {}
+        """The copies by the names of their services, beginning with the chosen one."""
+        self.customize: Callable[[str, Path, Mapping[str, str]], Additions] = lambda *_: Additions()
+        """Returns additions to a copy, given the name of its service, a private folder and the service's variables."""
         self._client = client
         self._docker = project.engine.docker
         self._ca_files = ca_files
         self._on_event = on_event
         self._watchdog = Watchdog(project, volume_policy)
-        self._sidecar = SidecarClient(project.engine, self.supervision)
+        self._sidecars = {name: SidecarClient(project.engine, self.supervision) for name in project.options.services}
         patterns = list(map(HostPattern.parse, hosts))
-        self.router = Router(project, self._sidecar, self.proxies, patterns, on_event)
+        self.router = Router(project, list(self._sidecars.values()), self.proxies, patterns, on_event)
         self.router.https = HttpsPlan.create(patterns, (), {}, ProcessOptions(ca_files=ca_files))
         self._unstarted_dependents: set[str] = set()
+        """The services that wait for a copy, if the project is being started. They include other copies."""
         self._model = b""
         self._variable_options: list[str] = []
+
+    @property
+    def copy(self) -> ServiceContainer:
+        """The copy of the chosen service."""
+        return self.copies[self.project.options.service]
 
     @property
     def dependencies(self) -> tuple[CapturedDependency, ...]:
@@ -106,7 +115,7 @@ class ComposeCapture:
 
     @contextlib.asynccontextmanager
     async def running(self, *, checks_health: bool) -> AsyncIterator[None]:
-        """Replace the service during a block, in which `start` starts the copy. The project is started if necessary.
+        """Replace the services during a block, in which `start` starts the copies. The project is started if necessary.
 
         Args:
             checks_health: Whether the copy has its health check even if no other service waits for that.
@@ -129,38 +138,53 @@ class ComposeCapture:
             await stack.enter_async_context(self.proxies)
             await stack.enter_async_context(self._watchdog.guarding())
             await stack.enter_async_context(self.supervision.running(self._watchdog.send_heartbeats()))
-            originals = await _take_project(self.project, self._watchdog, self._on_event)
-            if not originals:
-                self._unstarted_dependents = self.project.dependents()
-                others = self.project.services.keys() - self._unstarted_dependents - {self.project.options.service}
+            was_running = await _take_project(self.project, self._watchdog, self._on_event)
+            views = self.project.per_service()
+            if not was_running:
+                self._unstarted_dependents = {name for view in views for name in view.dependents()}
+                others = self.project.services.keys() - self._unstarted_dependents - self._sidecars.keys()
                 await self.project.up(others, "--detach")
                 await self.project.wait_for_dependencies(others)
-            replacement = Replacement(self._watchdog.record.replacement, self.project, await self.project.containers())
-            for name in self.project.stopped_dependencies(replacement.containers):
+            containers = await self.project.containers()
+            replacements = [Replacement(self._watchdog.record.replacement, view, containers) for view in views]
+            stopped = {name for view in views for name in view.stopped_dependencies(containers)}
+            for name in sorted(stopped - self._sidecars.keys() - self._unstarted_dependents):
                 log.warning("The dependency %s is not running, so it gets no faults.", name)
-            await self._create(replacement, checks_health=checks_health or self._is_health_awaited())
-            if originals:
-                self._on_event(ComposeStep.STOPPING_SERVICE)
-                await start_placeholders(replacement)
-                await self._watchdog.stop_containers(originals)
-            await stack.enter_async_context(self._sidecar.running(replacement.sidecar_name, self.router.dial))
+            await self._create(replacements, checks_health=checks_health)
+            await self._replace_originals(replacements, stack)
             await stack.enter_async_context(self.router.running(self.supervision))
-            await stack.enter_async_context(self.supervision.running(self._check_client_regularly()))
-            if not originals:
+            await stack.enter_async_context(self.supervision.running(self._check_clients_regularly()))
+            if not was_running:
                 await self._wait_for_ports()
-            stack.push_async_callback(self.copy.close)
+            for copy in self.copies.values():
+                stack.push_async_callback(copy.close)
             stack.callback(self._on_event, ComposeStep.RESTORING_PROJECT)
             yield
 
+    async def _replace_originals(self, replacements: Sequence[Replacement], stack: contextlib.AsyncExitStack) -> None:
+        """Stop the originals and start the sidecars, one service at a time, so that each keeps its address."""
+        running = [replacement for replacement in replacements if replacement.original.state.running]
+        if running:
+            self._on_event(ComposeStep.STOPPING_SERVICE)
+        for replacement in running:
+            await start_placeholders(replacement)
+        for replacement in replacements:
+            if replacement.running_originals:
+                await self._watchdog.stop_containers(replacement.running_originals)
+            sidecar = self._sidecars[replacement.service]
+            dial = functools.partial(self.router.dial, sidecar)
+            await stack.enter_async_context(sidecar.running(replacement.sidecar_name, dial))
+
     async def start(self, output: IO[bytes] | None) -> None:
-        """Start the copy, and then those services that have been waiting for it."""
-        await self.copy.start(output)
-        if self._is_health_awaited():
-            service = self.project.options.service
-            await wait_for_condition(self._docker, self.copy.settings.id, service, "service_healthy")
-        if self._unstarted_dependents:
-            await self.project.up(self._unstarted_dependents, "--detach", "--no-deps")
-            self._unstarted_dependents = set()
+        """Start the copies in the order of their `depends_on`, and then the services that wait for them."""
+        for view in sorted(self.project.per_service(), key=lambda view: -len(view.dependents())):
+            service = view.options.service
+            await self.copies[service].start(output)
+            if self._is_health_awaited(service):
+                await wait_for_condition(self._docker, self.copies[service].settings.id, service, "service_healthy")
+        if others := self._unstarted_dependents - self.copies.keys():
+            await self.project.up(others, "--detach", "--no-deps")
+        self._unstarted_dependents = set()
 
     async def serve(self) -> int:
         """Run the copy with the service's restart policy and this process's output, and return its last exit code."""
@@ -181,66 +205,92 @@ class ComposeCapture:
     async def verify(self) -> None:
         """Raise `SidecarFailed` unless all connections were relayed, and update `untouched_destinations`."""
         await self.router.collect_untouched()
-        self._sidecar.check_stall()
-        self.copy.check_client()
+        for service, sidecar in self._sidecars.items():
+            sidecar.check_stall()
+            self.copies[service].check_client()
+
+    async def entry_ports(self) -> set[int]:
+        """Return the host's ports through which a client reaches the service. Raises `DockerFailed`."""
+        published = self._sidecars[self.project.options.service].container.published_ports
+        return published.keys() | self.project.entry_ports(await self.project.containers())
+
+    async def left_out_services(self) -> tuple[LeftOutService, ...]:
+        """Return the other running services that use one of the dependencies. Raises `DockerFailed`."""
+        addresses = {dependency.address for dependency in self.dependencies}
+        return await find_left_out_services(self.project, addresses, self._watchdog.record.replacement)
 
     async def is_listening(self, host_port: int) -> bool:
         """Return whether the copy listens behind a published port, at which Docker itself accepts in any case.
 
         Any other port may be that of a reverse proxy, so it counts as listening.
         """
-        port = self._sidecar.container.published_ports.get(host_port)
-        return port is None or port in await self._sidecar.call("listening_ports")
+        for sidecar in self._sidecars.values():
+            if (port := sidecar.container.published_ports.get(host_port)) is not None:
+                return port in await sidecar.call("listening_ports")
+        return True
 
     async def _wait_for_ports(self) -> None:
         """Let the dependencies start. Many projects rely on a restart policy for this, which a scan does not apply."""
         deadline = time.monotonic() + _PORT_WAIT_SECONDS
-        for service in self.project.definition.get("depends_on", ()):
-            while await self.router.is_starting(service) and time.monotonic() < deadline:  # noqa: ASYNC110
-                await asyncio.sleep(_RESTART_PAUSE_SECONDS)
+        for service, sidecar in self._sidecars.items():
+            for name in self.project.services[service].get("depends_on", ()):
+                while await self.router.is_starting(sidecar, name) and time.monotonic() < deadline:  # noqa: ASYNC110
+                    await asyncio.sleep(_RESTART_PAUSE_SECONDS)
 
-    async def _check_client_regularly(self) -> None:
+    async def _check_clients_regularly(self) -> None:
         while True:
             await asyncio.sleep(_CLIENT_CHECK_SECONDS)
-            self.copy.check_client()
+            for copy in self.copies.values():
+                copy.check_client()
 
-    def _is_health_awaited(self) -> bool:
+    def _is_health_awaited(self, service: str) -> bool:
         dependencies = (self.project.services[name]["depends_on"] for name in self._unstarted_dependents)
-        conditions = (entries.get(self.project.options.service, {}).get("condition") for entries in dependencies)
-        return "service_healthy" in conditions
+        return "service_healthy" in (entries.get(service, {}).get("condition") for entries in dependencies)
 
-    async def _create(self, replacement: Replacement, *, checks_health: bool) -> None:
-        project = self.project
+    async def _create(self, replacements: Sequence[Replacement], *, checks_health: bool) -> None:
+        model = merge_models([await self._model_of(entry, checks_health=checks_health) for entry in replacements])
+        self._variable_options = self.project.variable_options(replacements[0].original)
+        self._model = json.dumps(model, ensure_ascii=False).replace("$", "$$").encode()
+        await self._compose("create")
+        for replacement in replacements:
+            (settings,) = await self._docker.inspect(replacement.copy_name)
+            words = [*settings.args, *(settings.config.env or ())]
+            self.router.verifies_database_tls |= policy.mentions_verified_tls(words)
+            launch = functools.partial(self._launch, replacement.service)
+            self.copies[replacement.service] = ServiceContainer(self._docker, settings, self.supervision, launch)
+
+    async def _model_of(self, replacement: Replacement, *, checks_health: bool) -> Json:
+        project = replacement.project
+        service = replacement.service
         # As with `docker compose up`, an image that was built anew replaces the one that is running.
-        image = project.image_name(project.options.service)
+        image = project.image_name(service)
         if (config := await self._docker.image_config(image)) is None:
             image = replacement.original.image
             config = replacement.original.config
         environment = config.environment | project.environment
-        additions = self.customize(self._watchdog.folder, environment) if project.engine.is_local else Additions()
+        folder = self._watchdog.folder / f"service-{service}"
+        folder.mkdir(exist_ok=True)
+        additions = self.customize(service, folder, environment) if project.engine.is_local else Additions()
         if self.router.https.hosts:
-            await self._trust_proxies(replacement.original, environment, additions)
+            await self._trust_proxies(replacement.original, environment, folder, additions)
         sidecar = {"image": sidecar_image(), "entrypoint": sidecar_command()}
-        model = replacement.model(sidecar, image, additions, checks_health=checks_health)
-        self._variable_options = project.variable_options(replacement.original)
-        self._model = json.dumps(model, ensure_ascii=False).replace("$", "$$").encode()
-        await self._compose("create")
-        (settings,) = await self._docker.inspect(replacement.copy_name)
-        self.router.verifies_database_tls = policy.mentions_verified_tls([*settings.args, *(settings.config.env or ())])
-        self.copy = ServiceContainer(self._docker, settings, self.supervision, self._launch)
+        checks_health = checks_health or self._is_health_awaited(service)
+        return replacement.model(sidecar, image, additions, checks_health=checks_health)
 
-    async def _trust_proxies(self, original: Container, environment: Mapping[str, str], additions: Additions) -> None:
+    async def _trust_proxies(
+        self, original: Container, environment: Mapping[str, str], folder: Path, additions: Additions
+    ) -> None:
         https = self.router.https
         stores = await trust.read_stores(self._docker, original, environment, self._ca_files)
         certificates = await https.fetch_certificates(self._client)
-        if trusted := trust.extend_stores(stores, certificates, environment, self._watchdog.folder, additions):
+        if trusted := trust.extend_stores(stores, certificates, environment, folder, additions):
             self.router.https = dataclasses.replace(https, ca_files=(*https.ca_files, str(trusted)))
 
-    async def _launch(self) -> None:
-        if _KEYS_THAT_COMPOSE_APPLIES_AT_START.isdisjoint(self.project.definition):
-            await self._docker.run("start", self.copy.settings.id)
+    async def _launch(self, service: str) -> None:
+        if _KEYS_THAT_COMPOSE_APPLIES_AT_START.isdisjoint(self.project.services[service]):
+            await self._docker.run("start", self.copies[service].settings.id)
         else:
-            await self._compose("start", self.project.options.service)
+            await self._compose("start", service)
 
     async def _compose(self, *command: str) -> None:
         """Run a command on the replacement. Its file has the service's secrets, so it is never written to the disk."""
@@ -264,27 +314,31 @@ async def running_originals(project: Project) -> list[Container]:
     return [original for original in originals if original.state.running]
 
 
-async def _take_project(
-    project: Project, watchdog: Watchdog, on_step: Callable[[ComposeStep], None]
-) -> list[Container]:
-    """Lock a project, and return the running originals.
+async def _are_all_running(project: Project) -> bool:
+    """Return whether the chosen service and all of its workers run. Raises as `running_originals`."""
+    originals = [await running_originals(view) for view in project.per_service()]
+    return all(originals)
 
-    If there are none, create what is missing, and record that the containers which are not running will be started.
+
+async def _take_project(project: Project, watchdog: Watchdog, on_step: Callable[[ComposeStep], None]) -> bool:
+    """Lock a project, and return whether the chosen service and all of its workers run.
+
+    If not, create what is missing, and record that the containers which are not running will be started.
     """
     await watchdog.lock_project()
-    if originals := await running_originals(project):
-        return originals
+    if await _are_all_running(project):
+        return True
     on_step(ComposeStep.STARTING_PROJECT)
     # This may take minutes. Whatever the user creates or starts meanwhile is theirs.
     await project.prepare_images()
-    if originals := await running_originals(project):
-        return originals
+    if await _are_all_running(project):
+        return True
     await project.check_networks()
     await watchdog.create_project()
     containers = [container for container in await project.containers() if container.service in project.services]
     watchdog.record.started = [container.id for container in containers if not container.state.running]
     watchdog.save()
-    return []
+    return False
 
 
 @contextlib.asynccontextmanager

@@ -33,6 +33,7 @@ from raftchaos.common.network.container_engine import (
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.system.files import open_lock, state_home, write_atomically
 from raftchaos.scan.compose.docker import SLOW_COMMAND_SECONDS, Container, Docker, DockerFailed
+from raftchaos.scan.compose.placeholders import in_address_order
 from raftchaos.scan.compose.project import NOT_ONE_OFF, Project
 from raftchaos.scan.compose.sidecar import LEASE_SECONDS
 from raftchaos.scan.compose.sidecar_client import sidecar_image
@@ -68,6 +69,7 @@ class UndoRecord(msgspec.Struct):
     created: Inventory = {}
     started: list[str] = []
     stopped: list[str] = []
+    """The containers to start again, in this order."""
     is_stopping: bool = False
 
 
@@ -87,6 +89,7 @@ class Watchdog:
             volume_policy=volume_policy,
             services=list(project.services),
         )
+        self._stopped: list[Container] = []
 
     @contextlib.asynccontextmanager
     async def guarding(self, *, has_lease: bool = True) -> AsyncIterator[None]:
@@ -204,7 +207,8 @@ class Watchdog:
 
     async def stop_containers(self, containers: list[Container]) -> None:
         """Stop containers of the user with their own signals and grace periods, until the project is restored."""
-        self.record.stopped = [container.id for container in containers]
+        self._stopped += containers
+        self.record.stopped = [container.id for container in in_address_order(self._stopped)]
         self.record.is_stopping = True
         self.save()
         await self._docker.stop(containers)

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+import logging
 import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from pathlib import Path
 from signal import Signals
-from typing import Final, TypeVar
+from typing import Final, Self, TypeVar
 
 from yarl import URL
 
@@ -18,7 +19,6 @@ from raftchaos.cluster.client import Client
 from raftchaos.common.network.container_engine import COMPOSE_PROJECT_LABEL
 from raftchaos.proxy.spec.trials import Trace, TrialFault
 from raftchaos.scan.cases import Gap, ScanStopped
-from raftchaos.scan.compose.container import ServiceContainer
 from raftchaos.scan.compose.docker import DockerFailed
 from raftchaos.scan.compose.options import ComposeStep
 from raftchaos.scan.compose.project import Project
@@ -29,6 +29,7 @@ from raftchaos.scan.compose.volumes import VolumePolicy
 from raftchaos.scan.env_files import secrets_in_env_files
 from raftchaos.scan.evidence.redaction import secrets_in, secrets_in_command
 from raftchaos.scan.plan import ScanNotice, ScanNotStarted, ScanPlan
+from raftchaos.scan.results import LeftOutService
 from raftchaos.scan.session import ScanSession
 from raftchaos.scan.settings import ScanSettings
 from raftchaos.scan.targets.process import LoggedProgram, ScannedCommand
@@ -39,9 +40,16 @@ T = TypeVar("T")
 _STOP_GRACE_SECONDS: Final = 1
 _LISTEN_POLL_SECONDS: Final = 0.05
 
+log = logging.getLogger(__name__)
+
 
 class ComposeService(LoggedProgram):
-    """The copy of a Compose service. Once the sidecar or the engine has failed, its methods raise `ScanStopped`."""
+    """The copies of a Compose service and of its workers.
+
+    Like the processes of one command, they start and stop together, and the exit of any of them is an exit of the
+    whole. Only the service gets the signals of a trial. Once a sidecar or the engine has failed, the methods raise
+    `ScanStopped`.
+    """
 
     is_captured = True
 
@@ -55,12 +63,14 @@ class ComposeService(LoggedProgram):
         super().__init__((), f"the service {project.options.service}")
         self.capture = ComposeCapture(client, project, plan.hosts, plan.ca_files, on_event, VolumePolicy.REMOVE)
         self._has_started = False
+        self._warns_of_worker_exit = False
         self._project_variables: dict[str, str] = {}
 
     async def _acquire_resources(self, cleanup: contextlib.AsyncExitStack) -> None:
         self._project_variables = await self.capture.project.variables()
         await cleanup.enter_async_context(self.capture.running(checks_health=False))
-        self.arguments = (self.capture.copy.settings.path, *self.capture.copy.settings.args)
+        settings = [copy.settings for copy in self.capture.copies.values()]
+        self.arguments = tuple(word for entry in settings for word in (entry.path, *entry.args))
 
     async def __aexit__(self, *exception: object) -> None:
         """Restore the project. If the sidecar has kept the scan from starting, raise `SidecarFailed` instead."""
@@ -87,8 +97,9 @@ class ComposeService(LoggedProgram):
     def secrets(self) -> list[str]:
         """Return the credentials in the command, the env files and the variables of all services, and the `secrets`."""
         copy = self.capture.copy.settings
-        texts = secrets_in(copy.config.environment) + secrets_in(self._project_variables)
-        texts += secrets_in_command(self.arguments)
+        texts = secrets_in(self._project_variables) + secrets_in_command(self.arguments)
+        for container in self.capture.copies.values():
+            texts += secrets_in(container.settings.config.environment)
         texts += secrets_in_env_files(Path(copy.label(f"{COMPOSE_PROJECT_LABEL}.working_dir")))
         for definition in self.capture.project.services.values():  # Compose has merged `env_file` into these.
             texts += secrets_in({name: value for name, value in definition.get("environment", {}).items() if value})
@@ -113,7 +124,25 @@ class ComposeService(LoggedProgram):
         with self._stopping_scan_on_failure():
             await self.capture.verify()
 
-    async def start(self) -> ServiceContainer:
+    async def entry_ports(self) -> set[int]:
+        """Return the ports of this machine through which a client reaches the service, also by way of another one.
+
+        Services that depend on it may only start with it, so call this after `start`.
+        """
+        with self._stopping_scan_on_failure():
+            return await self.capture.entry_ports()
+
+    async def left_out_services(self) -> tuple[LeftOutService, ...]:
+        """Return the other running services that use one of the dependencies, as far as that can still be told."""
+        if self.capture.supervision.failure.done():
+            return ()
+        try:
+            return await self.capture.left_out_services()
+        except DockerFailed as error:
+            log.warning("Could not check whether other services use the same dependencies: %s", error.output)
+            return ()
+
+    async def start(self) -> Self:
         if not self._has_started:  # An error here is one of the project, such as a command that does not exist.
             self._has_started = True
             await self.capture.start(self._log)
@@ -121,7 +150,19 @@ class ComposeService(LoggedProgram):
             await self.stop()
             with self._stopping_scan_on_failure():
                 await self.capture.start(self._log)
-        return self.capture.copy
+        self._warns_of_worker_exit = True
+        return self
+
+    async def wait(self) -> int:
+        """Wait until the service or a worker has exited, and return its exit code."""
+        waits = [asyncio.ensure_future(copy.wait()) for copy in self.capture.copies.values()]
+        try:
+            ended, _ = await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+            return ended.pop().result()
+        finally:
+            for wait in waits:
+                wait.cancel()
+            await asyncio.gather(*waits, return_exceptions=True)
 
     async def start_and_wait_for(self, work: Callable[[], Awaitable[T]]) -> T | None:
         result = await super().start_and_wait_for(work)
@@ -129,20 +170,30 @@ class ComposeService(LoggedProgram):
         return result
 
     def exit_code(self) -> int | None:
-        return self.capture.copy.exit_code()
+        for service, copy in self.capture.copies.items():
+            if (code := copy.exit_code()) is not None:
+                if copy is not self.capture.copy and self._warns_of_worker_exit:
+                    self._warns_of_worker_exit = False
+                    log.warning("The worker %s has exited, which counts as an exit of %s.", service, self.subject)
+                return code
+        return None
 
     async def signal(self, number: Signals) -> None:
         with self._stopping_scan_on_failure():
             await self.capture.copy.signal(number.name)
 
     async def has_ended(self) -> bool:
-        return self.exit_code() is not None
+        return self.capture.copy.exit_code() is not None
 
     async def stop(self) -> None:
+        self._warns_of_worker_exit = False
         with self._stopping_scan_on_failure():
             copy = self.capture.copy
             # A service with a grace period may need it to leave the user's volumes in order.
             await copy.stop(None if copy.settings.config.stop_timeout else _STOP_GRACE_SECONDS)
+            # A worker gets its full grace period, as in a deployment. Otherwise the scan itself would lose a job.
+            for worker in self.capture.project.options.workers:
+                await self.capture.copies[worker].stop()
 
     async def kill(self) -> None:
         await self.signal(Signals.SIGKILL)

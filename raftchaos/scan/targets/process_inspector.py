@@ -60,6 +60,8 @@ class HookFolder:
         self._numbers = itertools.count(1)
         self.native_drivers: tuple[str, ...] = ()
         """The loaded drivers without frames, from all snapshots so far."""
+        self.has_replied = False
+        """Whether any process has ever replied. One in a language without hooks does not."""
         self.make_idle()
 
     def make_idle(self) -> None:
@@ -74,6 +76,7 @@ class HookFolder:
             await asyncio.sleep(_WAKE_SECONDS)
         deadline = now() + _REPLY_TIMEOUT_SECONDS
         files = sorted(self._exchange_folder.glob("*.json"))
+        self.has_replied |= bool(files)
         replies = [await _read_reply(file, number, deadline, is_running) for file in files]
         self.native_drivers = tuple(sorted(set(self.native_drivers).union(*(reply.drivers for reply in replies))))
         if errors := [reply.error for reply in replies if reply.error]:

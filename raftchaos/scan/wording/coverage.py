@@ -175,6 +175,23 @@ def describe_gaps(result: ScanResult) -> tuple[str, ...]:
     return tuple(f"{without_backticks(_describe_cases(cases))}: {explanation}." for explanation, cases in gaps)
 
 
+def describe_left_out_services(result: ScanResult) -> tuple[str, ...]:
+    """Return one sentence and its remedy for each service that shares a dependency, but got no faults."""
+    sentences = []
+    for service in result.left_out_services:
+        name = without_backticks(service.name)
+        if result.worker is not None:
+            remedy = "It needs a scan of its own."
+        elif service.is_container:
+            remedy = f"If it is a worker, add `--compose {name}`."
+        else:
+            remedy = "If it is a worker, stop it, and let the command start both: `sh -c 'WORKER & SERVICE'`."
+        subject = f"The service {name}" if service.is_container else f"The program {name}"
+        uses = f"it also uses {format_names(service.dependencies)}, but its calls got no faults"
+        sentences.append(f"{subject}: {uses}. {remedy}")
+    return tuple(sentences)
+
+
 def _describe_cases(cases: Sequence[Case]) -> str:
     """Return a phrase such as "2 cases of timeout for GET /cart at redis (GET, SET)"."""
     sites = [case.site for case in cases]

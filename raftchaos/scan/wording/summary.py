@@ -30,6 +30,7 @@ from raftchaos.scan.wording.coverage import (
     dependency_matrix,
     describe_destinations,
     describe_gaps,
+    describe_left_out_services,
 )
 from raftchaos.scan.wording.sentences import request_label
 from raftchaos.scan.wording.workers import trial_table
@@ -94,7 +95,7 @@ def build_scan_report(
         findings=tuple(findings),
         matrix=dependency_matrix(ScanResult() if result.is_replay else result),
         trials=trial_table(result),
-        not_tested=describe_gaps(result),
+        not_tested=(*describe_left_out_services(result), *describe_gaps(result)),
         untouched_destinations=describe_destinations(result.untouched_destinations),
         absent_findings=tuple(entry for entry in accepted if entry.fingerprint not in found_fingerprints),
         counts=counts,

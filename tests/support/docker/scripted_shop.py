@@ -19,8 +19,8 @@ class ScriptedShop:
 
     def __init__(self, project: ComposeProject) -> None:
         self.project = project
-        port = free_port()
-        self.url = f"http://127.0.0.1:{port}/cart"
+        self.port = free_port()
+        self.url = f"http://127.0.0.1:{self.port}/cart"
         self.scan_options = ("--compose=shop", f"--url={self.url}", "--timeout=2")
         shutil.copy(Path(__file__).with_name("scripted_service.py"), project.folder / "shop.py")
         self.service: dict[str, Any] = {
@@ -31,7 +31,7 @@ class ScriptedShop:
             "cap_drop": ["ALL"],
             "restart": "unless-stopped",
             "volumes": ["./shop.py:/app/shop.py:ro"],
-            "ports": [f"127.0.0.1:{port}:8080"],
+            "ports": [f"127.0.0.1:{self.port}:8080"],
             "networks": ["default", "back"],
             "depends_on": ["cache"],
         }

@@ -487,3 +487,22 @@ def test_an_interrupted_scan_lets_pytest_tear_down(project: Project, peer: str) 
         scan.communicate(timeout=60)
     assert "Traceback" not in project.errors.read_text()
     assert not (project.folder / "table").exists()
+
+
+def test_another_client_of_a_dependency_is_listed_until_the_command_starts_it(project: Project, peer: str) -> None:
+    connection = f"socket.create_connection(('127.0.0.1', {project.dependency_port}))"
+    worker = [sys.executable, "-c", f"import signal, socket; held = {connection}; print(flush=True); signal.pause()"]
+    options = (peer, "--url", f"{project.origin}/account", "--check=retry_storm", "--")
+    with subprocess.Popen(worker, stdout=subprocess.PIPE) as process:
+        try:
+            assert process.stdout is not None
+            process.stdout.readline()
+            report = project.scan(*options, *project.service, code=0)
+            name = psutil.Process(process.pid).name()
+        finally:
+            process.kill()
+    assert [entry["name"] for entry in report["result"]["leftOutServices"]] == [name]
+    assert "sh -c 'WORKER & SERVICE'" in report["notTested"][0]
+
+    both = f"{shlex.join(worker)} & {shlex.join(project.service)}"
+    assert not project.scan(*options, "sh", "-c", both, code=0)["result"].get("leftOutServices")

@@ -20,6 +20,7 @@ from tests.support.cli import CliResult
         ("scan --compose shop", "--url"),
         ("scan --compose shop --url localhost:1 -- npm start", "leave out the command"),
         ("scan --compose shop --enqueue cat --done done --fault-producer", "does not apply"),
+        ("scan --compose shop --compose worker --enqueue cat --done done", "only once"),
         ("doctor --compose-options=-pshop", "--compose SERVICE"),
         ("exec", "nothing to run"),
     ],

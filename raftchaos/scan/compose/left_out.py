@@ -1,0 +1,76 @@
+"""Finds the services that use a dependency of the captured ones, but are not captured themselves.
+
+A service uses a dependency if its `depends_on` names it, or if the dependency has a connection from it. A variable
+with the dependency's name is no evidence, because all services of a project often share one file of variables.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import sys
+from collections.abc import Collection
+from typing import Final
+
+from raftchaos.common.network.container_engine import COMPOSE_PROJECT_LABEL, REPLACED_PROJECT_LABEL
+from raftchaos.scan.compose.docker import Container
+from raftchaos.scan.compose.project import Project
+from raftchaos.scan.compose.sidecar_client import sidecar_image
+from raftchaos.scan.results import LeftOutService
+
+_PRINT_TCP_TABLES: Final = "import glob; [print(open(table).read()) for table in glob.glob('/proc/net/tcp*')]"
+_WORD_BYTES: Final = 4
+
+
+async def find_left_out_services(
+    project: Project, addresses: Collection[str], replacement: str
+) -> tuple[LeftOutService, ...]:
+    """Return the running services that use a dependency, and are neither captured nor one. Raises `DockerFailed`.
+
+    Args:
+        addresses: The dependencies, such as `db:5432`.
+        replacement: The project of the sidecars. The watchdog removes its containers.
+    """
+    running = [container for container in await project.containers() if container.state.running]
+    dependencies = {address.rpartition(":")[0] for address in addresses}
+    candidates = [entry for entry in running if entry.service not in {*dependencies, *project.options.services}]
+    if not candidates:
+        return ()
+    used: dict[str, set[str]] = {candidate.service: set() for candidate in candidates}
+    for server in (container for container in running if container.service in dependencies):
+        connections = await _read_connections(project, server, replacement)
+        clients = {host for port, host in connections if f"{server.service}:{port}" in addresses}
+        for candidate in candidates:
+            declared = project.services.get(candidate.service, {}).get("depends_on", ())
+            if server.service in declared or not clients.isdisjoint(candidate.addresses):
+                used[candidate.service].add(server.service)
+    return tuple(
+        LeftOutService(name, tuple(sorted(servers)), is_container=True) for name, servers in used.items() if servers
+    )
+
+
+async def _read_connections(project: Project, server: Container, replacement: str) -> set[tuple[int, str]]:
+    """Return the connections of a container. Its own image may have no program that could read them."""
+    labels = (f"--label={COMPOSE_PROJECT_LABEL}={replacement}", f"--label={REPLACED_PROJECT_LABEL}={project.name}")
+    options = ("--rm", f"--network=container:{server.id}", "--cap-drop=ALL", "--entrypoint=python3", *labels)
+    tables = await project.engine.docker.run("run", *options, sidecar_image(), "-c", _PRINT_TCP_TABLES)
+    return parse_connections(tables.decode())
+
+
+def parse_connections(tables: str) -> set[tuple[int, str]]:
+    """Return the local port and the remote IP address of each socket in the text of /proc/net/tcp and tcp6."""
+    rows = (line.split() for line in tables.splitlines())
+    return {
+        (int(row[1].partition(":")[2], 16), _parse_host(row[2].partition(":")[0]))
+        for row in rows
+        if row and row[0].endswith(":")
+    }
+
+
+def _parse_host(digits: str) -> str:
+    """Decode an address that the kernel has printed as 32-bit words in its own byte order."""
+    printed = bytes.fromhex(digits)
+    words = (printed[start : start + _WORD_BYTES] for start in range(0, len(printed), _WORD_BYTES))
+    address = ipaddress.ip_address(
+        b"".join(int.from_bytes(word).to_bytes(_WORD_BYTES, sys.byteorder) for word in words)
+    )
+    return str(getattr(address, "ipv4_mapped", None) or address)

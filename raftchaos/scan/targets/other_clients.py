@@ -1,0 +1,56 @@
+"""Finds the programs of this machine that use a dependency of the scanned command, but are not captured."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+from collections import defaultdict
+from collections.abc import Collection, Mapping
+
+import psutil
+
+from raftchaos.common.network.address import UNIX_PREFIX, is_loopback, parse_service
+from raftchaos.scan.results import LeftOutService
+
+log = logging.getLogger(__name__)
+
+
+def find_other_clients(addresses: Mapping[str, str]) -> tuple[LeftOutService, ...]:
+    """Return the programs that have an open TCP connection to a dependency on loopback.
+
+    The processes of other users are visible only to root. This blocks while it reads the tables of all processes.
+
+    Args:
+        addresses: The address of each dependency, by its name.
+    """
+    servers = {name: parse_service(text) for name, text in addresses.items() if not text.startswith(UNIX_PREFIX)}
+    names_by_port = {port: name for name, (host, port, _) in servers.items() if is_loopback(host)}
+    try:
+        sockets = [entry for entry in psutil.net_connections("tcp") if entry.pid is not None]
+    except psutil.AccessDenied:
+        log.debug("Only root can list the connections of this machine.")
+        return ()
+    own_lineage = {os.getpid(), *(parent.pid for parent in psutil.Process().parents())}
+    used: defaultdict[str, set[str]] = defaultdict(set)
+    for entry in sockets:
+        if entry.status != psutil.CONN_ESTABLISHED or not entry.raddr or entry.pid in own_lineage:
+            continue
+        if entry.raddr.port in names_by_port and is_loopback(entry.raddr.ip):
+            with contextlib.suppress(psutil.NoSuchProcess, psutil.AccessDenied):
+                process = psutil.Process(entry.pid)
+                if not _is_part_of_a_scan(process) and not _listens_on(process, names_by_port):
+                    used[process.name()].add(names_by_port[entry.raddr.port])
+    return tuple(LeftOutService(name, tuple(sorted(used[name])), is_container=False) for name in sorted(used))
+
+
+def _is_part_of_a_scan(process: psutil.Process) -> bool:
+    """Return whether a process descends from this one, or may be a proxy, which connects for captured programs."""
+    is_raftchaos = any(os.path.basename(word).partition(".")[0] == "raftchaos" for word in process.cmdline())
+    return is_raftchaos or any(parent.pid == os.getpid() for parent in process.parents())
+
+
+def _listens_on(process: psutil.Process, ports: Collection[int]) -> bool:
+    """Return whether a process serves one of the ports, and so is itself a dependency."""
+    sockets = process.net_connections("tcp")
+    return any(entry.status == psutil.CONN_LISTEN and entry.laddr and entry.laddr.port in ports for entry in sockets)
