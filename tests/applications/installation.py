@@ -21,6 +21,9 @@ PINS = Path(__file__).with_name("pins")
 _DEFAULT_CACHE = Path(__file__).parents[2] / "build" / "applications" / "cache"
 _INSTALL_TIMEOUT_SECONDS = 900.0
 
+CACHE_BYTECODE = {"PYTHONDONTWRITEBYTECODE": ""}
+"""The variables for a large Python application. It is installed uncompiled, and must not be compiled at every start."""
+
 SERVER_PACKAGES = {
     "kubernetes": (
         "kubernetes-server==1.34.3",

@@ -33,7 +33,15 @@ from tests.applications.application import (
 from tests.applications.catalog import FLOW_APPLICATIONS, SCANNED_APPLICATIONS
 from tests.applications.client import PASSWORD, Client, UnexpectedResponse
 from tests.applications.experiments import LEDGER_RECORD, Json
-from tests.applications.processes import Interrupted, ProcessGroup, ServerCommand, SuiteError, interrupted, is_listening
+from tests.applications.processes import (
+    START_TIMEOUT_SECONDS,
+    Interrupted,
+    ProcessGroup,
+    ServerCommand,
+    SuiteError,
+    interrupted,
+    is_listening,
+)
 from tests.support.paths import REPOSITORY_ROOT
 
 _RAFTCHAOS = Path(sys.executable).with_name("raftchaos")
@@ -70,7 +78,8 @@ def _prepare_flows(application: FlowApplication, deployment: Deployment) -> tupl
     """Prepare an application's data, and return its command and the options that name its flows."""
     python = ["env", f"PYTHONPATH={REPOSITORY_ROOT}", sys.executable]
     flows = [shlex.join([*python, f"{_FLOWS / name}.py", str(deployment.port)]) for name in application.flows]
-    return application.configure(deployment), [f"--flow={flow}" for flow in flows]
+    options = [f"--start-timeout={START_TIMEOUT_SECONDS:g}s", *(f"--flow={flow}" for flow in flows)]
+    return application.configure(deployment), options
 
 
 def _prepare_pages(application: Application, deployment: Deployment) -> tuple[ServerCommand, list[str]]:

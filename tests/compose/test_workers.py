@@ -98,6 +98,16 @@ def test_a_finding_has_its_line_and_a_replay_with_the_worker(shop: ScriptedShop)
     assert finding.details.location[0].function == "read_cart"
 
 
+def test_a_flow_reaches_the_service_beside_its_worker(shop: ScriptedShop) -> None:
+    add_worker(shop)
+    flow = f"--flow=curl --fail --silent {shop.url}"
+
+    result = shop.project.scan("--compose=shop", "--compose=worker", flow, "--timeout=2", QUICK_CHECK).result
+
+    assert [request.name for request in result.requests] == ["GET /cart"]
+    assert result.passed
+
+
 def test_a_worker_that_exits_is_restarted_and_keeps_the_scan_from_passing(shop: ScriptedShop) -> None:
     add_worker(shop, environment={"IS_FRAGILE": "1"}, depends_on=["cache"])
     options = (*shop.scan_options, "--compose=worker", "--check=recovery", "--report=report.json")

@@ -7,7 +7,7 @@ import functools
 from tests.applications.application import Deployment, FlowApplication, KnownWeakness
 from tests.applications.client import PASSWORD
 from tests.applications.dependencies import DATABASE_NAME, DATABASE_USER, POSTGRESQL, REDIS, SMTP, fill_database
-from tests.applications.installation import install_from_pypi
+from tests.applications.installation import CACHE_BYTECODE, install_from_pypi
 from tests.applications.processes import ServerCommand
 
 _URLS = """
@@ -97,7 +97,7 @@ def _configure(deployment: Deployment) -> ServerCommand:
     settings = [f"{name} = {value!r}\n" for name, value in _settings(deployment).items()]
     (processes.folder / "settings.py").write_text(_DEFAULT_SETTINGS + "".join(settings))
     (processes.folder / "urls.py").write_text(_URLS)
-    environment = {"DJANGO_SETTINGS_MODULE": "settings"}
+    environment = {"DJANGO_SETTINGS_MODULE": "settings"} | CACHE_BYTECODE
     django = [deployment.installation / "python", "-m", "django"]
     commands = [[*django, "migrate", "--skip-checks"], [*django, "shell", "--command", _SEED]]
     fill_database("oscar", processes, deployment.proxy_ports[POSTGRESQL], commands, environment)

@@ -8,7 +8,7 @@ import shlex
 from tests.applications.application import Deployment, FlowApplication
 from tests.applications.client import PASSWORD
 from tests.applications.dependencies import DATABASE_NAME, DATABASE_USER, POSTGRESQL, REDIS, SMTP, fill_database
-from tests.applications.installation import install_from_pypi
+from tests.applications.installation import CACHE_BYTECODE, install_from_pypi
 from tests.applications.processes import ServerCommand
 
 _SEED = f"""
@@ -50,14 +50,14 @@ def _settings(deployment: Deployment) -> dict[str, str]:
 def _configure(deployment: Deployment) -> ServerCommand:
     processes = deployment.processes
     programs = deployment.installation
-    environment = _settings(deployment)
+    environment = _settings(deployment) | CACHE_BYTECODE
     (processes.folder / "data").mkdir()
     pretix = [programs / "python", "-m", "pretix"]
     commands = [[*pretix, "migrate"], [*pretix, "shell", "--command", _SEED]]
     fill_database("pretix", processes, deployment.proxy_ports[POSTGRESQL], commands, environment)
     worker = [f"{programs}/celery", "--app", "pretix.celery_app", "worker", "--concurrency", "1"]
     server = [f"{programs}/gunicorn", "--bind", f"127.0.0.1:{deployment.port}", "--threads", "16"]
-    server += ["--timeout", "120", "--no-control-socket", "pretix.wsgi"]
+    server += ["--preload", "--timeout", "120", "--no-control-socket", "pretix.wsgi"]
     return ServerCommand(["sh", "-c", f"{shlex.join(worker)} & {shlex.join(server)} & wait"], environment)
 
 
