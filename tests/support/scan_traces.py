@@ -33,7 +33,7 @@ REJECTED = {"fault_ids": ("fault",), "outcome": CallOutcome.ERROR}
 _PROTOCOLS = {"postgresql": CallProtocol.POSTGRESQL, "redis": CallProtocol.REDIS, "payments": CallProtocol.HTTP}
 _KINDS = {
     **dict.fromkeys(("SELECT", "GET", "HEAD"), CallKind.READ),
-    **dict.fromkeys(("INSERT", "UPDATE", "POST", "SET", "HSET", "INCR", "LPUSH"), CallKind.WRITE),
+    **dict.fromkeys(("INSERT", "UPDATE", "DELETE", "PUT", "POST", "SET", "HSET", "INCR", "LPUSH"), CallKind.WRITE),
     **dict.fromkeys(("EVAL", "CALL", "exchange"), CallKind.UNKNOWN),
     **dict.fromkeys(("WATCH", "SAVEPOINT"), CallKind.CONTROL),
     "MULTI": CallKind.BEGIN,

@@ -1,0 +1,189 @@
+"""Scans of flows, and of the work that follows a response, on a shop with a real PostgreSQL."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import subprocess
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import psycopg
+import pytest
+
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.scan.checks.swallowed_error import WorkAbandoned
+from raftchaos.scan.plan import StartProblem
+from raftchaos.scan.results import LearnedWrite, ScanResult
+from tests.applications.installation import install_from_pypi
+from tests.support.processes.cluster_driver import PeerProcess
+from tests.support.requirements import require_programs
+from tests.support.services.flow_shop import shop as shop_module
+from tests.support.services.real_servers import postgres
+from tests.support.services.sample_shops.scans import run_scan, running_peer
+
+pytestmark = [pytest.mark.servers, pytest.mark.timeout(900)]
+
+FLOWS = Path(shop_module.__file__).parent
+CHECKOUT = "POST /carts/*/checkout"
+
+
+@dataclass
+class Shop:
+    peer: PeerProcess
+    database_port: int
+    port: int
+
+    @property
+    def url(self) -> str:
+        return f"http://127.0.0.1:{self.port}"
+
+    def command(self, *, repaired: bool = False) -> list[str]:
+        arguments = [str(self.port), str(self.database_port), *(["repaired"] if repaired else [])]
+        return ["--", sys.executable, shop_module.__file__, *arguments]
+
+    def flow(self, *words: object) -> str:
+        return f"--flow=SHOP={self.url} {shlex.join(map(str, words))}"
+
+    def posts(self, *paths: str) -> str:
+        return "--flow=" + " && ".join(f"curl --fail --silent --data {{}} {self.url}{path}" for path in paths)
+
+    def scan(self, *options: str, repaired: bool = False) -> ScanResult:
+        return run_scan(self.peer, *options, *self.command(repaired=repaired))
+
+    def run(self, *options: str) -> subprocess.CompletedProcess[str]:
+        command = [sys.executable, "-m", "raftchaos.cli.main", "scan", f"--peer=127.0.0.1:{self.peer.api}"]
+        command += ["--output=json", *options, *self.command()]
+        return subprocess.run(command, cwd=self.peer.root, capture_output=True, text=True, timeout=300, check=False)
+
+    def execute(self, statement: str) -> psycopg.Cursor:
+        with psycopg.connect(host="127.0.0.1", port=self.database_port, user="postgres", autocommit=True) as database:
+            return database.execute(statement)
+
+
+@pytest.fixture(scope="module")
+def shared_shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    require_programs("curl")
+    with postgres() as database_port, running_peer(tmp_path_factory.mktemp("shop")) as peer:
+        shop = Shop(peer, database_port, free_port())
+        shop.execute(shop_module.SCHEMA)
+        yield shop
+
+
+@pytest.fixture
+def shop(shared_shop: Shop) -> Shop:
+    shared_shop.execute("TRUNCATE carts, orders, shifts, newsletters")
+    return shared_shop
+
+
+def flow_command(client: str) -> list[object]:
+    if client == "curl":
+        return [FLOWS / "checkout.sh"]
+    if client == "pytest":
+        options = ["--config-file=/dev/null", "--noconftest", "--disable-plugin-autoload", "-p", "no:cacheprovider"]
+        return [sys.executable, "-m", "pytest", *options, FLOWS / "checkout_with_pytest.py"]
+    require_programs("chromium")
+    return [install_from_pypi("playwright") / "python", FLOWS / "checkout_with_browser.py"]
+
+
+@pytest.mark.parametrize("client", ["curl", "pytest", "playwright"])
+def test_a_flow_gets_a_finding_in_its_last_step_and_its_replay_passes_after_the_fix(shop: Shop, client: str) -> None:
+    flow = shop.flow(*flow_command(client))
+
+    result = shop.scan(flow, "--check=swallowed_error")
+
+    (finding,) = result.findings
+    assert (finding.site.request, finding.site.call) == (CHECKOUT, "INSERT orders")
+    assert finding.details.location[0].function == "check_out"
+    calls = {request.name: [call.name for call in request.calls] for request in result.requests if request.calls}
+    assert calls.pop("POST /carts") == ["INSERT carts"]
+    assert calls.pop(CHECKOUT) == ["UPDATE carts", "INSERT orders"]
+    if client == "playwright":  # The page sends these two at once.
+        assert calls == {"GET /products": ["SELECT products"], "GET /opening-hours": ["SELECT shifts"]}
+        assert len(result.requests) == 5, "of the page and its images, only one stays"
+    assert shop.scan(flow, f"--replay={finding.replay}", repaired=True).passed
+
+
+def test_a_sequence_is_a_flow(shop: Shop) -> None:
+    sequence = [
+        {"path": "/carts", "method": "POST", "capture": {"code": {"jsonPath": "$.code"}}},
+        {"path": "/carts/${code}/checkout", "method": "POST", "body": '{"note": "${unique}"}'},
+    ]
+    spec = {"baseUrl": shop.url, "requests": [{"name": "buy", "sequence": sequence}]}
+    file = shop.peer.root / "application.yaml"
+    file.write_text(
+        json.dumps({"apiVersion": "raftchaos.io/v1", "kind": "Application", "metadata": {"name": "shop"}, "spec": spec})
+    )
+
+    result = shop.scan(f"--application={file}", "--check=swallowed_error")
+
+    assert [finding.site.request for finding in result.findings] == [CHECKOUT]
+    assert result.requests[1].effect == (
+        LearnedWrite("postgresql", "UPDATE carts", count=1, rows=1, follows_response=False),
+        LearnedWrite("postgresql", "INSERT orders", count=1, rows=1, follows_response=False),
+    )
+
+
+def test_no_fault_leaves_data_behind_that_stops_the_next_run(shop: Shop) -> None:
+    """A shift cannot start twice. Its steps get resets and lost replies, and the last trial stops the service."""
+    checks = ["--check=recovery", "--check=duplicate_write", "--check=partial_write", "--check=shutdown"]
+    config = shop.peer.root / "scan.yaml"
+    config.write_text(json.dumps({"flow": [shop.posts("/shift/start", "/shift/end").removeprefix("--flow=")]}))
+
+    result = shop.scan(f"--config={config}", *checks)
+
+    assert [finding.check for finding in result.findings] == ["shutdown"]
+    assert {case.site.request for case in result.passed} == {"POST /shift/start", "POST /shift/end"}
+    assert shop.execute("SELECT * FROM shifts").fetchall() == []
+
+
+def test_a_step_that_only_reads_is_also_sent_many_times_at_once(shop: Shop) -> None:
+    result = shop.scan(shop.flow(*flow_command("curl")), "--check=leak")
+
+    assert {case.site.request for case in result.passed} == {"GET /products"}
+
+
+def test_work_after_the_response_belongs_to_its_request(shop: Shop) -> None:
+    options = [f"--url=POST {shop.url}/newsletters {{}}", "--check=swallowed_error", "--check=duplicate_write"]
+
+    result = shop.scan(*options)
+
+    (write,) = result.requests[0].effect
+    assert (write.name, write.count, write.follows_response) == ("INSERT newsletters", 3, True)
+    (finding,) = result.findings
+    assert isinstance(finding.evidence, dict)
+    assert finding.evidence["code"] == WorkAbandoned.__struct_config__.tag
+    assert not shop.scan(*options, repaired=True).findings
+
+
+@pytest.mark.parametrize(
+    ("paths", "problem", "step"),
+    [
+        (["/carts", "/shift/end"], StartProblem.FLOW_FAILS, "POST /shift/end got 409"),
+        (["/carts", "/shift/start"], StartProblem.FLOW_NOT_REPEATABLE, "POST /shift/start got 409"),
+    ],
+)
+def test_a_flow_that_does_not_work_is_reported_with_its_step(
+    shop: Shop, paths: list[str], problem: StartProblem, step: str
+) -> None:
+    process = shop.run(shop.posts(*paths))
+
+    error = json.loads(process.stdout)
+    assert (process.returncode, error["details"]["problem"]) == (4, problem)
+    assert step in error["detail"]
+
+
+def test_a_flow_that_goes_elsewhere_is_told_where_it_went(shop: Shop) -> None:
+    process = shop.run(f"--flow=curl --fail --silent http://127.0.0.1:{shop.peer.api}/healthz")
+
+    assert f"connected only to 127.0.0.1:{shop.peer.api}" in json.loads(process.stdout)["detail"]
+
+
+def test_a_dry_run_runs_no_flow_and_says_so(shop: Shop) -> None:
+    process = shop.run("--dry-run", shop.posts("/carts"))
+
+    assert process.returncode == 0
+    assert "does not run the flow" in process.stderr
+    assert shop.execute("SELECT * FROM carts").fetchall() == []
