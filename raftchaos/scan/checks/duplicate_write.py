@@ -107,6 +107,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         if not any(attempt in confirmed_writes for attempt in _further_attempts(write, history)):
             continue
         others = [other for other in confirmed_writes if call_key(other) == call_key(write)]
+        # The script that adds a job has the same name as those of a worker.
+        others = [other for other in others if other.is_message == write.is_message]
         if write.idempotency_key_digest:
             others = [other for other in others if other.idempotency_key_digest != write.idempotency_key_digest]
         # A repetition may have new content, such as a fresh ID. It then shows only in the number of writes.

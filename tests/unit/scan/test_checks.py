@@ -6,7 +6,7 @@ import dataclasses
 
 import pytest
 
-from raftchaos.proxy.results.calls import CallOutcome, CallProtocol
+from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import Weakness
 from raftchaos.scan.checks import (
@@ -142,6 +142,15 @@ def test_a_backoff_gets_more_time_in_the_reproduction_than_it_needed():
             id="same key",
         ),
         pytest.param([charge()] * 2, [charge(**RESET), charge()], None, id="second of two"),
+        pytest.param(
+            [call("redis", "EVAL", kind=CallKind.WRITE, is_message=True)],
+            [
+                call("redis", "EVAL", kind=CallKind.WRITE, is_message=True, **RESET),
+                call("redis", "EVAL", digest="poll"),
+            ],
+            None,
+            id="the script of a worker after the one that adds a job",
+        ),
         pytest.param(
             [sql("INSERT orders")],
             [sql("INSERT orders", **RESET), sql("INSERT orders", outcome=CallOutcome.ERROR)],
