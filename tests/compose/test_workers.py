@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 
 import pytest
 
@@ -14,6 +15,7 @@ from raftchaos.scan.compose.project import Project
 from raftchaos.scan.plan import ScanPlan
 from raftchaos.scan.results import LeftOutService
 from raftchaos.scan.targets.compose_service import ComposeService
+from tests.support.docker import queued_shop
 from tests.support.docker.images import PYTHON_IMAGE, REDIS_IMAGE
 from tests.support.docker.projects import RAFTCHAOS, WAIT_SECONDS, ComposeProject
 from tests.support.docker.scripted_shop import ScriptedShop
@@ -98,14 +100,26 @@ def test_a_finding_has_its_line_and_a_replay_with_the_worker(shop: ScriptedShop)
     assert finding.details.location[0].function == "read_cart"
 
 
-def test_a_flow_reaches_the_service_beside_its_worker(shop: ScriptedShop) -> None:
-    add_worker(shop)
-    flow = f"--flow=curl --fail --silent {shop.url}"
+def test_a_flow_gets_a_finding_in_the_work_of_its_last_step_and_its_replay_passes_after_the_fix(
+    shop: ScriptedShop,
+) -> None:
+    shutil.copy(queued_shop.__file__, shop.project.folder / "shop.py")
+    worker = {"command": ["python3", "/app/shop.py", "worker"], "volumes": shop.service["volumes"]}
+    add_worker(shop, **worker)
+    post = f"curl --fail --silent --request POST http://127.0.0.1:{shop.port}"
+    options = (
+        "--compose=shop",
+        "--compose=worker",
+        f"--flow=cart=$({post}/carts) && {post}/checkout/$cart",
+        "--timeout=2",
+    )
 
-    result = shop.project.scan("--compose=shop", "--compose=worker", flow, "--timeout=2", QUICK_CHECK).result
+    findings = shop.project.scan(*options, "--check=swallowed_error").result.findings
 
-    assert [request.name for request in result.requests] == ["GET /cart"]
-    assert result.passed
+    (finding,) = findings
+    assert (finding.site.request, finding.evidence["code"]) == ("POST /checkout/*", "work_abandoned")
+    add_worker(shop, **worker, environment={"REPAIRED": "1"})
+    assert shop.project.scan(*options, f"--replay={finding.replay}").result.passed
 
 
 def test_a_worker_that_exits_is_restarted_and_keeps_the_scan_from_passing(shop: ScriptedShop) -> None:

@@ -6,7 +6,9 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
+from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import RequestKind, call_key
 from raftchaos.scan.planning.shared_calls import fails_housekeeping_call
 from raftchaos.scan.planning.trials import Preparation, Stage, Trial
 
@@ -29,6 +31,7 @@ class Schedule:
         self._groups: dict[bytes, int] = {}
         """Held calls overlap only within a group."""
         self._housekeeping_trials: set[bytes] = set()
+        self._commit_trials: set[bytes] = set()
         self._fatal_targets: set[tuple[str, str]] = set()
 
     def next_batch(self, pending: Sequence[Trial]) -> list[Trial]:
@@ -40,6 +43,8 @@ class Schedule:
                 self._similar_trials[similar] += 1
                 if fails_housekeeping_call(trial, self._knowledge):
                     self._housekeeping_trials.add(trial.key)
+                if _interrupts_commit_of_step(trial, self._knowledge):
+                    self._commit_trials.add(trial.key)
         first = min(pending, key=self._rank)
         if first.stage is not Stage.HELD_CALL:
             return [first]
@@ -62,10 +67,15 @@ class Schedule:
         """Run the other trials of this request and dependency last, because this one has left the service broken."""
         self._fatal_targets.add((trial.request, trial.dependency))
 
-    def _rank(self, trial: Trial) -> tuple[bool, bool, Stage, bool]:
-        """Order trials by stage, but put those last that are slow or unlikely to show anything new."""
+    def _rank(self, trial: Trial) -> tuple[bool, bool, bool, Stage, bool]:
+        """Order trials by stage, but put those last that are slow or unlikely to show anything new.
+
+        Each trial of a step costs runs of its flow, so time is often short. Those at its commits therefore come first.
+        Only the single failures of other requests precede them, which are quick and must meet no open circuit breaker.
+        """
+        profile = self._knowledge.profiles[trial.request]
         turn = self._turns[trial.key]
-        if self._knowledge.profiles[trial.request].is_command:
+        if profile.is_command:
             is_deferred = turn >= _FIRST_COMMAND_TRIALS
         else:
             is_deferred = trial.stage is Stage.HELD_CALL and turn >= _FIRST_HELD_CALLS
@@ -73,7 +83,10 @@ class Schedule:
         # Single failures keep their turn, since a slow recovery is excused once a circuit breaker may have opened.
         is_deferred |= is_housekeeping and trial.stage is Stage.LASTING_FAILURE
         is_fatal = (trial.request, trial.dependency) in self._fatal_targets
-        return (trial.preparation is Preparation.RESTART, is_deferred or is_fatal, trial.stage, is_housekeeping)
+        is_quick = profile.kind is not RequestKind.STEP and trial.stage is Stage.SINGLE_FAILURE
+        can_wait = not is_quick and trial.key not in self._commit_trials
+        needs_restart = trial.preparation is Preparation.RESTART
+        return (needs_restart, is_deferred or is_fatal, can_wait, trial.stage, is_housekeeping)
 
     def _launch_rank(self, trial: Trial) -> tuple[int, int]:
         """Order trials so that held calls block as few of the later launches as possible.
@@ -83,3 +96,12 @@ class Schedule:
         """
         dependencies = list(dict.fromkeys(name for name, _ in self._knowledge.profiles[trial.request].all_calls))
         return (self._turns[trial.key], -dependencies.index(trial.dependency))
+
+
+def _interrupts_commit_of_step(trial: Trial, knowledge: Knowledge) -> bool:
+    """Return whether a step's call fails that begins a transaction's writes, or that makes them permanent."""
+    profile = knowledge.profiles[trial.request]
+    if profile.kind is not RequestKind.STEP or trial.stage not in (Stage.SINGLE_FAILURE, Stage.LASTING_FAILURE):
+        return False
+    calls = (call for each in normal_transactions(profile) for call in (each.writes[0], each.commit) if call)
+    return (trial.dependency, trial.call) in map(call_key, calls)

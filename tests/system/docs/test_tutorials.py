@@ -123,6 +123,7 @@ def without_timing_and_layout(text: str) -> str:
 
 
 def test_scan_fix_and_replay(shell: Shell) -> None:
+    require_programs("curl")
     page = read_page("tutorials/scan")
     shell.save_files(page)
     start_provider, scan, replay, replay_after_fix, scan_after_fix, stop_provider = shell_commands(page)
@@ -136,7 +137,7 @@ def test_scan_fix_and_replay(shell: Shell) -> None:
 
     apply_diff(shell.folder / "shop.py", fenced_block(page, "diff"))
     shell.run(replay_after_fix, scan_after_fix, stop_provider)
-    assert "POST /orders" in (shell.folder / "scan.html").read_text()
+    assert "POST /orders/*" in (shell.folder / "scan.html").read_text()
 
 
 @pytest.mark.servers

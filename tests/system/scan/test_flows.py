@@ -59,7 +59,9 @@ class Shop:
         return subprocess.run(command, cwd=self.peer.root, capture_output=True, text=True, timeout=300, check=False)
 
     def execute(self, statement: str) -> psycopg.Cursor:
-        with psycopg.connect(host="127.0.0.1", port=self.database_port, user="postgres", autocommit=True) as database:
+        with psycopg.connect(
+            host="127.0.0.1", port=self.database_port, user="shop", dbname="postgres", autocommit=True
+        ) as database:
             return database.execute(statement)
 
 

@@ -62,11 +62,13 @@ class StepBaseline:
         for response in map(RelayedResponse.decoded, responses):
             self._checker.check(ResponseExpected(status=[response.status]), response, method="")
         self._checker.baseline = self._checker.take_new_shapes()
+        self.last_good_response: RelayedResponse | None = None
 
     def judge(self, response: RelayedResponse) -> Outcome:
         decoded = response.decoded()
         if failure := self._checker.check(ResponseExpected(), decoded, method=""):
             return failure_outcome(failure, decoded.status)
+        self.last_good_response = response
         return self._usual_content.outcome_of(decoded)
 
 
@@ -90,6 +92,7 @@ class ProgramRequest:
         self.period: Period | None = None
         """The turn of a request that is no step, if it had its response before that ended."""
         self._request = request
+        self._send_count = 0
         self._baseline: StepBaseline | None = None
 
     def assign(self, position: int, baseline: StepBaseline) -> None:
@@ -107,6 +110,7 @@ class ProgramRequest:
         return secrets_in(headers) + secrets_in_data([query, body_fields(self.declaration)])
 
     async def send(self, timeout: float) -> Outcome:
+        self._send_count += 1
         self.outcome, self.response = await self._exchange(timeout)
         return self.outcome
 
@@ -115,6 +119,9 @@ class ProgramRequest:
         return outcome
 
     def answer(self) -> None:
+        """Hand the response over, or that of an earlier run if a repetition was refused as already done."""
+        if self._send_count > 1 and self.outcome.blames_client and self._baseline is not None:
+            self.response = self._baseline.last_good_response or self.response
         self.is_answered.set()
 
     async def _exchange(self, timeout: float | None) -> tuple[Outcome, RelayedResponse | None]:

@@ -40,7 +40,9 @@ _MAX_ATTEMPTS = 50
 
 
 def query(statement: str, *values: object) -> psycopg.Cursor:
-    with psycopg.connect(host="127.0.0.1", port=sys.argv[2], user="postgres", autocommit=True) as database:
+    with psycopg.connect(
+        host="127.0.0.1", port=sys.argv[2], user="shop", dbname="postgres", autocommit=True
+    ) as database:
         return database.execute(statement, values)
 
 
