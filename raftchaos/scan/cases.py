@@ -75,6 +75,8 @@ class Gap(StrEnum):
     """The service exited or stayed broken at some point, but no trial did that again."""
     TESTS_FAIL = "tests_fail"
     """Tests that had passed now fail without faults, probably because a trial has left data behind."""
+    IRREGULAR_STEP = "irregular_step"
+    """A flow has sent the request in only one of its first two runs, or it got no response in time."""
     FLOW_FAILS = "flow_fails"
     """A flow that had worked now keeps failing without faults before the step of a trial."""
     INVARIANT_FAILS = "invariant_fails"

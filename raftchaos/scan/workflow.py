@@ -52,6 +52,7 @@ from raftchaos.scan.plan import (
     StartProblem,
     StillWaitingForService,
 )
+from raftchaos.scan.planning.learning import RequestKind
 from raftchaos.scan.procedures.learn import WarmUp
 from raftchaos.scan.procedures.verify import Verifier
 from raftchaos.scan.progress import ScanEvent
@@ -90,6 +91,8 @@ _WAITING_NOTICE_SECONDS: Final = 5.0
 """Most services are ready sooner, so that their users see no notice."""
 _DEADLINE_MARGIN_SECONDS: Final = 120.0
 """How long the task may outlast the scan's own limits. The trial in progress and a restart must be able to finish."""
+_FIRST_CONNECTION_SECONDS: Final = 2.0
+"""How long a service without any dependency so far may take to connect to one, in the work after a response."""
 _MAX_LISTED: Final = 5
 """The number of requests or destinations that an error message lists."""
 
@@ -214,14 +217,12 @@ class Scan:
             )
             await stack.enter_async_context(session)
             self.task_id = session.task_id
-            named_session = MaskingSession(NamedSession(session, self._proxies, self._created_at), self._secrets())
-            trial_session = named_session if self._compose is None else RelayedSession(named_session, self._compose)
             if plan.worker is None:
                 service = self._select_requests(await self._prepare(command))
                 # The start of pytest is a part of a test's set-up, which has its own limit.
                 startup_seconds = plan.start_timeout if self._suite is None else plan.settings.timeout_seconds
                 settings = dataclasses.replace(plan.settings, startup_seconds=startup_seconds)
-                requests = RequestWorkload(trial_session, service, settings, on_event)
+                requests = RequestWorkload(self._trial_session(session), service, settings, on_event)
                 result = await self._run_engine(session, self._service_phases(requests, on_event))
                 if result.stopped_by is not Gap.CANCELLED:
                     await self._flows.finish(service.target)
@@ -230,7 +231,7 @@ class Scan:
                 assert command is not None, "a worker has a command"
                 local_command = command if isinstance(command, ScannedCommand) else None
                 jobs = await stack.enter_async_context(create_job_tracker(plan.worker, local_command))
-                workload = JobWorkload(trial_session, command, jobs, plan, on_event)
+                workload = JobWorkload(self._trial_session(session), command, jobs, plan, on_event)
                 await workload.prepare()
                 if not workload.has_seen_calls:
                     raise self._no_dependency_error(command)
@@ -248,6 +249,11 @@ class Scan:
             if command is not None and keeps_log:
                 self.log_file = command.keep_log()
             return result
+
+    def _trial_session(self, session: ScanSession) -> MaskingSession | RelayedSession:
+        """Return the session as trials use it. The secrets of flows are known only once those have run."""
+        masking_session = MaskingSession(NamedSession(session, self._proxies, self._created_at), self._secrets())
+        return masking_session if self._compose is None else RelayedSession(masking_session, self._compose)
 
     async def _open_program(self, client: Client, stack: contextlib.AsyncExitStack) -> ScannedProgram | None:
         """Return the command or the Compose service, ready to be started, or None if the plan has neither."""
@@ -298,7 +304,10 @@ class Scan:
         if replay and not any(
             check.compares_requests for check in self._selection.checks if check.name == replay.check
         ):
-            requests = [request for request in requests if replay.selects_request(request.name)]
+            selected = [request for request in requests if replay.selects_request(request.name)]
+            # The other steps are sent in any case, and their later work must be known.
+            is_step = any(request.kind is RequestKind.STEP for request in selected)
+            requests = [request for request in requests if request.kind is RequestKind.STEP] if is_step else selected
         return dataclasses.replace(
             service, requests=requests, skipped_requests=self.skipped_requests, verifier=self._verifier
         )
@@ -405,6 +414,9 @@ class Scan:
             service = await self._prepare_service(command)
         else:
             service = await self._prepare_tests(command)
+        give_up_at = now() + _FIRST_CONNECTION_SECONDS
+        while not self._proxies.current() and self._suite is None and now() < give_up_at:  # noqa: ASYNC110
+            await asyncio.sleep(_FIRST_CONNECTION_SECONDS / 20)
         # The requests that a dry run leaves out may be the only ones that use a dependency.
         if not self._proxies.current() and not (self._plan.is_dry_run and self._has_unsent_requests):
             raise self._no_dependency_error(command)
@@ -426,6 +438,7 @@ class Scan:
             sequences = [request for request in declared if request not in singles]
             taken_names = [*self.request_names, *(request.name for request in self.failing_requests)]
             steps = await flows.discover(sequences, taken_names)
+            self.skipped_requests += flows.skipped_requests
             self._step_names = [step.name for step in steps]
             self.request_names = [request.name for request in singles] + self._step_names
             first_sends |= {step.name: step.first_send for step in steps if step.first_send}

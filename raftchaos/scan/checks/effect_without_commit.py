@@ -34,6 +34,9 @@ MAY_BE_HARMLESS: Final = NotTested(
     "a call to another dependency went out although nothing was committed, which is right for a query or a metric. "
     "Make sure that it is one",
 )
+_MAY_BE_TEST_CODE: Final = NotTested(
+    "may_be_test_code", "the writes of a command need not belong together. Scan the service with `--flow` or `--url`"
+)
 _NO_DUAL_WRITE: Final = NotApplicable("no_dual_write", "the call is no database write beside an effect elsewhere")
 
 
@@ -53,7 +56,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     elif not traits_of(call.protocol).is_database or not external_calls:
         yield _NO_DUAL_WRITE
     elif profile.is_command:
-        yield Gap.NOT_CONCURRENT
+        yield _MAY_BE_TEST_CODE
     else:
         for point in points:
             # The reactions to these failures are the evidence for the trials at the call itself.

@@ -20,7 +20,7 @@ from typing import Final
 from raftchaos.common.records.record import Integer, Text, Texts
 from raftchaos.common.text import format_names
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.claims import Claim, claim_of
@@ -37,6 +37,7 @@ from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 
 _FAILURE_COLUMN: Final = re.compile("error|fail|retr|attempt|stale|pending|check", re.IGNORECASE)
+_API_PREFIX: Final = re.compile(r"api|rest|v\d.*|\*")
 _ACCESS_REFUSALS: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
 
 MAY_RECORD_FAILURE: Final = NotTested(
@@ -95,8 +96,14 @@ def _overwrites_beside(later: Call, earlier: Call) -> bool:
         return False
     method, _, path = later.name.partition(" ")
     is_destructive = method == "DELETE" or (method == "PUT" and not path.endswith("*"))
-    is_same_collection = (later.proxy, later.name.split("/")[1:2]) == (earlier.proxy, earlier.name.split("/")[1:2])
+    is_same_collection = _collection_of(later) == _collection_of(earlier)
     return later.id > earlier.id and later.name != earlier.name and is_destructive and is_same_collection
+
+
+def _collection_of(call: Call) -> tuple[str, str | None]:
+    """Return the dependency of an HTTP call, and the first segment of its path that is no prefix such as `/api/v1`."""
+    segments = call.name.split("/")[1:]
+    return call.proxy, next((segment for segment in segments if not _API_PREFIX.fullmatch(segment)), None)
 
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
@@ -113,7 +120,9 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if claim is Claim.NO_SUCCESS:
         return None
     if _is_read(failure):
-        judgment = _judge_unusual_writes(history, profile, later_writes)
+        # The damage of an earlier trial stays, so the same statement may find nothing left to change.
+        committed = (write for transaction in effects.committed for write in transaction.writes)
+        judgment = _judge_unusual_writes(history, profile, [write for write in committed if write.id > failure.id])
     else:
         essential_keys = {write.key for write in essential_writes(profile, knowledge.working_profiles)}
         lost_keys = essential_keys & effects.missing(profile).keys()
@@ -129,15 +138,26 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 def _judge_refusal(history: History, profile: RequestProfile, later_writes: list[Call]) -> Judgment:
     status = history.outcome.status
     usual_status = profile.outcome.status
-    if status is None or usual_status is None or status >= HTTPStatus.MULTIPLE_CHOICES:
+    if status is None or usual_status is None or status >= HTTPStatus.BAD_REQUEST:
         return None
-    known_keys = {key for key, _ in profile.known_writes}
+    known_keys = {known.key for known in profile.known_writes if known.has_changed_data}
     writes = [
         write
         for write in later_writes
         if call_key(write) not in known_keys and surely_writes(write, profile) and not is_bookkeeping(write, profile)
     ]
-    is_proven = bool(writes) or usual_status in _ACCESS_REFUSALS
+    # An error page may have status 200 too, but it fetches none of the data that the refusal protects.
+    has_fetched_data = any(
+        call.id > history.affected_calls[0].id
+        and call.kind is CallKind.READ
+        and call.outcome is CallOutcome.ANSWERED
+        and call_key(call) not in profile.all_calls
+        for call in history.calls
+    )
+    is_redirect = status >= HTTPStatus.MULTIPLE_CHOICES
+    if is_redirect and not writes:
+        return None
+    is_proven = bool(writes) or (usual_status in _ACCESS_REFUSALS and has_fetched_data)
     if not is_proven or profile.outcome.is_rate_limited or status == HTTPStatus.ACCEPTED:
         return MAY_FAIL_OPEN
     return Weakness(Severity.HIGH, RefusalSkipped(usual_status, status, names_of(writes)), profile.name)
@@ -148,9 +168,14 @@ def _judge_unusual_writes(history: History, profile: RequestProfile, later_write
     for write in later_writes:
         if not traits_of(write.protocol).is_database or not write.name.upper().startswith(("UPDATE", "DELETE")):
             continue
-        known_statements = [statement for key, statement in profile.known_writes if key == call_key(write)]
-        new_columns = assigned_columns(write.statement).difference(*map(assigned_columns, known_statements))
-        if (known_statements and not new_columns) or is_bookkeeping(write, profile):
+        namesakes = [known for known in profile.known_writes if known.key == call_key(write)]
+        new_columns = assigned_columns(write.statement).difference(
+            *(assigned_columns(each.statement) for each in namesakes)
+        )
+        # A statement such as `DELETE ... WHERE id NOT IN (...)` normally finds no row.
+        deletes_more = write.name.upper().startswith("DELETE") and bool(write.rows_changed)
+        deletes_more = deletes_more and not any(known.has_changed_data for known in namesakes)
+        if (namesakes and not new_columns and not deletes_more) or is_bookkeeping(write, profile):
             continue
         # Work in the background has no response in which to report a failure, so it must record that.
         is_background = write.started_at > history.responded_at or profile.outcome.status == HTTPStatus.ACCEPTED

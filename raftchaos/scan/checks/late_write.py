@@ -12,7 +12,7 @@ from raftchaos.common.records.record import Finite, Text
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.cases import Gap, NotTested
-from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
@@ -40,6 +40,9 @@ class WrittenAfterFailure(Evidence, frozen=True, tag="written_after_failure"):
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    if profile.is_command:
+        yield NOT_A_SERVICE
+        return
     transactions = interruptions.transactions_at(profile, call) if may_write(call.example) else NOT_A_WRITE
     if not isinstance(transactions, list):
         yield transactions

@@ -12,7 +12,7 @@ from raftchaos.common.text import format_names
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
-from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import count_calls, has_abandoned_transaction, names_of
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
@@ -43,7 +43,7 @@ class TransactionInherited(Evidence, frozen=True, tag="transaction_inherited"):
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
-    transactions = interruptions.transactions_at(profile, call)
+    transactions = NOT_A_SERVICE if profile.is_command else interruptions.transactions_at(profile, call)
     if not isinstance(transactions, list):
         yield transactions
         return

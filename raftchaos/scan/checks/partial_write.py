@@ -61,7 +61,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     if not history.has_response:
         return Gap.NO_OUTCOME
-    if not history.trial.sends_once or profile.is_command or not history.affected_calls:
+    if not history.trial.sends_once or not history.affected_calls:
         return None
     interrupted = history.affected_calls[0]
     effects = Effects.of(history)

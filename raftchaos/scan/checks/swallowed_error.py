@@ -69,7 +69,7 @@ class FailedCommitConfirmed(Evidence, frozen=True, tag="failed_commit_confirmed"
 
 
 class SkippedWritesConfirmed(Evidence, frozen=True, tag="skipped_writes_confirmed"):
-    """After another call had failed, the request did not even try its writes, yet it succeeded."""
+    """After another call had failed, the writes of the request were left out or changed no row, yet it succeeded."""
 
     outcome: Outcome
     writes: Texts
@@ -173,8 +173,9 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         missing=[write for write in essential if write.key in missing_counts],
     )
     if not comparison.missing:
-        unconfirmed_counts = usual_counts(profile) - count_calls(effects.stored)
-        return MAY_BE_BEST_EFFORT if comparison.failed_keys & (missing_counts or unconfirmed_counts).keys() else None
+        unknown_keys = {call_key(write) for transaction in effects.unknown for write in transaction.writes}
+        unconfirmed_keys = unknown_keys & (usual_counts(profile) - count_calls(effects.stored)).keys()
+        return MAY_BE_BEST_EFFORT if missing_counts or unconfirmed_keys else None
     evidence = _abandoned_work(comparison) or _lost_writes(comparison, knowledge) or _skipped_outside_write(comparison)
     if evidence is None or _has_written_elsewhere(comparison):
         return MAY_BE_BEST_EFFORT
@@ -298,7 +299,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         case SkippedWritesConfirmed():
             return Description(
                 title=f"Swallowed error from {name}: {subject}",
-                text=f"{failure}, {request} left out {format_names(evidence.writes)}, but still "
+                text=f"{failure}, {request} did not store {format_names(evidence.writes)}, but still "
                 f"{describe_outcome(evidence.outcome)}.",
                 fix="Let the request fail, with a 5xx status or an exit code other than 0, so that its sender tries "
                 "again. The sender of a webhook reads only the status.",

@@ -6,7 +6,7 @@ from enum import Enum, auto
 from fnmatch import fnmatchcase
 from http import HTTPStatus
 
-from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.history.outcomes import ClientFailure, OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning.learning import RequestProfile
 from raftchaos.scan.settings import ScanSettings
@@ -29,21 +29,30 @@ def claim_of(history: History, profile: RequestProfile, settings: ScanSettings) 
         return Claim.NO_SUCCESS
     if outcome.status == HTTPStatus.CREATED:
         return Claim.SUCCESS
+    is_rejected = outcome.client_failure is ClientFailure.AT_ONCE
     if outcome.status != profile.outcome.status:
-        return Claim.NO_SUCCESS if outcome.status == HTTPStatus.ACCEPTED or outcome.is_rejected else Claim.UNCLEAR
-    is_webhook = profile.is_webhook or any(fnmatchcase(profile.name, pattern) for pattern in settings.webhooks)
-    if is_webhook or (outcome.is_good and not _has_other_message(history, profile)):
+        return Claim.NO_SUCCESS if outcome.status == HTTPStatus.ACCEPTED or is_rejected else Claim.UNCLEAR
+    if profile.is_webhook or any(fnmatchcase(profile.name, pattern) for pattern in settings.webhooks):
         return Claim.SUCCESS
-    return Claim.NO_SUCCESS if outcome.is_rejected else Claim.UNCLEAR
+    if not outcome.is_good or _has_other_message(history, profile):
+        return Claim.NO_SUCCESS if is_rejected else Claim.UNCLEAR
+    # A flow that fails may only have missed the data. But a redirect can leave an error message for the next page.
+    is_redirect = (outcome.status or 0) >= HTTPStatus.MULTIPLE_CHOICES
+    return Claim.UNCLEAR if is_redirect and outcome.client_failure is not None else Claim.SUCCESS
 
 
 def _has_other_message(history: History, profile: RequestProfile) -> bool:
-    """Return whether the response has a flag or a text that it had neither before nor after the fault."""
+    """Return whether the response has a flag or a text that it had neither before nor after the fault.
+
+    A number usually counts what was stored. It is taken for an error code only if the client has failed on it.
+    """
     usual = profile.content
     during = history.outcome.content
     after = history.recovery.content
     # Some pages have a new word each time, such as a random name. Then only the loss of a usual one counts.
     if during.has_new_words and (not after.has_new_words or during.lacks_words > after.lacks_words):
         return True
-    unusual_paths = {*usual.changed_in(during), *usual.added_in(during)} - during.number_paths
+    unusual_paths = {*usual.changed_in(during), *usual.added_in(during)}
+    if history.outcome.client_failure is not ClientFailure.AT_ONCE:
+        unusual_paths -= during.number_paths
     return bool(unusual_paths.difference(usual.changed_in(after), usual.added_in(after)))

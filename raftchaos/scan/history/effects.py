@@ -21,6 +21,7 @@ from raftchaos.scan.planning.learning import (
     WARM_SENDS,
     Background,
     CallKey,
+    KnownWrite,
     RequestProfile,
     Sample,
     UsualWrite,
@@ -54,7 +55,7 @@ def with_effect(profile: RequestProfile, samples: Sequence[Sample], background: 
 
 def with_known_writes(profile: RequestProfile, calls: Iterable[Call]) -> RequestProfile:
     """Return a profile that also knows the writes among some calls, which were made without faults."""
-    writes = {(call_key(call), call.statement) for call in calls if may_write(call) and call.rows_changed != 0}
+    writes = {KnownWrite(call_key(call), call.statement, call.rows_changed != 0) for call in calls if may_write(call)}
     return replace(profile, known_writes=profile.known_writes | writes)
 
 
@@ -107,10 +108,15 @@ class Effects:
         """The writes that are permanent, and that changed something."""
         return [write for transaction in self.committed for write in transaction.writes if write.rows_changed != 0]
 
+    @property
+    def may_have_stored(self) -> bool:
+        """Whether any write is permanent, or may be."""
+        return bool(self.stored or self.unknown)
+
     def missing(self, profile: RequestProfile) -> Counter[CallKey]:
-        """Count the writes of the usual effect that were certainly not committed."""
+        """Count the writes of the usual effect that were certainly not committed, or that changed no row."""
         writes = (write for transaction in (*self.committed, *self.unknown) for write in transaction.writes)
-        return usual_counts(profile) - count_calls(writes)
+        return usual_counts(profile) - count_calls(write for write in writes if write.rows_changed != 0)
 
 
 def _result(transaction: Transaction, history: History) -> _Result:

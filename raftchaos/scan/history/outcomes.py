@@ -33,6 +33,14 @@ class OutcomeKind(StrEnum):
     """The flow failed before this step. The status and the detail are those of the step that it failed at."""
 
 
+class ClientFailure(StrEnum):
+    """When the client of a request has failed, although the response had its usual status."""
+
+    AT_ONCE = "at_once"
+    """The response did not meet a declared expectation, or the flow failed without a further step."""
+    LATER = "later"
+
+
 class Outcome(Record, frozen=True, dict=True):
     """How a request ended. It holds no secrets, because it is stored and shown in reports."""
 
@@ -44,8 +52,7 @@ class Outcome(Record, frozen=True, dict=True):
     """A short text for people, such as the exception or the way in which the content differed."""
     lacks_content: bool = False
     """Whether a good response lacks something that all responses without faults had."""
-    is_rejected: bool = False
-    """Whether the client itself took the response for a failure: its expectation was not met, or its flow failed."""
+    client_failure: ClientFailure | None = None
 
     @property
     def is_good(self) -> bool:
@@ -62,9 +69,9 @@ class Outcome(Record, frozen=True, dict=True):
         outcome.__dict__["content"] = content
         return outcome
 
-    def as_rejected(self) -> Outcome:
-        """Return a copy that the client has taken for a failure."""
-        return replace(self, is_rejected=True).with_content(self.content)
+    def with_client_failure(self, failure: ClientFailure) -> Outcome:
+        """Return a copy after which the client has failed."""
+        return replace(self, client_failure=failure).with_content(self.content)
 
     @property
     def is_rate_limited(self) -> bool:

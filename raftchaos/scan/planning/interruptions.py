@@ -28,7 +28,7 @@ def transactions_at(profile: RequestProfile, call: DistinctCall) -> list[Transac
     points = commit_points(profile, call)
     if not isinstance(points, list) and (may_write(call.example) or not transactions):
         return points
-    return Gap.NOT_CONCURRENT if profile.is_command else transactions
+    return Gap.NOT_SAMPLED if profile.is_command and not faults.is_affordable(profile, call) else transactions
 
 
 def at_each_statement(

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from functools import cached_property
 from http import HTTPStatus
-from typing import Final
+from typing import Final, NamedTuple
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.history.content import StableContent
@@ -163,6 +163,14 @@ class UsualWrite:
         return call_key(self.example)
 
 
+class KnownWrite(NamedTuple):
+    """A write that was made without faults."""
+
+    key: CallKey
+    statement: str
+    has_changed_data: bool
+
+
 class RequestKind(Enum):
     """What it takes to send a request."""
 
@@ -219,8 +227,8 @@ class RequestProfile(RequestTraits):
     """What the responses had in common. Compare it with `Outcome.content`."""
     effect: tuple[UsualWrite, ...] = ()
     """What every send makes permanent, in order; see `raftchaos.scan.history.effects`."""
-    known_writes: frozenset[tuple[CallKey, str]] = frozenset()
-    """The key and the statement of each write that has changed something without faults, in any send or while idle."""
+    known_writes: frozenset[KnownWrite] = frozenset()
+    """The writes that were made without faults, in any send or by the idle service."""
 
     @cached_property
     def all_calls(self) -> Mapping[CallKey, DistinctCall]:

@@ -203,8 +203,9 @@ class Health:
                 failures += 1
                 last_failure = outcome
                 good_responses = _GOOD_RESPONSES_AFTER_FAILURE
+            is_expensive = profile.is_command or (not profile.is_concurrent and not failures)
             is_unusual = not streak or bool(unused) or skipped_work is not None
-            has_recovered = streak >= (good_responses if profile.is_concurrent else 1) and not is_unusual
+            has_recovered = streak >= (1 if is_expensive else good_responses) and not is_unusual
             # Only an outcome that would be a finding is worth the long wait for a circuit breaker.
             is_damaged = not streak or skipped_work is not None
             is_damaged = is_damaged or self._is_disconnected(profile, unused, started_at, lacks_content)

@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Coroutine, Iterable
-from typing import Final, Self
+from typing import Final, Self, TypeVar
 
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.outcomes import ClientFailure, Outcome, OutcomeKind
 from raftchaos.scan.history.requests import Response
 from raftchaos.scan.planning.learning import RequestKind
 from raftchaos.scan.procedures.request import FlowStep, HasFixtures, ResponseListener, ScanRequest
 from raftchaos.scan.tracer import Tracer, now
+
+_Result = TypeVar("_Result")
 
 _REFRESH_SECONDS: Final = 0.2
 """The interval at which the trace is read during a wait. This keeps it from overflowing, and notices a halt."""
@@ -79,13 +81,17 @@ async def set_up_fixtures(request: ScanRequest, tracer: Tracer) -> bool:
     return await _while_tracing(request.set_up(tracer.expected_work.expect), tracer)
 
 
-async def tear_down_flows(requests: Iterable[ScanRequest], tracer: Tracer) -> bool:
+async def tear_down_flows(
+    requests: Iterable[ScanRequest], tracer: Tracer, *, may_repeat: bool = True
+) -> ClientFailure | None:
     """Let the paused flow end, if there is one, and return the result of `FlowStep.tear_down`."""
     step = next((request for request in requests if request.kind is RequestKind.STEP), None)
-    return isinstance(step, FlowStep) and await _while_tracing(step.tear_down(tracer.expected_work.expect), tracer)
+    if not isinstance(step, FlowStep):
+        return None
+    return await _while_tracing(step.tear_down(tracer.expected_work.expect, may_repeat=may_repeat), tracer)
 
 
-async def _while_tracing(work: Coroutine[None, None, bool], tracer: Tracer) -> bool:
+async def _while_tracing(work: Coroutine[None, None, _Result], tracer: Tracer) -> _Result:
     """Return the result of some work, and keep reading the trace meanwhile."""
     task = asyncio.create_task(work)
     try:

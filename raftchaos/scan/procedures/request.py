@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import Protocol, runtime_checkable
 
-from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.history.outcomes import ClientFailure, Outcome
 from raftchaos.scan.history.requests import Response
 from raftchaos.scan.planning.learning import RequestKind
 
@@ -67,8 +67,12 @@ class HasFixtures(Protocol):
 class FlowStep(ScanRequest, HasFixtures, Protocol):
     """A request of a flow. The earlier steps are its set-up, and the flow stays paused after its send."""
 
-    async def tear_down(self, on_response: ResponseListener) -> bool:
-        """Let the paused flow end, and return whether it has failed on a response that had seemed good."""
+    async def tear_down(self, on_response: ResponseListener, *, may_repeat: bool = True) -> ClientFailure | None:
+        """Let the paused flow end, and return when it has failed after a response that had seemed good, if it has.
+
+        Args:
+            may_repeat: Whether a step that has failed may be sent once more.
+        """
 
     def standalone_copy(self) -> ScanRequest | None:
         """Return the same request without its flow, or None if sending that could disturb the flow."""

@@ -13,6 +13,7 @@ from msgspec import structs
 from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.cases import Gap, ScanStopped
+from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History, Recovery, Response
 from raftchaos.scan.history.transactions import may_write
@@ -92,17 +93,19 @@ class TrialRunner:
             await self._tracer.watch(grace_seconds)
         else:
             history = await self._send_once(trial, grace_seconds)
-        if await self.finish_flows():
-            history = replace(history, outcome=history.outcome.as_rejected())
+        # The user's verification must see what the fault has left, and not what a repetition makes of that.
+        may_repeat = not (self._knowledge.has_invariant and Effects.of(history).may_have_stored)
+        if failure := await tear_down_flows(self._requests.values(), self._tracer, may_repeat=may_repeat):
+            history = replace(history, outcome=history.outcome.with_client_failure(failure))
         history = replace(history, recovery=await self._recover(history))
         timeout = self._knowledge.settings.timeout_seconds
         history = await late_effects.with_later_calls(history, self._tracer, self._requests[trial.request], timeout)
         await self.finish_flows()
         return history
 
-    async def finish_flows(self) -> bool:
-        """Let a paused flow end, and return whether it has failed on a response that had seemed good."""
-        return await tear_down_flows(self._requests.values(), self._tracer)
+    async def finish_flows(self) -> None:
+        """Let a paused flow end."""
+        await tear_down_flows(self._requests.values(), self._tracer)
 
     async def run_overlapping(self, trials: Sequence[Trial], grace_seconds: float = 0.0) -> HeldCalls:
         """Run trials whose calls are held, all at the same time. Only the first is certain to get a history."""

@@ -81,6 +81,7 @@ _GAPS: Final = {
     "expired, the scan has used up a quota or a stock, or a failed flow has left data behind",
     Gap.UNEXPLAINED_DAMAGE: "the service broke, but not again in the same trial. Scan the requests one at a time",
     Gap.TESTS_FAIL: "the tests no longer passed without faults. Remove the data that they have left behind",
+    Gap.IRREGULAR_STEP: "the flow does not send it in every run, or it takes longer than `--timeout`",
     Gap.FLOW_FAILS: "a flow often failed without faults. Let each run create its own data",
     Gap.INVARIANT_FAILS: "`--verify` fails without faults. Correct it, restore the data, or look for a race "
     "between concurrent requests",

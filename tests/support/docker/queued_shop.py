@@ -8,15 +8,27 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
+import socket
 import sys
 import time
 import uuid
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-import redis
-
 _WORK_SECONDS = 0.2
-store = redis.Redis("cache", socket_connect_timeout=1)
+
+
+def call_redis(*words: str) -> str:
+    """Send a command, and return the last line of its reply. Raises `OSError`, also for an error reply."""
+    with socket.create_connection(("cache", 6379)) as redis:
+        redis.sendall(f"*{len(words)}\r\n{''.join(map(bulk_string, words))}".encode())
+        reply = redis.recv(1000).decode()
+    if reply[:1] in ("", "-"):
+        raise ConnectionError(reply)
+    return reply.split()[-1]
+
+
+def bulk_string(word: str) -> str:
+    return f"${len(word)}\r\n{word}\r\n"
 
 
 class Shop(BaseHTTPRequestHandler):
@@ -25,11 +37,11 @@ class Shop(BaseHTTPRequestHandler):
         try:
             if self.path == "/carts":
                 cart = uuid.uuid4().hex
-                store.set(cart, 1)
+                call_redis("SET", cart, "1")
                 status = 201
             else:
-                status = 202 if store.delete(cart) and store.rpush("jobs", cart) else 409
-        except redis.RedisError:
+                status = 202 if call_redis("DEL", cart) == ":1" and call_redis("RPUSH", "jobs", cart) else 409
+        except OSError:
             status = 503
         self.send_response(status)
         self.end_headers()
@@ -40,11 +52,11 @@ def work() -> None:
     cart = None
     while True:
         time.sleep(_WORK_SECONDS / 10)
-        with contextlib.suppress(redis.RedisError):
+        with contextlib.suppress(OSError):
             if cart is None or "REPAIRED" not in os.environ:
-                _, cart = store.blpop(["jobs"])
+                cart = call_redis("BLPOP", "jobs", "0")
             time.sleep(_WORK_SECONDS)
-            store.hset("orders", cart, 1)
+            call_redis("HSET", "orders", cart, "1")
             cart = None
 
 

@@ -14,6 +14,7 @@ import psycopg
 import pytest
 
 from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.scan.cases import Gap
 from raftchaos.scan.checks.swallowed_error import WorkAbandoned
 from raftchaos.scan.plan import StartProblem
 from raftchaos.scan.results import LearnedWrite, ScanResult
@@ -98,7 +99,7 @@ def test_a_flow_gets_a_finding_in_its_last_step_and_its_replay_passes_after_the_
 
     (finding,) = result.findings
     assert (finding.site.request, finding.site.call) == (CHECKOUT, "INSERT orders")
-    assert finding.details.location[0].function == "check_out"
+    assert "check_out" in [frame.function for frame in finding.details.location]
     calls = {request.name: [call.name for call in request.calls] for request in result.requests if request.calls}
     assert calls.pop("POST /carts") == ["INSERT carts"]
     assert calls.pop(CHECKOUT) == ["UPDATE carts", "INSERT orders"]
@@ -136,15 +137,20 @@ def test_no_fault_leaves_data_behind_that_stops_the_next_run(shop: Shop) -> None
 
     result = shop.scan(f"--config={config}", *checks)
 
-    assert [finding.check for finding in result.findings] == ["shutdown"]
+    assert not result.findings
+    assert [case.reason for case in result.not_tested if case.check == "shutdown"] == ["development_server"]
     assert {case.site.request for case in result.passed} == {"POST /shift/start", "POST /shift/end"}
     assert shop.execute("SELECT * FROM shifts").fetchall() == []
 
 
 def test_a_step_that_only_reads_is_also_sent_many_times_at_once(shop: Shop) -> None:
-    result = shop.scan(shop.flow(*flow_command("curl")), "--check=leak")
+    result = shop.scan(shop.flow(*flow_command("curl")), "--check=leak", "--check=retry_storm")
 
-    assert {case.site.request for case in result.passed} == {"GET /products"}
+    leak_cases = [
+        case for case in result.cases if case.check == "leak" and case.site.call.endswith(("products", "carts"))
+    ]
+    needs_flow = {case.site.request: case.reason == Gap.NOT_CONCURRENT for case in leak_cases}
+    assert needs_flow == {"GET /products": False, "POST /carts": True, CHECKOUT: True}
 
 
 def test_work_after_the_response_belongs_to_its_request(shop: Shop) -> None:

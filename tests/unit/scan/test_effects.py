@@ -11,8 +11,9 @@ from raftchaos.probes.http.response import HttpResponse
 from raftchaos.scan.cases import NotTested
 from raftchaos.scan.checks import fail_open, swallowed_error
 from raftchaos.scan.history.claims import Claim, claim_of
+from raftchaos.scan.history.content import Content, StableContent
 from raftchaos.scan.history.effects import with_effect
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.outcomes import ClientFailure, Outcome, OutcomeKind
 from raftchaos.scan.history.requests import Recovery
 from raftchaos.scan.planning.learning import WARM_SENDS, Background, learn_profile
 from raftchaos.scan.settings import ScanSettings
@@ -62,7 +63,7 @@ def test_the_effect_is_what_all_sends_agree_on_without_what_the_idle_service_wri
         ("POST /sync", bad(), type(None)),
         ("POST /sync", good(204), NotTested),
         ("POST /sync", ERROR_PAGE, NotTested),
-        ("POST /sync", ERROR_PAGE.as_rejected(), type(None)),
+        ("POST /sync", ERROR_PAGE.with_client_failure(ClientFailure.AT_ONCE), type(None)),
         ("sync.php", EXITED, swallowed_error.SkippedWritesConfirmed),
     ],
 )
@@ -100,6 +101,28 @@ def test_a_page_with_a_token_can_report_an_error_in_its_words(message, expected)
     )
     history = replace(history, outcome=history.outcome.with_content(replace(history.outcome.content, hashes={})))
     assert claim_of(history, request, ScanSettings()) is expected
+
+
+@pytest.mark.parametrize(
+    ("status", "body", "failure", "expected"),
+    [
+        (200, '{"code": 0}', ClientFailure.AT_ONCE, Claim.SUCCESS),
+        (200, '{"code": 5}', ClientFailure.AT_ONCE, Claim.NO_SUCCESS),
+        (200, '{"code": 5}', None, Claim.SUCCESS),
+        (302, '{"code": 0}', ClientFailure.LATER, Claim.UNCLEAR),
+        (302, '{"code": 0}', None, Claim.SUCCESS),
+    ],
+)
+def test_a_failing_flow_excuses_only_a_response_that_may_have_told_it(status, body, failure, expected):
+    request = replace(profile("POST /notes", [LOOKUP], status), content=StableContent.of([Content.of('{"code": 0}')]))
+    outcome = Outcome(OutcomeKind.GOOD, status, client_failure=failure).with_content(Content.of(body))
+    assert claim_of(interrupted(request, [FAILED_LOOKUP], outcome), request, ScanSettings()) is expected
+
+
+def test_a_write_that_changes_no_row_is_missing():
+    request = profile("POST /sync", [LOOKUP, sql("UPDATE users", rows_changed=1)])
+    history = interrupted(request, [FAILED_LOOKUP, sql("UPDATE users", rows_changed=0)], good())
+    assert isinstance(judged(swallowed_error.CHECK, request, history), swallowed_error.SkippedWritesConfirmed)
 
 
 @pytest.mark.parametrize(("has_data", "expected"), [(True, swallowed_error.FailedWriteConfirmed), (False, NotTested)])
@@ -146,14 +169,18 @@ def test_accepted_work_is_completed_or_its_failure_recorded(status, after_failur
     [
         (update("disabled = ?"), good(), fail_open.UnusualWrite),
         (sql("DELETE users"), good(), fail_open.UnusualWrite),
-        (sql("DELETE users", rows_changed=0), good(), type(None)),
+        (sql("DELETE users", rows_changed=0), good(), fail_open.UnusualWrite),
+        (sql("DELETE leavers", rows_changed=3), good(), fail_open.UnusualWrite),
+        (sql("DELETE leavers", rows_changed=0), good(), type(None)),
         (update("disabled = ?"), bad(), type(None)),
         (update("status = ?"), good(), type(None)),
         (update("last_error = ?"), good(), NotTested),
     ],
 )
 def test_a_failed_read_must_not_cause_a_change_that_no_normal_run_makes(write, outcome, expected):
-    request = profile("POST /sync", [LOOKUP, update("status = ?, synced = now()")])
+    request = profile(
+        "POST /sync", [LOOKUP, update("status = ?, synced = now()"), sql("DELETE leavers", rows_changed=0)]
+    )
     assert isinstance(judged(fail_open.CHECK, request, interrupted(request, [FAILED_LOOKUP, write], outcome)), expected)
 
 
@@ -161,7 +188,9 @@ def test_a_failed_read_must_not_cause_a_change_that_no_normal_run_makes(write, o
     ("usual_status", "status", "writes", "expected"),
     [
         (409, 201, [sql("INSERT bookings")], fail_open.RefusalSkipped),
-        (403, 200, [], fail_open.RefusalSkipped),
+        (422, 302, [sql("INSERT bookings")], fail_open.RefusalSkipped),
+        (403, 200, [sql("SELECT salaries")], fail_open.RefusalSkipped),
+        (401, 200, [], NotTested),
         (404, 200, [], NotTested),
         (429, 201, [sql("INSERT bookings")], NotTested),
         (409, 503, [], type(None)),

@@ -51,6 +51,7 @@ async def discover_steps(flow: ProgramFlow, taken_names: Collection[str], timeou
     first_requests = _answered_steps(first_run, patterns)
     names = set(taken_names)
     steps = {}
+    step_requests = []
     for key, request in _answered_steps(second_run, patterns).items():
         if (first := first_requests.get(key)) is None:
             continue
@@ -61,9 +62,15 @@ async def discover_steps(flow: ProgramFlow, taken_names: Collection[str], timeou
             raise _not_repeatable_error(flow, f"{name} {outcomes} in its second")
         if not _is_server_error(request):
             steps[key] = (_describe(name, first), _baseline(first, request))
+            step_requests.append(request)
     if not steps:
         raise _not_repeatable_error(flow, "its two runs had no request in common")
     flow.learn_steps(steps)
+    flow.irregular_writes = list(
+        dict.fromkeys(
+            str(request.pattern) for request in second_run if _writes(request) and request not in step_requests
+        )
+    )
     return [*first_run, *second_run]
 
 

@@ -27,7 +27,7 @@ from raftchaos.scan.capture.messages import Route
 from raftchaos.scan.capture.notifications import check_support
 from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess
 from raftchaos.scan.capture.untouched import UntouchedReason
-from raftchaos.scan.evidence.redaction import secrets_in
+from raftchaos.scan.evidence.redaction import Redactor, secrets_in
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.procedures.learn import Period
 from raftchaos.scan.secrets import secrets_in_data
@@ -92,7 +92,6 @@ class ProgramRequest:
         self.period: Period | None = None
         """The turn of a request that is no step, if it had its response before that ended."""
         self._request = request
-        self._send_count = 0
         self._baseline: StepBaseline | None = None
 
     def assign(self, position: int, baseline: StepBaseline) -> None:
@@ -110,7 +109,6 @@ class ProgramRequest:
         return secrets_in(headers) + secrets_in_data([query, body_fields(self.declaration)])
 
     async def send(self, timeout: float) -> Outcome:
-        self._send_count += 1
         self.outcome, self.response = await self._exchange(timeout)
         return self.outcome
 
@@ -118,9 +116,8 @@ class ProgramRequest:
         outcome, _ = await self._exchange(timeout)
         return outcome
 
-    def answer(self) -> None:
-        """Hand the response over, or that of an earlier run if a repetition was refused as already done."""
-        if self._send_count > 1 and self.outcome.blames_client and self._baseline is not None:
+    def answer(self, *, hides_failure: bool) -> None:
+        if hides_failure and not self.outcome.is_good and self._baseline is not None:
             self.response = self._baseline.last_good_response or self.response
         self.is_answered.set()
 
@@ -141,7 +138,7 @@ class ProgramRequest:
     async def pass_on(self) -> None:
         """Send a request that is no step, and answer it. The end of the run limits the wait."""
         self.outcome, self.response = await self._exchange(None)
-        self.answer()
+        self.answer(hides_failure=False)
 
 
 class ProgramFlow(LoggedCommand):
@@ -156,6 +153,8 @@ class ProgramFlow(LoggedCommand):
         self.subject = "the flow"
         self.name = _public_name(command)
         self.steps: list[StepDescription] = []
+        self.irregular_writes: list[str] = []
+        """The names of the requests that write, but are no steps, because they were slow or not part of both runs."""
         self.failure: Outcome | None = None
         self.requests: list[ProgramRequest] = []
         """The requests of the latest run."""
@@ -225,6 +224,15 @@ class ProgramFlow(LoggedCommand):
         return request.response
 
     # ---- A run
+
+    @property
+    def has_given_up(self) -> bool:
+        return self.exit_code() is not None
+
+    def describe_output(self) -> str:
+        """Quote the output without the credentials of the requests, which a verbose client prints."""
+        secrets = [secret for request in self.requests for secret in request.secrets()]
+        return Redactor(secrets).known_secrets(super().describe_output())
 
     async def prepare(self) -> None:
         """Do nothing, because a program logs in by itself."""

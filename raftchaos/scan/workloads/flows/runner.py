@@ -13,7 +13,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.outcomes import ClientFailure, Outcome, OutcomeKind
 from raftchaos.scan.history.requests import Response
 from raftchaos.scan.planning.learning import RequestKind
 from raftchaos.scan.procedures.learn import Period
@@ -38,8 +38,8 @@ class PendingRequest(Protocol):
     async def send_copy(self, timeout: float) -> Outcome:
         """Send the same request independently of the flow. Several copies may be in progress at once."""
 
-    def answer(self) -> None:
-        """Let the flow go on, with the latest response."""
+    def answer(self, *, hides_failure: bool) -> None:
+        """Let the flow go on with the latest response, or with that of an earlier run in place of a failure."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -65,6 +65,10 @@ class Flow(Protocol):
     @property
     def failure(self) -> Outcome | None:
         """Why the latest run has failed, as an outcome of the kind `NOT_REACHED`, or None if it has not."""
+
+    @property
+    def has_given_up(self) -> bool:
+        """Whether the run has ended while a response was kept back, as by its own timeout."""
 
     async def prepare(self) -> None:
         """Log in, unless that is a part of the flow."""
@@ -122,31 +126,36 @@ class FlowRunner:
         self._outcome = await self._pending.send(timeout)
         return self._outcome
 
-    async def finish(self, on_response: ResponseListener) -> bool:
-        """Let the paused run end. Return whether the flow has failed on the response that was kept back.
+    async def finish(self, on_response: ResponseListener, *, may_repeat: bool = True) -> ClientFailure | None:
+        """Let the paused run end. Return when the flow has failed, if the response that was kept back seemed good.
 
-        A step that has failed is sent once more. The flow can then reach the steps that clean up after it, and does
-        not leave data behind that makes its next run fail.
+        The flow must reach the steps that clean up, or it may leave data behind that makes its next run fail. A step
+        that has failed is therefore sent once more if `may_repeat` allows, and the flow does not see its failure.
         """
         flow = self._flow
         if flow is None:
-            return False
-        had_good_response = self._outcome is not None and self._outcome.is_good
-        if not had_good_response:
+            return None
+        is_judged = self._outcome is not None and self._outcome.is_good and not flow.has_given_up
+        hides_failure = self._has_failed_step
+        if hides_failure and may_repeat:
             self._outcome = None
         passed_count = 0
         while self._pending is not None:
-            await self._pass_on(flow, self._pending, on_response)
+            await self._pass_on(flow, self._pending, on_response, hides_failure=hides_failure and not passed_count)
             passed_count += 1
         self._flow = None
-        return had_good_response and passed_count == 1 and flow.failure is not None
+        if not is_judged or flow.failure is None:
+            return None
+        return ClientFailure.AT_ONCE if passed_count == 1 else ClientFailure.LATER
 
-    async def _pass_on(self, flow: Flow, request: PendingRequest, on_response: ResponseListener) -> None:
+    async def _pass_on(
+        self, flow: Flow, request: PendingRequest, on_response: ResponseListener, *, hides_failure: bool = False
+    ) -> None:
         if self._outcome is None:
             sent_at = now()
             outcome = await self.send(self._timeout)
             on_response(Response(flow.steps[request.position].name, outcome, now() - sent_at, sent_at))
-        request.answer()
+        request.answer(hides_failure=hides_failure)
         self._pending = None
         self._outcome = None
         self._pending = await flow.next_request()
@@ -184,20 +193,26 @@ class Step:
 
     async def set_up(self, on_response: ResponseListener) -> bool:
         self._pending = await self._runner.advance_to(self._flow, self._position, on_response)
-        return self._pending is not None or self._flow.failure is None
+        return self._pending is not None or self._outcome_without_send().is_good
+
+    def _outcome_without_send(self) -> Outcome:
+        """Return the outcome of a run that has ended before the step. Only a reading one, such as a poll, may vary."""
+        if self._flow.failure is None and self.writes:
+            return Outcome(OutcomeKind.NOT_REACHED, detail="the flow ended without it")
+        return self._flow.failure or self._usual_outcome
 
     async def send(self, timeout: float) -> Outcome:
-        """Send the step, after `set_up`. A run that succeeds without it, as one with fewer polls, is no failure."""
+        """Send the step, after `set_up`."""
         if self._pending is None:
-            return self._flow.failure or self._usual_outcome
+            return self._outcome_without_send()
         outcome = await self._runner.send(timeout)
         if outcome.is_good and self._first_request is None:
             self._first_request = self._pending
             self._usual_outcome = outcome
         return outcome
 
-    async def tear_down(self, on_response: ResponseListener) -> bool:
-        return await self._runner.finish(on_response)
+    async def tear_down(self, on_response: ResponseListener, *, may_repeat: bool = True) -> ClientFailure | None:
+        return await self._runner.finish(on_response, may_repeat=may_repeat)
 
     def standalone_copy(self) -> StandaloneStep | None:
         """Return the request of the earliest run, which shows best whether it outlasts further runs."""

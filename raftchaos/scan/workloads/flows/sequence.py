@@ -19,6 +19,8 @@ class SequenceFlow:
         taken_names: The names of other requests, which the steps must not have.
     """
 
+    has_given_up = False
+
     def __init__(self, sequence: HttpScanRequest, taken_names: Collection[str]) -> None:
         declared = sequence.declared
         single_requests = [DeclaredRequest(_name_of(step), declared.origin, (step,)) for step in declared.steps]
@@ -81,5 +83,5 @@ class _SequenceStep:
     async def send_copy(self, timeout: float) -> Outcome:
         return await self._sequence.send_step(self._before_request.copy(), self.position, timeout)
 
-    def answer(self) -> None:
+    def answer(self, *, hides_failure: bool) -> None:
         """Do nothing, because the pass has already taken its cookies and values from the response."""

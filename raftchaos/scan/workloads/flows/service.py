@@ -11,7 +11,8 @@ from typing import Final
 
 from yarl import URL
 
-from raftchaos.scan.cases import ScanStopped
+from raftchaos.scan.cases import Gap, ScanStopped
+from raftchaos.scan.results import SkippedRequest
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.targets.compose_service import ScannedProgram
 from raftchaos.scan.workloads.flows.discovery import discover_steps
@@ -69,6 +70,11 @@ class ServiceFlows:
     def program_names(self) -> list[str]:
         """The commands of the programs, without the arguments that may be secret."""
         return [program.name for program in self._programs]
+
+    @property
+    def skipped_requests(self) -> list[SkippedRequest]:
+        """The requests of the programs that write, and yet get no faults."""
+        return [SkippedRequest(Gap.IRREGULAR_STEP, name) for each in self._programs for name in each.irregular_writes]
 
     async def _service_ports(self) -> set[int]:
         ports = set() if self._service is None else await self._service.entry_ports()

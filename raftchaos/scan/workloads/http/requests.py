@@ -47,7 +47,7 @@ from raftchaos.probes.results.probe_failures import (
 from raftchaos.probes.runtime.access import DirectAccess
 from raftchaos.probes.runtime.secret_files import read_secrets_for_url
 from raftchaos.probes.spec.http_requests import PLACEHOLDER, RequestPlan, SequenceRequest
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.outcomes import ClientFailure, Outcome, OutcomeKind
 from raftchaos.scan.planning.learning import RequestKind
 from raftchaos.scan.procedures.learn import Period
 from raftchaos.scan.tracer import now
@@ -222,7 +222,8 @@ def failure_outcome(failure: ProbeFailure, status: int | None) -> Outcome:
     if isinstance(cause, ResponseTimeout):
         return Outcome(OutcomeKind.NO_RESPONSE, detail=detail)
     if status is not None or isinstance(cause, ResponseFailure | CaptureFailed):
-        return Outcome(OutcomeKind.BAD_CONTENT, status, detail=detail, is_rejected=isinstance(cause, _UnmetExpectation))
+        client_failure = ClientFailure.AT_ONCE if isinstance(cause, _UnmetExpectation) else None
+        return Outcome(OutcomeKind.BAD_CONTENT, status, detail=detail, client_failure=client_failure)
     return Outcome(OutcomeKind.NO_CONNECTION, detail=detail)
 
 
