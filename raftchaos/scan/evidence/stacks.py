@@ -25,6 +25,8 @@ _DISPATCHERS: Final = (
     *("org.apache.catalina", "org.eclipse.jetty.servlet", "org.springframework.web.servlet", "com.sun.net.httpserver"),
 )
 """The modules that pass a request to a handler. Code that calls one, such as a middleware, does not make the call."""
+_GENERIC_VIEWS: Final = ("django.views.generic.detail", "django.views.generic.list", "django.views.generic.edit")
+"""The parts of a dispatcher that also work for a handler, as when it calls `super().get_object()`."""
 _DISPATCHER_PACKAGES: Final = frozenset(module.partition(".")[0] for module in _DISPATCHERS)
 _COORDINATORS: Final = (
     *("asyncio.tasks", "asyncio.locks", "asyncio.queues", "asyncio.taskgroups", "asyncio.threads", "anyio", "asgiref"),
@@ -203,7 +205,7 @@ def _caller_in(stack: Stack, own_packages: Collection[str]) -> Caller | None:
 
 
 def _may_make_call(caller: Caller) -> bool:
-    if any(_is_in(frame, _DISPATCHERS) for frame in caller.callees):
+    if any(_is_in(frame, _DISPATCHERS) and not _is_in(frame, _GENERIC_VIEWS) for frame in caller.callees):
         return False
     # A driver that is written in C has no frames.
     return not caller.callees or not all(_is_in(frame, _COORDINATORS) for frame in caller.callees)

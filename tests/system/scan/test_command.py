@@ -464,7 +464,9 @@ def suite_command(project: Project, selection: str, *variables: str) -> list[str
 
 
 def test_each_test_of_pytest_is_a_request_and_its_fixtures_get_no_fault(project: Project, peer: str) -> None:
-    result = project.scan(peer, "--", *suite_command(project, "not without_fixture"), code=0)["result"]
+    report = project.scan(peer, "--", *suite_command(project, "not without_fixture"), code=4)
+    assert "--min-coverage" in report["summary"]  # Most checks need concurrent requests.
+    result = report["result"]
     needs = {request["name"]: request["dependencies"][0]["criticality"] for request in result["requests"]}
     assert needs == {"test_it.py::test_reads": "required", "test_it.py::test_computes": "unused"}
     skipped = {case["site"]["request"] for case in result["cases"] if case.get("reason") == "test_skipped"}

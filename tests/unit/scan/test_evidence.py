@@ -63,6 +63,7 @@ STORE = library("store.views")
         ((library("redis"), library("kombu"), STORE, forwarding(library("framework")), library("waitress")), STORE),
         ((library("urllib3"), library("requests"), forwarding(library("tracing")), STORE, *DJANGO_SERVER), STORE),
         ((library("urllib3"), library("requests"), forwarding(library("executor"))), None),
+        ((*DJANGO_QUERY, library("django.views.generic.detail"), STORE, *DJANGO_SERVER), STORE),
     ],
 )
 def test_the_line_is_in_the_application_and_not_in_a_wrapper(frames: tuple[Frame, ...], expected: Frame | None) -> None:
@@ -89,6 +90,12 @@ def test_the_hook_sees_which_frames_call_a_function_that_they_were_given() -> No
             return Middleware()()
 
     assert [frame["forwards"] for frame in Application().handle()[:4]] == [False, True, True, False]
+
+
+def test_a_function_that_is_imported_on_the_spot_was_not_given() -> None:
+    from json import dumps
+
+    assert not python_stacks._was_given(sys._getframe(), dumps.__code__)
 
 
 def test_the_await_in_a_callback_is_named_rather_than_the_call_of_its_library() -> None:

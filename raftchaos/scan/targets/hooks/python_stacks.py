@@ -6,7 +6,7 @@ modules that gevent patches, and keeps no file open that a daemon could close.
 
 from __future__ import annotations
 
-import _functools
+import _functools  # type: ignore[import-not-found]
 import _signal  # type: ignore[import-not-found]
 import _thread
 import gc
@@ -119,6 +119,8 @@ def _was_given(frame: Any, code: Any) -> bool:
     if not frame.f_code.co_flags & _CO_OPTIMIZED:  # The variables of a module are what it has imported or defined.
         return False
     variables = dict(frame.f_locals)
+    if code.co_name in frame.f_code.co_names and code.co_name in frame.f_code.co_varnames[frame.f_code.co_argcount :]:
+        variables.pop(code.co_name, None)  # The function has imported it.
     owner = variables.pop("self", None)
     values = list(variables.values())
     # Unlike `getattr`, this runs no code of the service. The attributes are either in a dictionary or in the object.
