@@ -75,7 +75,7 @@ from raftchaos.scan.targets.process_inspector import ProcessInspector
 from raftchaos.scan.tracer import now
 from raftchaos.scan.wording.sentences import describe_outcome
 from raftchaos.scan.wording.summary import build_scan_report
-from raftchaos.scan.workloads.flows.runner import Step
+from raftchaos.scan.workloads.flows.runner import StepRequest
 from raftchaos.scan.workloads.flows.service import ServiceFlows
 from raftchaos.scan.workloads.http import openapi, readiness
 from raftchaos.scan.workloads.http.path_values import EarlierResponse
@@ -429,7 +429,7 @@ class Scan:
         start_seconds = now() - self._created_at
         singles = [request for request in declared if len(request.declared.steps) == 1]
         first_sends = {request.name: request.first_sends[0] for request in singles if request.first_sends}
-        steps: list[Step] = []
+        steps: list[StepRequest] = []
         if self._plan.is_dry_run:
             for name in flows.program_names:
                 self._has_unsent_requests = True

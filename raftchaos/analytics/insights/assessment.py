@@ -26,7 +26,7 @@ from raftchaos.analytics.series import Series
 
 
 class _WarningLevel(NamedTuple):
-    """What a warning ahead of a crossing needs."""
+    """The conditions for a warning ahead of a crossing."""
 
     probability: float
     used_headroom: float

@@ -1,4 +1,4 @@
-"""What came out of an experiment or a scan, as the HTTP API presents it. Nothing here performs I/O.
+"""The results of experiments and scans, as the HTTP API presents them. Nothing here performs I/O.
 
 The API server uses these classes to decode requests and encode responses. The Python client returns them, so their
 fields are part of the public interface. `openapi.json` is generated from them, so their docstrings appear in the API

@@ -1,4 +1,4 @@
-"""What became of a node's faults, as data. Nothing here performs I/O.
+"""The results of a node's faults, as data. Nothing here performs I/O.
 
 - `observed_faults` describes the faults found on a machine, compared with its undo journal.
 - `early_end_reasons` lists why a node ends a run early although it has not failed.

@@ -1,4 +1,4 @@
-"""What probes, loads and audits have found, as data. Nothing here performs I/O.
+"""The results of probes, loads and audits, as data. Nothing here performs I/O.
 
 - `probe_failures` defines the ways in which a check can fail, and `probe_failure_text` words them.
 - `response_shapes` describes what the good responses to a request have in common.

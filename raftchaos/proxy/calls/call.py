@@ -15,7 +15,7 @@ _CONTENT_HASH_BYTES: Final = 16
 
 
 class RowCount(Enum):
-    """What the count in the reply to a write says about its effect."""
+    """The meaning of the count in the reply to a write."""
 
     EXACT = auto()
     ONLY_IF_ZERO = auto()

@@ -52,7 +52,7 @@ _MIN_ERROR_CODE: Final = 400
 
 
 class _Role(Enum):
-    """What a reply means for its call."""
+    """The meaning of a reply for its call."""
 
     FINAL = auto()
     REQUIRED = auto()

@@ -123,7 +123,7 @@ class Call(Record, frozen=True, kw_only=True, omit_defaults=True):
     It is None for a WITH that writes, and for an SQL upsert that may have updated a row.
     """
     is_message: bool = False
-    """Whether the call hands a message, a job or a mail to somebody else."""
+    """Whether the call hands a message, a job or a mail to another program."""
     has_request_data: bool = False
     """Whether the content has one of the values that the scan was looking for when the call began."""
     fault_ids: tuple[Text, ...] = ()

@@ -1,4 +1,4 @@
-"""What the proxies are asked to do. Nothing here performs I/O.
+"""The definitions of proxies and of their faults. Nothing here performs I/O.
 
 - `proxy_spec` specifies proxies and faults for the proxy process, and `trials` the faults of a scan.
 - `fault_parameters` and `sql_parameters` select the connections, requests and statements that a fault affects.

@@ -1,6 +1,6 @@
 """The fail open check: a failed call must not make a request do what it would not do otherwise.
 
-Code that turns an error into a default goes on as if the answer had been "nothing there". The check reports three
+Code that turns an error into a default continues as if the answer had been "nothing there". The check reports three
 results of that, each only if the request then succeeds:
 
 - After a failed read, the request makes an UPDATE or a DELETE that no normal run makes.
@@ -140,7 +140,7 @@ def _judge_refusal(history: History, profile: RequestProfile, later_writes: list
     usual_status = profile.outcome.status
     if status is None or usual_status is None or status >= HTTPStatus.BAD_REQUEST:
         return None
-    known_keys = {known.key for known in profile.known_writes if known.has_changed_data}
+    known_keys = {known_write.key for known_write in profile.known_writes if known_write.has_changed_data}
     writes = [
         write
         for write in later_writes
@@ -168,13 +168,13 @@ def _judge_unusual_writes(history: History, profile: RequestProfile, later_write
     for write in later_writes:
         if not traits_of(write.protocol).is_database or not write.name.upper().startswith(("UPDATE", "DELETE")):
             continue
-        namesakes = [known for known in profile.known_writes if known.key == call_key(write)]
+        namesakes = [known_write for known_write in profile.known_writes if known_write.key == call_key(write)]
         new_columns = assigned_columns(write.statement).difference(
             *(assigned_columns(each.statement) for each in namesakes)
         )
         # A statement such as `DELETE ... WHERE id NOT IN (...)` normally finds no row.
         deletes_more = write.name.upper().startswith("DELETE") and bool(write.rows_changed)
-        deletes_more = deletes_more and not any(known.has_changed_data for known in namesakes)
+        deletes_more = deletes_more and not any(known_write.has_changed_data for known_write in namesakes)
         if (namesakes and not new_columns and not deletes_more) or is_bookkeeping(write, profile):
             continue
         # Work in the background has no response in which to report a failure, so it must record that.

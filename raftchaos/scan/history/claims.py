@@ -1,4 +1,4 @@
-"""What a response tells its client: that the request has succeeded, or that it has not."""
+"""The claim that a response makes to its client: that the request has succeeded, or that it has not."""
 
 from __future__ import annotations
 

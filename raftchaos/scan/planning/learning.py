@@ -172,7 +172,7 @@ class KnownWrite(NamedTuple):
 
 
 class RequestKind(Enum):
-    """What it takes to send a request."""
+    """The way in which a request is sent."""
 
     STANDALONE = auto()
     """An HTTP request that can be sent at any time, and many times at once."""

@@ -25,7 +25,7 @@ class ScanRequest(Protocol):
 
     @property
     def kind(self) -> RequestKind:
-        """What it takes to send it. Only a standalone request may be sent again before `send` has returned."""
+        """The way in which it is sent. Only a standalone request may be sent again before `send` has returned."""
 
     @property
     def is_webhook(self) -> bool:

@@ -73,7 +73,7 @@ class ContainerInspector:
 
 
 class _InspectedCopy:
-    """One container. It shows a file by its path in the project, if the project has the same file."""
+    """A container. It shows a file by its path in the project, if the project has the same file."""
 
     def __init__(self, capture: ComposeCapture, project: Project) -> None:
         self._capture = capture

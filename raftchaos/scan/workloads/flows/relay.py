@@ -62,7 +62,7 @@ RequestHandler = Callable[[RelayedRequest], Awaitable[RelayedResponse | None]]
 
 
 class _Channel:
-    """One side of an HTTP/1.1 connection. Its methods raise `OSError` and `h11.ProtocolError`."""
+    """The client or the server side of an HTTP/1.1 connection. Its methods raise `OSError` and `h11.ProtocolError`."""
 
     def __init__(
         self, role: type[h11.CLIENT | h11.SERVER], reader: asyncio.StreamReader, writer: asyncio.StreamWriter

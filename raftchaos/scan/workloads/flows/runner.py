@@ -44,7 +44,7 @@ class PendingRequest(Protocol):
 
 @dataclass(frozen=True, kw_only=True)
 class StepDescription:
-    """What is known about a step before the scan."""
+    """The properties of a step that are known before the scan."""
 
     name: str
     writes: bool
@@ -64,7 +64,7 @@ class Flow(Protocol):
 
     @property
     def failure(self) -> Outcome | None:
-        """Why the latest run has failed, as an outcome of the kind `NOT_REACHED`, or None if it has not."""
+        """The failure of the latest run, as an outcome of the kind `NOT_REACHED`, or None if there is none."""
 
     @property
     def has_given_up(self) -> bool:
@@ -165,7 +165,7 @@ def ignore_response(response: Response) -> None:
     """Drop the response to another step."""
 
 
-class Step:
+class StepRequest:
     """The `FlowStep` at one position of a flow."""
 
     kind = RequestKind.STEP
@@ -234,7 +234,7 @@ class StandaloneStep:
     kind = RequestKind.STANDALONE
     unique_values = ()
 
-    def __init__(self, step: Step, request: PendingRequest) -> None:
+    def __init__(self, step: StepRequest, request: PendingRequest) -> None:
         self.name = step.name
         self.writes = step.writes
         self.is_webhook = step.is_webhook

@@ -17,7 +17,7 @@ from raftchaos.scan.targets.base import Target
 from raftchaos.scan.targets.compose_service import ScannedProgram
 from raftchaos.scan.workloads.flows.discovery import discover_steps
 from raftchaos.scan.workloads.flows.program import ProgramFlow
-from raftchaos.scan.workloads.flows.runner import Flow, FlowRunner, Step, ignore_response
+from raftchaos.scan.workloads.flows.runner import Flow, FlowRunner, StepRequest, ignore_response
 from raftchaos.scan.workloads.flows.sequence import SequenceFlow
 from raftchaos.scan.workloads.http import readiness
 from raftchaos.scan.workloads.http.requests import HttpScanRequest
@@ -95,7 +95,7 @@ class ServiceFlows:
             await asyncio.sleep(_POLL_SECONDS)
         return False
 
-    async def discover(self, sequences: Iterable[HttpScanRequest], taken_names: Iterable[str]) -> list[Step]:
+    async def discover(self, sequences: Iterable[HttpScanRequest], taken_names: Iterable[str]) -> list[StepRequest]:
         """Run each program twice, and return the steps of all flows. Raises like `discover_steps`."""
         names = set(taken_names)
         flows: list[Flow] = []
@@ -108,7 +108,7 @@ class ServiceFlows:
             names.update(step.name for step in program.steps)
             self.secrets += {secret for request in requests for secret in request.secrets()}
             self.origins = list(dict.fromkeys([*self.origins, *(f"http://{request.address}" for request in requests)]))
-        return [Step(self._runner, flow, position) for flow in flows for position in range(len(flow.steps))]
+        return [StepRequest(self._runner, flow, position) for flow in flows for position in range(len(flow.steps))]
 
     async def finish(self, target: Target | None) -> None:
         """Let a paused flow clean up after itself, so that the next scan can run it. No fault may be active."""
