@@ -42,7 +42,7 @@ def is_bookkeeping(write: Call, profile: RequestProfile) -> bool:
 
 
 def is_live_notification(write: Call) -> bool:
-    """Return whether a write is a message that only the present subscribers get, so that its delivery is never certain."""
+    """Return whether a write is a message that only the present subscribers get, so that it may always be lost."""
     return write.protocol is CallProtocol.REDIS and write.name.upper().endswith("PUBLISH")
 
 
