@@ -66,9 +66,11 @@ def timeline(
     events = _with_counts(sorted(events, key=lambda event: event.offset_ms))
     if focus is None:
         return _shortened(events, next((index for index, event in enumerate(events) if event.fault), 0))
-    wanted = _event(focus, started_at)
+    focused = _event(focus, started_at)
     indexes = (
-        index for index, event in enumerate(events) if event.text == wanted.text and event.offset_ms <= wanted.offset_ms
+        index
+        for index, event in enumerate(events)
+        if event.text == focused.text and event.offset_ms <= focused.offset_ms
     )
     return _shortened(events, max(indexes, default=0))
 
