@@ -116,9 +116,8 @@ async def test_a_temporary_proxy_joins_the_scan_of_its_owner(client: Client) -> 
         trace = await session.exchange([TrialFault("down", proxy.name, "http_error", {"statusCode": 503})])
         assert [call.name for call in trace.calls] == ["connect", "GET /cart"]
         assert await get_status(proxy.listen) == 503
-        task = await session.finish(
-            build_scan_report(ScanResult(findings=(TIMEOUT,)), accepted=[AcceptedFinding(TIMEOUT.fingerprint)])
-        )
+        result = ScanResult(findings=(TIMEOUT,), cases=(FAILED_CASE,))
+        task = await session.finish(build_scan_report(result, accepted=[AcceptedFinding(TIMEOUT.fingerprint)]))
     assert task.verdict is Verdict.PASSED
 
 
