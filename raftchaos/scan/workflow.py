@@ -203,9 +203,7 @@ class Scan:
             plan = self._plan
             configured = [proxy for proxy in proxies if not proxy.temporary or proxy in selected]
             self._proxies = DependencyProxies(configured, selected, command)
-            self._flows = ServiceFlows(
-                command, self._origins, lambda: self.addresses().values(), plan.settings.timeout_seconds
-            )
+            self._flows = ServiceFlows(command, self._origins, lambda: self.addresses().values(), plan.settings)
             await self._flows.open(plan.flows, stack)
             if plan.is_dry_run:
                 await self._prepare(command)

@@ -264,11 +264,9 @@ def _is_insert(write: Call) -> bool:
 
 
 def _skipped_outside_write(comparison: _Comparison) -> OutsideWriteSkipped | None:
-    """Return the evidence, unless a later update of the request's own table may have marked the work as failed."""
+    """Return the evidence, unless a row that the request has stored shows that the work is still to be done."""
     history = comparison.history
-    earlier_tables = {resource_of(write) for write in comparison.effects.stored if write.id < comparison.failure.id}
-    updates = [write for write in comparison.later_writes if write.name.upper().startswith("UPDATE")]
-    if comparison.profile.is_command or earlier_tables.intersection(map(resource_of, updates)):
+    if comparison.profile.is_command or _has_record_of_open_work(comparison):
         return None
     attempted_keys = {call_key(call) for call in history.calls}
     for write in comparison.absent:
@@ -277,6 +275,14 @@ def _skipped_outside_write(comparison: _Comparison) -> OutsideWriteSkipped | Non
         if is_outside and call.proxy not in history.trial.dependencies and write.key not in attempted_keys:
             return OutsideWriteSkipped(history.outcome, call.proxy, call.name, comparison.waited_seconds)
     return None
+
+
+def _has_record_of_open_work(comparison: _Comparison) -> bool:
+    """Return whether a row from before the failure was marked as failed, or was not marked as done, as in an outbox."""
+    earlier_tables = {resource_of(write) for write in comparison.effects.stored if write.id < comparison.failure.id}
+    marks = [write for write in comparison.later_writes if write.name.upper().startswith("UPDATE")]
+    marks += (each.example for each in comparison.missing if each.example.name.upper().startswith(("UPDATE", "DELETE")))
+    return not earlier_tables.isdisjoint(map(resource_of, marks))
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

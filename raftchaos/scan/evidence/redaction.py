@@ -25,6 +25,8 @@ _URL_PASSWORD: Final = re.compile(r":(?!//)([^\s@]\S*)@")
 _INLINE_CREDENTIAL: Final = re.compile(
     rf"""(?i){_CREDENTIAL_WORD}\w{{0,20}}(?:[= ]|": ?(?="))("(?:\\.|[^"\\])+"|'(?:\\.|[^'\\])+'|[^\s;&]+)"""
 )
+_ASSIGNED_CREDENTIAL: Final = re.compile(rf"""(?i){_CREDENTIAL_WORD}\w{{0,20}}(?:=|["']: ?["']|: )([^\s"',;&]+)""")
+"""A credential in a form, a header or JSON. Unlike in a command, a space alone separates only words of a sentence."""
 _CREDENTIAL_OPTION: Final = re.compile(rf"(?i)[\w.-]*(?:{_CREDENTIAL_WORD}|hook[\w-]*)\w{{0,20}}")
 """The name of an option that takes a credential, unlike `--password-file`."""
 _URL_PATH: Final = re.compile(r"https?://[^/\s]+(/[^\s?#]{7,})")
@@ -69,6 +71,11 @@ def secrets_in(settings: Mapping[str, str]) -> list[str]:
             for url in _URL_PATH.finditer(value):
                 secrets += [url[1], *_PATH_TOKEN.findall(url[1])]
     return [secret for secret in secrets if secret.lower() not in _SWITCH_VALUES]
+
+
+def assigned_secrets(output: str) -> list[str]:
+    """Return the values in a program's output that follow a name such as `token` or `Set-Cookie`."""
+    return [secret for secret in _ASSIGNED_CREDENTIAL.findall(output) if secret.lower() not in _SWITCH_VALUES]
 
 
 def secrets_in_command(arguments: Sequence[str]) -> list[str]:

@@ -70,6 +70,9 @@ _MAKES_NO_CALL: Final = NotApplicable("makes_no_call", "the request made no call
 _MAY_SHARE_CACHE: Final = NotTested(
     "may_share_cache", "it made no call, perhaps because an earlier request had filled a cache. Name it first"
 )
+_MAY_BE_MISTAKEN: Final = NotTested(
+    "may_be_mistaken", "it got a 4xx status, and made no call. Check its path, its method and its body"
+)
 _MAY_BE_CACHED: Final = NotTested(
     "may_be_cached", "it made no call, perhaps because of a cache. Let the scan start the service"
 )
@@ -176,8 +179,11 @@ class RequestWorkload(Workload[Check, Trial, History]):
             return Gap.NO_CALLS
         if site.request not in self._knowledge.profiles:
             return Gap.CANCELLED
-        if not self._knowledge.profiles[site.request].outcome.is_good:
+        profile = self._knowledge.profiles[site.request]
+        if not profile.outcome.is_good:
             return Gap.REQUEST_FAILS
+        if profile.writes and profile.is_refused:
+            return _MAY_BE_MISTAKEN
         if not self._health.can_restart:
             return _MAY_BE_CACHED
         earlier = itertools.takewhile(lambda other: other.name != site.request, self._knowledge.working_profiles)

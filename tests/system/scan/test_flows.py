@@ -183,6 +183,22 @@ def test_a_flow_that_does_not_work_is_reported_with_its_step(
     assert step in error["detail"]
 
 
+def test_a_flow_that_does_not_end_is_stopped_and_quoted_without_its_credentials(shop: Shop) -> None:
+    output = '{"token": "open-sesame"} Set-Cookie: id=blue-moon'
+
+    process = shop.run("--max-duration=5s", f"{shop.posts('/carts')}; echo '{output}'; sleep 600")
+
+    detail = json.loads(process.stdout)["detail"]
+    assert "did not end after POST /carts" in detail
+    assert '{"token": …} Set-Cookie: …' in detail
+
+
+def test_a_step_that_is_refused_without_a_call_is_not_tested(shop: Shop) -> None:
+    result = shop.scan(f"{shop.posts('/carts', '/cartz')}; true", "--check=swallowed_error")
+
+    assert ("POST /cartz", "may_be_mistaken") in [(case.site.request, case.reason) for case in result.not_tested]
+
+
 def test_a_flow_that_goes_elsewhere_is_told_where_it_went(shop: Shop) -> None:
     process = shop.run(f"--flow=curl --fail --silent http://127.0.0.1:{shop.peer.api}/healthz")
 

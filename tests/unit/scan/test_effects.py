@@ -147,6 +147,13 @@ def test_an_outside_write_must_not_depend_on_another_call_unnoticed(observed, ex
     assert isinstance(judged(swallowed_error.CHECK, request, history), expected)
 
 
+@pytest.mark.parametrize("mark", ["UPDATE outbox", "DELETE outbox"])
+def test_an_outside_write_that_waits_in_an_outbox_is_not_lost(mark):
+    request = profile("POST /issues", [sql("INSERT outbox"), sql("SELECT outbox"), MAIL, sql(mark)])
+    history = interrupted(request, [sql("INSERT outbox"), sql("SELECT outbox", **RESET)], good())
+    assert judged(swallowed_error.CHECK, request, history) == swallowed_error.MAY_BE_BEST_EFFORT
+
+
 @pytest.mark.parametrize(
     ("status", "after_failure", "expected"),
     [

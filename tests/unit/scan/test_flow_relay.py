@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 
@@ -12,6 +13,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from raftchaos.common.network.http_client import NoResponseError, http_session
+from raftchaos.scan.capture.addresses import split_address
 from raftchaos.scan.workloads.flows.relay import Relay, RelayedRequest, RelayedResponse, send_request
 
 
@@ -37,6 +39,7 @@ async def echo(request: web.Request) -> web.StreamResponse:
 class Relayed:
     client: aiohttp.ClientSession
     address: str
+    relay_address: tuple[str, int]
     texts: list[str] = field(default_factory=list)
 
 
@@ -57,7 +60,7 @@ async def relayed() -> AsyncIterator[Relayed]:
         relay = Relay(f"127.0.0.1:{server.port}", handle)
         address = await relay.listen()
         async with http_session(f"http://{address}") as client:
-            yield Relayed(client, address, texts)
+            yield Relayed(client, address, split_address(address), texts)
         await relay.close()
 
 
@@ -82,6 +85,17 @@ async def test_streams_pass_through_without_being_steps(relayed: Relayed) -> Non
     async with relayed.client.get("/events", headers={"Accept": "text/event-stream"}) as response:
         assert await response.content.readline() == b"data: first\n"
     assert not relayed.texts
+
+
+async def test_an_invalid_request_is_reported_without_its_content(
+    relayed: Relayed, caplog: pytest.LogCaptureFixture
+) -> None:
+    reader, writer = await asyncio.open_connection(*relayed.relay_address)
+    with contextlib.closing(writer):
+        writer.write(b"GET /two words?key=secret HTTP/1.1\r\nHost: shop\r\n\r\n")
+        assert await reader.read() == b""
+    assert "percent-encoded" in caplog.text
+    assert "secret" not in caplog.text
 
 
 async def test_a_request_without_a_response_loses_its_connection(relayed: Relayed) -> None:

@@ -127,6 +127,8 @@ def _no_request_error(flow: ProgramFlow) -> ScanNotStarted:
         )
         message += f", and connected only to {', '.join(addresses)}"
         hint += "; if one of these is a proxy in front of it, add a request to that address with --url"
+    elif flow.failure is not None:
+        hint = "run the flow yourself, and correct it until it passes"
     return ScanNotStarted.because(StartProblem.FLOW_FAILS, f"{message}; {flow.describe_output()}", hint=hint)
 
 

@@ -27,7 +27,7 @@ from raftchaos.scan.capture.messages import Route
 from raftchaos.scan.capture.notifications import check_support
 from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess
 from raftchaos.scan.capture.untouched import UntouchedReason
-from raftchaos.scan.evidence.redaction import Redactor, secrets_in
+from raftchaos.scan.evidence.redaction import Redactor, assigned_secrets, secrets_in
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.procedures.learn import Period
 from raftchaos.scan.secrets import secrets_in_data
@@ -146,9 +146,10 @@ class ProgramFlow(LoggedCommand):
 
     Args:
         is_service_port: Tells whether a port of this machine leads to the service.
+        budget_seconds: The time limit of the whole scan. No pause of the program may be longer.
     """
 
-    def __init__(self, command: str, is_service_port: Callable[[int], Awaitable[bool]]) -> None:
+    def __init__(self, command: str, is_service_port: Callable[[int], Awaitable[bool]], budget_seconds: float) -> None:
         super().__init__(("/bin/sh", "-c", command))
         self.subject = "the flow"
         self.name = _public_name(command)
@@ -162,6 +163,7 @@ class ProgramFlow(LoggedCommand):
         """The first addresses besides the service to which it has connected, each with whether it is a closed port."""
         self.other_request_seconds = _OTHER_REQUEST_SECONDS
         self._is_service_port = is_service_port
+        self._max_pause_seconds = min(budget_seconds, _MAX_PAUSE_SECONDS)
         self._baselines: dict[StepKey, StepBaseline] = {}
         self._counter = StepCounter(())
         self._listeners = ListenerTable()
@@ -230,9 +232,10 @@ class ProgramFlow(LoggedCommand):
         return self.exit_code() is not None
 
     def describe_output(self) -> str:
-        """Quote the output without the credentials of the requests, which a verbose client prints."""
+        """Quote the output without the credentials in it. Clients print responses, and verbose ones requests too."""
+        output = super().describe_output()
         secrets = [secret for request in self.requests for secret in request.secrets()]
-        return Redactor(secrets).known_secrets(super().describe_output())
+        return Redactor([*secrets, *assigned_secrets(output)]).known_secrets(output)
 
     async def prepare(self) -> None:
         """Do nothing, because a program logs in by itself."""
@@ -277,7 +280,9 @@ class ProgramFlow(LoggedCommand):
         receiving = asyncio.create_task(self._queue.get())
         exiting = asyncio.create_task(self._process.wait())
         try:
-            await asyncio.wait([receiving, exiting], timeout=_MAX_PAUSE_SECONDS, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(
+                [receiving, exiting], timeout=self._max_pause_seconds, return_when=asyncio.FIRST_COMPLETED
+            )
             return receiving.result() if receiving.done() else None
         finally:
             receiving.cancel()

@@ -163,8 +163,12 @@ class Relay:
         try:
             if unsent := await self._serve_requests(reader, writer):
                 await self._pass_through(unsent, reader, writer)
-        except h11.ProtocolError as error:
-            log.warning("A request of the flow to %s was dropped, since it is not valid HTTP: %s", self._address, error)
+        except h11.ProtocolError:  # The error quotes the request, which may contain secrets.
+            log.warning(
+                "A request of the flow to %s was dropped, since it is incomplete, too large or not valid HTTP. Check "
+                "that its URL is percent-encoded.",
+                self._address,
+            )
         except OSError as error:  # The program sees its connection end, as it would without the relay.
             log.debug("a connection of the flow to %s has ended: %s", self._address, error)
 

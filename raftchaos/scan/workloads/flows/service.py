@@ -13,6 +13,7 @@ from yarl import URL
 
 from raftchaos.scan.cases import Gap, ScanStopped
 from raftchaos.scan.results import SkippedRequest
+from raftchaos.scan.settings import ScanSettings
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.targets.compose_service import ScannedProgram
 from raftchaos.scan.workloads.flows.discovery import discover_steps
@@ -36,7 +37,7 @@ class ServiceFlows:
         service: The service, if the scan starts it. A program's connections to its ports are captured.
         origins: The origins that the user has named, whose connections are captured too.
         dependencies: Returns the addresses of the dependencies. A command may have started one of them itself.
-        timeout: The seconds for which a step without faults may wait for its response.
+        settings: The limits of the scan. A step without faults may wait for its response until their timeout.
     """
 
     def __init__(
@@ -44,7 +45,7 @@ class ServiceFlows:
         service: ScannedProgram | None,
         origins: Sequence[str],
         dependencies: Callable[[], Iterable[str]],
-        timeout: float,
+        settings: ScanSettings,
     ) -> None:
         self.origins: list[str] = []
         """The origins to which the programs have sent requests."""
@@ -53,15 +54,16 @@ class ServiceFlows:
         self._service = service
         self._named_ports = {URL(origin).port for origin in origins}
         self._dependencies = dependencies
-        self._timeout = timeout
-        self._runner = FlowRunner(timeout)
+        self._settings = settings
+        self._runner = FlowRunner(settings.timeout_seconds)
         self._programs: list[ProgramFlow] = []
         self._is_service_by_port: dict[int, bool] = {}
 
     async def open(self, commands: Iterable[str], cleanup: contextlib.AsyncExitStack) -> None:
         """Add a program for each shell command. `cleanup` stops whatever is left of them."""
         for command in commands:
-            program = await cleanup.enter_async_context(ProgramFlow(command, self._is_service_port))
+            program = ProgramFlow(command, self._is_service_port, self._settings.budget_seconds)
+            await cleanup.enter_async_context(program)
             if self._service is not None:
                 program.redactor = self._service.redactor
             self._programs.append(program)
@@ -103,7 +105,7 @@ class ServiceFlows:
             flows.append(SequenceFlow(sequence, names))
             names.update(step.name for step in flows[-1].steps)
         for program in self._programs:
-            requests = await discover_steps(program, names, self._timeout)
+            requests = await discover_steps(program, names, self._settings.timeout_seconds)
             flows.append(program)
             names.update(step.name for step in program.steps)
             self.secrets += {secret for request in requests for secret in request.secrets()}
