@@ -184,7 +184,7 @@ class _Options:
     "webhooks",
     metavar="'METHOD PATH'",
     multiple=True,
-    help="A request whose sender reads only the status, so that an error in the body excuses nothing. Repeatable.",
+    help="A request whose sender reads only the status, and so misses an error in the body. Repeatable.",
 )
 @click.option(
     "--enqueue",

@@ -154,7 +154,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     verb = "had already sent"
     fix = (
         "Commit a pending record before the call, or write the call to an outbox table in the same transaction. "
-        "Otherwise undo the call when the transaction fails."
+        "If the call may then be repeated, give it an idempotency key. Otherwise undo it when the transaction fails."
     )
     if evidence.follows_commit:
         verb = "still sent"

@@ -297,8 +297,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         case FailedWriteConfirmed():
             return Description(
                 title=f"Swallowed error from {name}: {subject}",
-                text=f"When {finding.site.call} never reached {name}, {request} still "
-                f"{describe_outcome(evidence.outcome)}.",
+                text=f"{failure}, {request} still {describe_outcome(evidence.outcome)}.",
                 fix=paragraph(fixes.report_failure(name), "If this write may be lost, accept the finding."),
                 problem=Problem.IGNORED_WRITE_ERROR,
             )

@@ -60,13 +60,14 @@ _GAPS: Final = {
     Gap.COLD_CALL: "only some sends make the call, such as the first after a start. If a cache is the reason, "
     "turn it off, or vary the request with `${unique}`",
     Gap.UNATTRIBUTED_CALL: "the calls may be background traffic. Stop pollers and other clients during the scan",
-    Gap.NOT_SAMPLED: "a test or a step of a flow gets these faults at only three calls, and at no connect. Name "
-    "requests with `--url`",
+    Gap.NOT_SAMPLED: "these trials are slow, so a test or a step of a flow gets them at only three calls to each "
+    "dependency. A request that can be repeated gets all with `--url`",
     Gap.NOT_PLANNED: "the check planned nothing. Let its `plan` yield a trial or a reason",
     Gap.NO_OUTCOME: "the request was still waiting when the fault ended. Shorten its timeouts and retries",
     Gap.CALL_GONE: "the call no longer occurs. Scan again without `--replay`",
     Gap.UNDECIDED_REPLAY: "the replay has no result. Scan again without `--replay`",
-    Gap.NOT_CONCURRENT: "this needs a request that can be sent many times at once. Name one with `--url`",
+    Gap.NOT_CONCURRENT: "this needs a request that can be sent many times at once. If there is one, name it with "
+    "`--url`",
     Gap.TOO_MANY_CALLS: "there are more calls than a scan tries",
     Gap.FAULT_REFUSED: "the fault could not be injected into this proxy",
     Gap.SIMILAR_FINDING: "it was skipped to save time, because a similar trial has a finding",

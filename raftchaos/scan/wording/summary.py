@@ -159,7 +159,9 @@ def _summary(result: ScanResult, findings: Sequence[ReportedFinding]) -> str:
     if result.is_replay and result.is_complete:
         if findings and not result.has_replayed_finding:
             return "The finding did not occur, but its trial shows a different one."
-        return "The finding still occurs." if findings else "The finding no longer occurs in its trial."
+        if findings:
+            return "The finding still occurs."
+        return "The finding no longer occurs in its trial. A fix can bring a new weakness, so finish with a full scan."
     sentences = ["Nothing could be checked."]
     if tested := len(result.tested):
         applicable = tested + len(result.not_tested)
