@@ -19,6 +19,7 @@ from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.later_work import LaterWork
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Stage
 from raftchaos.scan.protocols import traits_of
@@ -63,7 +64,9 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     # Logging in again looks like a pause on a busy machine, so the finding from an error reply replays more reliably.
     yield from reversed(failures) if traits_of(call.protocol).is_database else failures
     is_aws = knowledge.client_libraries.get(call.dependency, "").lower().startswith(_AWS_LIBRARY_PREFIXES)
-    if call.protocol is CallProtocol.HTTP and call.is_regular and not is_aws:
+    # A relay that polls an outbox repeats a call at its own steady pace, whatever the reply was.
+    is_later_work = call.key in LaterWork.of(profile).writes
+    if call.protocol is CallProtocol.HTTP and call.is_regular and not is_aws and not is_later_work:
         parameters = {"statusCode": 429, "headers": {"Retry-After": str(_RETRY_AFTER_SECONDS)}}
         yield faults.single_failure(profile, call, "http_error", parameters)
 

@@ -177,6 +177,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         unconfirmed_keys = unknown_keys & (usual_counts(profile) - count_calls(effects.stored)).keys()
         return MAY_BE_BEST_EFFORT if missing_counts or unconfirmed_keys else None
     evidence = _abandoned_work(comparison) or _lost_writes(comparison, knowledge) or _skipped_outside_write(comparison)
+    if evidence is None and history.trial.stage is Stage.SINGLE_FAILURE and _has_lost_only_failed_write(comparison):
+        return None  # The lasting failure of the same write decides about its loss.
     if evidence is None or _has_written_elsewhere(comparison):
         return MAY_BE_BEST_EFFORT
     if claim is Claim.UNCLEAR:
@@ -187,6 +189,11 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if isinstance(evidence, OutsideWriteSkipped):
         return Weakness(Severity.MEDIUM, evidence, f"{profile.name} skips {evidence.write}", grace_seconds)
     return Weakness(Severity.HIGH, evidence, profile.name, grace_seconds)
+
+
+def _has_lost_only_failed_write(comparison: _Comparison) -> bool:
+    missing_keys = [write.key for write in comparison.missing]
+    return missing_keys == [call_key(comparison.failure)] and not comparison.failed_commits
 
 
 def _has_written_elsewhere(comparison: _Comparison) -> bool:
