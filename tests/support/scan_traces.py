@@ -42,7 +42,7 @@ _KINDS = {
     "BEGIN": CallKind.BEGIN,
     "COMMIT": CallKind.COMMIT,
     "connect": CallKind.CONNECT,
-    "SUBSCRIBE": CallKind.BLOCKING,
+    **dict.fromkeys(("SUBSCRIBE", "BRPOP"), CallKind.BLOCKING),
     "UNSUBSCRIBE": CallKind.UNKNOWN,
 }
 

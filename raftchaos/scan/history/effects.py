@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 
-from raftchaos.proxy.results.calls import Call, CallOutcome
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import Transaction, may_write, split_transactions
 from raftchaos.scan.history.writes import stored_writes, surely_writes, transactions
@@ -36,7 +36,11 @@ def with_effect(profile: RequestProfile, samples: Sequence[Sample], background: 
     writes_per_send = [profile.own_calls(stored_writes(sample.calls), background) for sample in warm_samples]
     delays_per_send = list(map(seconds_after_response, warm_samples))
     effect = []
-    for key in dict.fromkeys(map(call_key, filter(profile.distinct_call, writes_per_send[-1]))):
+    # A worker waits for jobs with a blocking call, which ends regularly even if it has taken nothing from the queue.
+    regular_writes = (
+        write for write in filter(profile.distinct_call, writes_per_send[-1]) if write.kind is not CallKind.BLOCKING
+    )
+    for key in dict.fromkeys(map(call_key, regular_writes)):
         namesakes_per_send = [[write for write in writes if call_key(write) == key] for writes in writes_per_send]
         if not all(namesakes_per_send):
             continue

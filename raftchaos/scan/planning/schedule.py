@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftchaos.scan.history.effects import normal_transactions
+from raftchaos.scan.history.essential_writes import essential_writes
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import RequestKind, call_key
 from raftchaos.scan.planning.shared_calls import fails_housekeeping_call
@@ -99,9 +100,13 @@ class Schedule:
 
 
 def _interrupts_commit_of_step(trial: Trial, knowledge: Knowledge) -> bool:
-    """Return whether a step's call fails that begins a transaction's writes, or that makes them permanent."""
+    """Return whether a step's call fails that begins the writes of an essential transaction, or commits them."""
     profile = knowledge.profiles[trial.request]
     if profile.kind is not RequestKind.STEP or trial.stage not in (Stage.SINGLE_FAILURE, Stage.LASTING_FAILURE):
         return False
-    calls = (call for each in normal_transactions(profile) for call in (each.writes[0], each.commit) if call)
+    essential_keys = {write.key for write in essential_writes(profile, knowledge.working_profiles)}
+    transactions = (
+        each for each in normal_transactions(profile) if not essential_keys.isdisjoint(map(call_key, each.writes))
+    )
+    calls = (call for each in transactions for call in (each.writes[0], each.commit) if call)
     return (trial.dependency, trial.call) in map(call_key, calls)

@@ -10,6 +10,7 @@ from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.history.effects import count_calls, seconds_after_response
+from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.writes import stored_writes
 from raftchaos.scan.planning.later_work import LaterWork
 from raftchaos.scan.planning.learning import CallKey, RequestKind, Sample, call_key
@@ -70,7 +71,9 @@ class Sampler:
         await tracer.wait_for_later_work()
         await tracer.watch(LINGER_SECONDS)
         if request.writes and response.outcome.is_good and request.name not in tracer.expected_work.usual:
-            has_message = any(call.is_message for call in self._own_calls(tracer.calls_since(send.sent_at)))
+            has_message = any(
+                call.is_message and call_key(call) not in self._idle_keys for call in tracer.calls_since(send.sent_at)
+            )
             is_promise = has_message or response.outcome.status == HTTPStatus.ACCEPTED
             quiet_seconds = _QUIET_AFTER_PROMISE_SECONDS if is_promise else _QUIET_SECONDS
             await self._wait_until_quiet(responded_at, self._own_calls, quiet_seconds, _MAX_WORK_SECONDS)
@@ -80,7 +83,14 @@ class Sampler:
         return sample.until(responded_at + self._learn_later_work(request.name, sample).seconds + LINGER_SECONDS)
 
     def _own_calls(self, calls: Sequence[Call]) -> list[Call]:
-        return [call for call in calls if call_key(call) not in self._idle_keys and call.kind is not CallKind.BLOCKING]
+        """Return the calls that show work in progress. Waiting for a job and publishing a heartbeat do not."""
+        return [
+            call
+            for call in calls
+            if call_key(call) not in self._idle_keys
+            and call.kind is not CallKind.BLOCKING
+            and not is_live_notification(call)
+        ]
 
     async def _wait_until_quiet(
         self, since: float, select: Callable[[Sequence[Call]], Sequence[Call]], quiet_seconds: float, max_seconds: float

@@ -56,6 +56,12 @@ def test_the_effect_is_what_all_sends_agree_on_without_what_the_idle_service_wri
     assert [(write.example.name, write.rows) for write in effect] == [("INSERT orders", 1), ("INSERT items", None)]
 
 
+def test_the_wait_of_a_worker_for_its_next_job_is_no_part_of_the_effect():
+    wait = call("redis", "BRPOP")
+    request = with_later_work([sql("INSERT orders")], [wait, sql("UPDATE orders"), wait], 202)
+    assert [write.example.name for write in request.effect] == ["INSERT orders", "UPDATE orders"]
+
+
 @pytest.mark.parametrize(
     ("name", "outcome", "expected"),
     [
