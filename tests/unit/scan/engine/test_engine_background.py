@@ -105,7 +105,7 @@ async def test_a_request_that_other_clients_also_send_is_repeated_until_its_call
 
     async def use_as_other_client() -> None:
         while True:
-            await asyncio.sleep(0.5 / 3 - 0.07)  # Three calls fall into the idle period, whenever that begins.
+            await asyncio.sleep(0.13)
             await cart()
 
     knowledge = Knowledge(dataclasses.replace(SETTINGS, budget_seconds=budget_seconds))
