@@ -138,7 +138,8 @@ class Tracer:
             )
             if not has_progressed:
                 break
-        self.expected_work.clear()
+        if (since := self.expected_work.since) is not None:
+            self.expected_work.close(self.calls_since(since))
 
     def calls_since(self, start: float) -> list[Call]:
         """Return the calls that started at or after a time, in order."""

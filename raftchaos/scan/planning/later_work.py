@@ -16,6 +16,8 @@ _RETRY_SECONDS: Final = 2.0
 """Normal runs do not reveal the pause before a retry. This covers the common first backoff of one second."""
 _SLOWDOWN_FACTOR: Final = 3.0
 """The multiple of its usual time that work may take on a busy machine."""
+_MIN_BATCHED_SERIES: Final = 2
+"""How many series of sends in a row must share their work before that is expected. A fault may have cost one a job."""
 
 
 class LaterWork(NamedTuple):
@@ -41,15 +43,33 @@ class ExpectedWork:
         self.usual: dict[str, LaterWork] = {}
         """The later work of each request, by its name."""
         self._responses: list[Response] = []
+        self._batched_series: Counter[str] = Counter()
+        """For each request, how often in a row the service has done the work of several sends as a single batch."""
 
     def expect(self, response: Response) -> None:
         """Take a response into account."""
         if response.outcome.is_good and response.request in self.usual and self.usual[response.request].writes:
+            if self._batched_series[response.request] >= _MIN_BATCHED_SERIES:
+                self._responses = [earlier for earlier in self._responses if earlier.request != response.request]
             self._responses.append(response)
 
     def clear(self) -> None:
         """Expect nothing further of the responses so far."""
         self._responses.clear()
+
+    def close(self, calls: Iterable[Call]) -> None:
+        """Learn from the calls since the responses whether their work was batched, and then `clear` them."""
+        writes = stored_writes(calls)
+        for name in {response.request for response in self._responses}:
+            send_times = [response.sent_at for response in self._responses if response.request == name]
+            if len(send_times) == 1:
+                continue
+            usual = self.usual[name].writes
+            if count_calls(writes) >= Counter({key: count * len(send_times) for key, count in usual.items()}):
+                self._batched_series[name] = 0
+            elif count_calls(write for write in writes if write.started_at >= max(send_times)) >= usual:
+                self._batched_series[name] += 1
+        self.clear()
 
     @property
     def since(self) -> float | None:

@@ -14,7 +14,8 @@ from raftchaos.scan.history.claims import Claim, claim_of
 from raftchaos.scan.history.content import Content, StableContent
 from raftchaos.scan.history.effects import with_effect
 from raftchaos.scan.history.outcomes import ClientFailure, Outcome, OutcomeKind
-from raftchaos.scan.history.requests import Recovery
+from raftchaos.scan.history.requests import Recovery, Response
+from raftchaos.scan.planning.later_work import ExpectedWork, LaterWork
 from raftchaos.scan.planning.learning import WARM_SENDS, Background, learn_profile
 from raftchaos.scan.settings import ScanSettings
 from raftchaos.scan.workloads.http.content import UsualContent
@@ -60,6 +61,22 @@ def test_the_wait_of_a_worker_for_its_next_job_is_no_part_of_the_effect():
     wait = call("redis", "BRPOP")
     request = with_later_work([sql("INSERT orders")], [wait, sql("UPDATE orders"), wait], 202)
     assert [write.example.name for write in request.effect] == ["INSERT orders", "UPDATE orders"]
+
+
+@pytest.mark.parametrize(("writes_per_series", "missing_count"), [([1], 1), ([1, 1], 0), ([1, 2, 1], 1), ([0, 0], 1)])
+def test_a_service_that_batches_the_work_of_several_sends_owes_it_only_once(writes_per_series, missing_count):
+    expected = ExpectedWork()
+    expected.usual["POST /orders"] = LaterWork.of(with_later_work([sql("INSERT orders")], [sql("UPDATE totals")], 200))
+
+    def send_twice():
+        for sent_at in (-2.0, -1.0):
+            expected.expect(Response("POST /orders", good(), 0.1, sent_at))
+
+    for count in writes_per_series:
+        send_twice()
+        expected.close(in_sequence([sql("UPDATE totals")] * count))
+    send_twice()
+    assert expected.count_missing(in_sequence([sql("UPDATE totals")])) == missing_count
 
 
 @pytest.mark.parametrize(
