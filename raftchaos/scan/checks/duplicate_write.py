@@ -15,6 +15,7 @@ from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProto
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import normal_transactions
+from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import commit_points, stored_writes, surely_writes, transactions
@@ -30,6 +31,11 @@ MAY_BE_REPEATABLE: Final = NotTested(
     "may_be_repeatable",
     "the call was sent again after a lost reply, and does not show whether it writes. If it does, that is a "
     "duplicate write",
+)
+_MAY_ONLY_NOTIFY: Final = NotTested(
+    "may_only_notify",
+    "a message was published twice, which is harmless if it only announces what its transaction stores. Make sure "
+    "that it does",
 )
 _IDEMPOTENT: Final = NotApplicable("idempotent", "a repetition of the write changes nothing")
 
@@ -117,6 +123,9 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         if surplus > 0 and any(other.id > write.id for other in others):
             if not surely_writes(write, profile) or _is_query_of_readers(write, knowledge):
                 judgment = MAY_BE_REPEATABLE
+                continue
+            if write.in_transaction and is_live_notification(write):
+                judgment = _MAY_ONLY_NOTIFY
                 continue
             evidence = WriteRepeated(
                 1 + surplus, has_changed_key=bool(write.idempotency_key_digest), is_guarded=_is_guarded(write, profile)

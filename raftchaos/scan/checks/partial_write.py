@@ -14,9 +14,11 @@ from typing import Final
 from raftchaos.common.records.record import Texts
 from raftchaos.common.text import format_names
 from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import Effects, count_calls, left_behind, names_of, normal_transactions
+from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import Transaction, may_write, split_transactions
@@ -71,7 +73,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         writes
         for transaction in normal_transactions(profile)
         if call_key(interrupted) in map(call_key, transaction.calls)
-        and len(writes := [write for write in stored_writes(transaction.calls) if surely_writes(write, profile)]) > 1
+        and len(writes := _stored_data(transaction, profile)) > 1
     ]
     if not groups:
         return MAY_BE_INTENDED if left_behind(history, profile) else None
@@ -92,6 +94,12 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         )
         return Weakness(Severity.HIGH, evidence, profile.name, BACKGROUND_WORK_SECONDS)
     return judgment
+
+
+def _stored_data(transaction: Transaction, profile: RequestProfile) -> list[Call]:
+    """Return the writes of a transaction, without its notifications. Those look like any heartbeat of a worker."""
+    writes = stored_writes(transaction.calls)
+    return [write for write in writes if surely_writes(write, profile) and not is_live_notification(write)]
 
 
 def _lost_guard(history: History, effects: Effects, profile: RequestProfile) -> Transaction | None:

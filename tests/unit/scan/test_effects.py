@@ -9,7 +9,7 @@ from multidict import CIMultiDict
 
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.scan.cases import NotTested
-from raftchaos.scan.checks import fail_open, swallowed_error
+from raftchaos.scan.checks import duplicate_write, fail_open, partial_write, swallowed_error
 from raftchaos.scan.history.claims import Claim, claim_of
 from raftchaos.scan.history.content import Content, StableContent
 from raftchaos.scan.history.effects import with_effect
@@ -140,6 +140,24 @@ def test_a_failing_flow_excuses_only_a_response_that_may_have_told_it(status, bo
     request = replace(profile("POST /notes", [LOOKUP], status), content=StableContent.of([Content.of('{"code": 0}')]))
     outcome = Outcome(OutcomeKind.GOOD, status, client_failure=failure).with_content(Content.of(body))
     assert claim_of(interrupted(request, [FAILED_LOOKUP], outcome), request, ScanSettings()) is expected
+
+
+def stored_result(**exec_fields):
+    """Return the calls by which Celery stores and announces the result of a job."""
+    writes = [call("redis", name, in_transaction=True) for name in ("SET", "PUBLISH")]
+    return [call("redis", "MULTI"), *writes, call("redis", "EXEC", in_transaction=True, **exec_fields)]
+
+
+def test_a_repeated_notification_of_a_stored_value_is_no_finding():
+    request = profile("POST /orders", stored_result())
+    history = interrupted(request, stored_result(**RESET) + stored_result(), good(), fault="lose_reply")
+    assert isinstance(judged(duplicate_write.CHECK, request, history), NotTested)
+
+
+def test_a_heartbeat_is_no_part_of_a_failed_transaction():
+    request = profile("POST /orders", stored_result())
+    history = interrupted(request, [*stored_result(**RESET), call("redis", "PUBLISH", connection=2)], good())
+    assert judged(partial_write.CHECK, request, history) is None
 
 
 def test_a_write_that_changes_no_row_is_missing():
