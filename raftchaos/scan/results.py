@@ -151,13 +151,13 @@ class ScannedRequest(Record, frozen=True):
     """The outcome without faults. If it is not good, the request was not scanned."""
     normal_seconds: Finite
     calls: tuple[LearnedCall, ...] = ()
-    effect: tuple[LearnedWrite, ...] = ()
     dependencies: tuple[DependencyCriticality, ...] = ()
     """One entry for each dependency of the scan, in the same order."""
     failing_combinations: tuple[Texts, ...] = ()
     """The sets of optional dependencies that make the request fail when they are down together."""
     leftover: Leftover | None = None
     """The most that the request has left behind in any trial."""
+    effect: tuple[LearnedWrite, ...] = ()
 
 
 class SkippedRequest(Record, frozen=True):
