@@ -316,13 +316,14 @@ def test_a_stream_that_is_not_http_is_counted_and_left_alone() -> None:
         assert later.effect.report() == {"affected": 0, counter: 1}
 
 
-def test_a_service_that_speaks_first_is_not_http() -> None:
+@pytest.mark.parametrize(("greeting", "counter"), [(b"+OK\r\n", "skipped_not_http"), (b"220 mail\r\n", "skipped_smtp")])
+def test_a_service_that_speaks_first_is_not_http(greeting: bytes, counter: str) -> None:
     error = always_503()
     driver = EngineDriver([error])
-    driver.service(b"220 mail\r\n")
+    driver.service(greeting)
     driver.client(b"GET")
-    assert driver.sent == [b"GET", b"220 mail\r\n"]
-    assert error.effect.report()["skipped_not_http"] == 1
+    assert driver.sent == [b"GET", greeting]
+    assert error.effect.report()[counter] == 1
 
 
 def test_unanswered_requests_are_bounded() -> None:
