@@ -82,6 +82,58 @@ class CallOutcome(StrEnum):
     """The server or a fault ended the connection before the reply was delivered."""
 
 
+class WriteOperation(StrEnum):
+    """The way in which a write changes a database."""
+
+    INSERT = "insert"
+    """It adds `rows_changed` rows, documents, keys, members or list items, and overwrites none."""
+    UPDATE = "update"
+    UPSERT = "upsert"
+    """It may add or overwrite, and its reply does not say which."""
+    DELETE = "delete"
+
+
+class ValueKind(StrEnum):
+    """The kind of value that a write assigns."""
+
+    NUMBER = "number"
+    """A number that is not a current time, or a short label that ends in one, such as INV-0042."""
+    DOCUMENT = "document"
+    """An array or an object, such as JSON."""
+    TIME = "time"
+    """A date, a time, a duration, or a number that is close to the current Unix time in any common unit."""
+    CONSTANT = "constant"
+    """Any other value that the client has supplied, such as a text, a flag or null."""
+    INCREMENT = "increment"
+    """The server adds a positive amount or an item to the stored value, as in `n = n + 1`."""
+    DECREMENT = "decrement"
+    COMPUTED = "computed"
+    """The server computes the value in another way, as with `now()`, DEFAULT or a subquery."""
+
+
+class Assignment(Record, frozen=True, array_like=True):
+    """A value that a write gives to a column or a field. The value itself stays in the proxy."""
+
+    column: Text
+    kind: ValueKind
+    digest: Text
+    """A keyed hash of the value, or of the amount of an increment."""
+
+
+class Change(Record, frozen=True, omit_defaults=True):
+    """The content of a write to PostgreSQL, MySQL, MongoDB or Redis, as far as the proxy can read it."""
+
+    operation: WriteOperation
+    table: Text
+    """The table or the collection. For Redis, it is the first word of the key, or `*` if that may be a value."""
+    row_digest: Text = ""
+    """A keyed hash of what selects the rows: the WHERE clause with its values, the filter, or the key."""
+    assignments: tuple[Assignment, ...] = ()
+    """The values that it sets. Of several new rows, only the first is listed."""
+    ttl_seconds: Finite | None = None
+    """The time after which Redis removes the key, if the command sets one."""
+
+
 class Call(Record, frozen=True, kw_only=True, omit_defaults=True):
     """The state of one call. A call is reported again whenever it has changed, and the later report is the valid one.
 
@@ -122,6 +174,10 @@ class Call(Record, frozen=True, kw_only=True, omit_defaults=True):
 
     It is None for a WITH that writes, and for an SQL upsert that may have updated a row.
     """
+    change: Change | None = None
+    """What a write changes, or None if the proxy cannot tell, as for a script or a WITH that writes."""
+    takes_lock: bool = False
+    """Whether the call asks for a lock, as FOR UPDATE, LOCK TABLE and the functions for advisory locks do."""
     is_message: bool = False
     """Whether the call hands a message, a job or a mail to another program."""
     has_request_data: bool = False
