@@ -31,6 +31,14 @@ class Problem(StrEnum):
     IGNORED_COMMIT_ERROR = "ignored_commit_error"
     EFFECT_AFTER_FAILED_COMMIT = "effect_after_failed_commit"
     STALE_CACHE = "stale_cache"
+    ROW_LOCK = "row_lock"
+    UNIQUE_CONSTRAINT = "unique_constraint"
+    ATOMIC_UPDATE = "atomic_update"
+    IDEMPOTENCY_KEY = "idempotency_key"
+    REDELIVERY = "redelivery"
+    SINGLE_TRANSACTION = "single_transaction"
+    EFFECT_AFTER_COMMIT = "effect_after_commit"
+    TRANSACTION_RETRY = "transaction_retry"
 
 
 class Description(Record, frozen=True):
