@@ -47,7 +47,11 @@ class Weakness:
     is_reproduced: bool = False
     """Whether the history itself shows the weakness twice, so that only the control remains to be run."""
     call: Call | None = None
-    """The call in the history whose line of code the report shows, if that is not the call with the fault."""
+    """The call of the history or of the profile whose line the report shows, if that is not the one with the fault."""
+    read: Call | None = None
+    """The read on which that call has relied, whose line the report shows too."""
+    symptom_of: tuple[str, ...] = ()
+    """The checks whose finding for the same request has the same root cause, and so takes this one in."""
 
 
 Plan = Iterable[Trial | Exemption]
@@ -79,6 +83,8 @@ class BaseCheck:
     """Whether the check looks at other requests than that of its trial, so that a replay must learn them too."""
     compares_trials: bool = False
     """Whether the check looks at its earlier trials of the same call, so that a replay must run them too."""
+    spans_dependencies: bool = False
+    """Whether weaknesses with the same cause are one finding, whichever dependency has had the fault."""
 
 
 @dataclass(frozen=True, kw_only=True)

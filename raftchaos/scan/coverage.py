@@ -23,9 +23,15 @@ from raftchaos.scan.replay import Replay
 from raftchaos.scan.results import Dependency, Description, Finding
 
 
-def fingerprint(check: str, trial: AnyTrial, weakness: Weakness) -> str:
+def fingerprint(check: BaseCheck, trial: AnyTrial, weakness: Weakness) -> str:
     """Return the identifier that all weaknesses with one root cause share."""
-    return ":".join(filter(None, (check, trial.site.dependency, weakness.cause)))
+    dependency = None if check.spans_dependencies else trial.site.dependency
+    return ":".join(filter(None, (check.name, dependency, weakness.cause)))
+
+
+def severity_rank(severity: Severity) -> int:
+    """Return the position of a severity, which is 0 for the highest."""
+    return list(Severity).index(severity)
 
 
 @dataclass
@@ -67,7 +73,7 @@ class Coverage:
         if not check.needs_reproduction:  # Nothing but the history supports such a weakness, so the latest one counts.
             self._sightings.pop(key, None)
         if isinstance(judgment, Weakness):
-            self._sightings[key][fingerprint(check.name, trial, judgment)] = _Sighting(check, trial, judgment)
+            self._sightings[key][fingerprint(check, trial, judgment)] = _Sighting(check, trial, judgment)
         else:
             self._judgments[key] = judgment
         if isinstance(judgment, Weakness) or judgment is Gap.NOT_REPRODUCED:
@@ -80,9 +86,10 @@ class Coverage:
             for plan in plans or [self._plans[check, trial.site]]:
                 plan.trials[trial.key] = trial
 
-    def is_known(self, fingerprint: str) -> bool:
-        """Return whether a finding has this fingerprint."""
-        return any(fingerprint in sightings for sightings in self._sightings.values())
+    def is_known(self, fingerprint: str, severity: Severity = Severity.LOW) -> bool:
+        """Return whether a finding has this fingerprint, and at least this severity."""
+        known = (sightings[fingerprint] for sightings in self._sightings.values() if fingerprint in sightings)
+        return any(severity_rank(sighting.weakness.severity) <= severity_rank(severity) for sighting in known)
 
     def has_finding(self, check: str, dependency: str) -> bool:
         """Return whether a check has any finding for a dependency."""
@@ -103,13 +110,15 @@ class Coverage:
         for symptom_key, cause_key in self._causes().items():
             findings[cause_key] = _with_symptom(findings[cause_key], findings.pop(symptom_key))
         advised = with_advice(list(findings.values()), dependencies)
-        return tuple(sorted(advised, key=lambda finding: list(Severity).index(finding.severity)))
+        return tuple(sorted(advised, key=lambda finding: severity_rank(finding.severity)))
 
     def _by_fingerprint(self) -> dict[str, list[_Sighting]]:
         by_fingerprint: defaultdict[str, list[_Sighting]] = defaultdict(list)
         for sightings in self._sightings.values():
             for key, sighting in sightings.items():
                 by_fingerprint[key].append(sighting)
+        for same_cause in by_fingerprint.values():  # A finding shows its first trial, which must have its severity.
+            same_cause.sort(key=lambda sighting: severity_rank(sighting.weakness.severity))
         return by_fingerprint
 
     def _causes(self) -> dict[str, str]:
@@ -155,13 +164,15 @@ class Coverage:
 
 
 def _explains(cause: Sequence[_Sighting], symptom: Sequence[_Sighting]) -> bool:
+    if all(cause[0].check.name in sighting.weakness.symptom_of for sighting in symptom):
+        return any(sighting.trial.site.request == symptom[0].trial.site.request for sighting in cause)
     if symptom[0].check.name not in cause[0].check.explains:
         return False
     return {sighting.trial.key for sighting in symptom} <= {sighting.trial.key for sighting in cause}
 
 
 def _with_symptom(cause: Finding, symptom: Finding) -> Finding:
-    severity = min(cause.severity, symptom.severity, key=list(Severity).index)
+    severity = min(cause.severity, symptom.severity, key=severity_rank)
     return replace(cause, severity=severity, symptoms=(*cause.symptoms, symptom.description))
 
 
@@ -170,10 +181,10 @@ def _finding(
 ) -> Finding:
     check, trial, weakness = sightings[0]
     finding = Finding(
-        fingerprint=fingerprint(check.name, trial, weakness),
+        fingerprint=fingerprint(check, trial, weakness),
         check=check.name,
         cause=weakness.cause,
-        severity=min((sighting.weakness.severity for sighting in sightings), key=list(Severity).index),
+        severity=weakness.severity,
         sites=tuple(sighting.trial.site for sighting in sightings),
         evidence=weakness.evidence,
         further_evidence=tuple(sighting.weakness.evidence for sighting in sightings[1:]),

@@ -33,6 +33,7 @@ class DetailCollector:
         self._logs = TrialLogs()
         self._sightings: dict[str, tuple[AnyHistory, Weakness]] = {}
         self._stacks: dict[str, Sequence[Stack]] = {}
+        self._read_stacks: dict[str, Sequence[Stack]] = {}
         self._native_drivers: tuple[str, ...] = ()
 
     def continued_with(self, workload: Workload[Any, Any, Any]) -> DetailCollector:
@@ -68,12 +69,31 @@ class DetailCollector:
                 history, weakness = self._sightings[fingerprint]
                 self._stacks[fingerprint] = await self._workload.waiting_stacks(history, weakness.call, self._inspector)
             self._native_drivers = self._inspector.native_drivers()
+            for fingerprint in fingerprints:
+                history, weakness = self._sightings[fingerprint]
+                if weakness.read is not None and self._stacks[fingerprint]:
+                    stacks = await self._workload.waiting_stacks(history, weakness.read, self._inspector)
+                    self._read_stacks[fingerprint] = stacks
         finally:
             await self._inspector.end_snapshots()
 
     def details(self) -> dict[str, FindingDetails]:
         """Return the details of each finding, by its fingerprint."""
-        return {key: self._details(history, self._stacks.get(key, ())) for key, (history, _) in self._sightings.items()}
+        return {
+            key: replace(self._details(history, self._stacks.get(key, ())), read_location=self._read_location(key))
+            for key, (history, _) in self._sightings.items()
+        }
+
+    def _read_location(self, fingerprint: str) -> SourceLine | None:
+        if self._inspector is None or fingerprint not in self._read_stacks:
+            return None
+        caller = find_caller(self._read_stacks[fingerprint], self._inspector.command_words)
+        writer = find_caller(self._stacks[fingerprint], self._inspector.command_words)
+        if caller is None or writer is None:
+            return None
+        # A helper that runs all queries is in both stacks, and says nothing about the read.
+        frames = [frame for frame in caller.frames if frame not in writer.frames]
+        return next(iter(self._shown_location(list(map(self._inspector.source_line, frames)))), None)
 
     def _details(self, history: AnyHistory, stacks: Sequence[Stack]) -> FindingDetails:
         timeline, normal_timeline = self._workload.timelines(history)

@@ -14,7 +14,7 @@ from enum import Enum, auto
 from typing import Any, Final
 
 from raftchaos.common.errors import FaultRefused, ScanEnded, UsageError
-from raftchaos.experiments.results.scan_report import CaseStatus
+from raftchaos.experiments.results.scan_report import CaseStatus, Severity
 from raftchaos.scan.agenda import Agenda, ReplayAgenda
 from raftchaos.scan.cases import AnyTrial, Case, Gap, ScanStopped
 from raftchaos.scan.check import BaseCheck, Judgment, Weakness
@@ -257,11 +257,10 @@ class Engine:
         if not isinstance(judgment, Weakness):
             self._coverage.conclude(check, history.trial, judgment or history.gap)
             return
-        key = fingerprint(check.name, history.trial, judgment)
-        is_new = not self._coverage.is_known(key)
+        key = fingerprint(check, history.trial, judgment)
+        is_new = not self._coverage.is_known(key, judgment.severity)
         self._coverage.conclude(check, history.trial, judgment)
-        if check.judges_aftermath:
-            self._workload.note_damage(history)
+        self._workload.note_finding(check, history, judgment)
         if is_new:
             self._collector.note_finding(key, history, judgment)
             for finding in self._coverage.findings(self._workload.dependencies()):
@@ -275,8 +274,8 @@ class Engine:
         judgment = self._judge(check, history)
         if not isinstance(judgment, Weakness) or not check.needs_reproduction:
             return judgment
-        key = fingerprint(check.name, history.trial, judgment)
-        if self._coverage.is_known(key):
+        key = fingerprint(check, history.trial, judgment)
+        if self._coverage.is_known(key, judgment.severity):
             return judgment
         # Requests may have pools and backoffs of their own, so a failed reproduction in one says nothing of another.
         similar_trials = (key, history.trial.site.request, self._workload.kind_of(history.trial))
@@ -310,6 +309,8 @@ class Engine:
             if judgment is None and repetition.gap is None:
                 return _Reproduction.REFUTED
             if not isinstance(judgment, Weakness) or judgment.cause != weakness.cause:
+                return _Reproduction.INCONCLUSIVE
+            if weakness.severity is Severity.HIGH and judgment.severity is not Severity.HIGH:
                 return _Reproduction.INCONCLUSIVE
             if now() - started_at >= _QUICK_TRIAL_SECONDS:
                 break

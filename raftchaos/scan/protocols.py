@@ -31,6 +31,9 @@ class ProtocolTraits:
     """The fault that rejects a call. None of these errors asks for an immediate retry."""
     demotion: FaultTemplate | None = None
     """The fault that turns the server into a replica."""
+    write_conflict: FaultTemplate | None = None
+    commit_conflict: FaultTemplate | None = None
+    """The faults that abort a transaction at a write and at its commit, with an error that asks for a retry."""
 
 
 _TRAITS: Final[dict[str, ProtocolTraits]] = {
@@ -51,6 +54,8 @@ _TRAITS: Final[dict[str, ProtocolTraits]] = {
         is_sql=True,
         error_reply=FaultTemplate("postgresql_error", {"error": "query_canceled"}),
         demotion=FaultTemplate("postgresql_error", {"error": "read_only_sql_transaction"}),
+        write_conflict=FaultTemplate("postgresql_error", {"error": "deadlock_detected"}),
+        commit_conflict=FaultTemplate("postgresql_error", {"error": "serialization_failure"}),
     ),
     CallProtocol.MYSQL: ProtocolTraits(
         call_unit="queries",
@@ -58,6 +63,7 @@ _TRAITS: Final[dict[str, ProtocolTraits]] = {
         is_sql=True,
         error_reply=FaultTemplate("mysql_error", {"error": "interrupted"}),
         demotion=FaultTemplate("mysql_error", {"error": "read_only"}),
+        write_conflict=FaultTemplate("mysql_error", {"error": "deadlock"}),
     ),
     CallProtocol.MONGODB: ProtocolTraits(
         call_unit="commands",

@@ -52,6 +52,8 @@ class Description(Record, frozen=True):
     """What to change, in full sentences. Code is enclosed in backticks."""
     problem: Problem | None = None
     """The key by which advice for the client library is added to the fix. A check itself names no library."""
+    advised_dependency: str | None = None
+    """The dependency whose library that advice is for, if it is not the one with the fault."""
 
 
 class Finding(Record, frozen=True, kw_only=True):
@@ -63,7 +65,7 @@ class Finding(Record, frozen=True, kw_only=True):
     cause: Text
     severity: Severity
     sites: tuple[Site, ...]
-    """The site of each trial. They all have the same dependency."""
+    """The site of each trial. They have the same dependency, unless the check spans several."""
     evidence: Any
     """What the check measured in the first trial. The check defines the type."""
     further_evidence: tuple[Any, ...] = ()

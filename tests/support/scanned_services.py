@@ -25,6 +25,7 @@ from raftchaos.scan.check import BaseCheck, Check
 from raftchaos.scan.engine import Engine
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.planning.learning import RequestKind
+from raftchaos.scan.procedures.request import IdenticalCopies, ResponseListener
 from raftchaos.scan.registry import select_checks
 from raftchaos.scan.results import ScanResult
 from raftchaos.scan.session import ScanSession
@@ -95,11 +96,15 @@ class Endpoint:
     writes: bool = False
     kind: RequestKind = RequestKind.STANDALONE
     is_webhook: bool = False
+    has_delivery_id: bool = False
     unique_values: Sequence[str] = ()
     good_statuses: tuple[int, ...] = (200,)
 
     async def prepare(self) -> None:
         """Do nothing, because there is no login."""
+
+    async def identical_copies(self, on_response: ResponseListener) -> IdenticalCopies:
+        return IdenticalCopies(self.name, self.send)
 
     async def send(self, timeout: float) -> Outcome:
         try:

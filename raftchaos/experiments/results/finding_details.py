@@ -29,6 +29,8 @@ class TimelineEvent(ApiObject, frozen=True):
     """What the scan did to the call, such as "connection reset"."""
     count: int = 1
     """The number of equal calls in a row."""
+    copy: int | None = None
+    """The number of the request's copy, from 1, if the trial has sent several."""
 
 
 class FindingDetails(ApiObject, frozen=True):
@@ -53,6 +55,8 @@ class FindingDetails(ApiObject, frozen=True):
     """Whether Node.js has reported an `error` event without a listener during the trial."""
     fix_code: str = ""
     """The tested code that fixes the finding in the service's client library."""
+    read_location: SourceLine | None = None
+    """The line that reads the data on which the call of `location` relies, in a race."""
 
 
 class DetailedFinding(ReportedFinding, frozen=True):

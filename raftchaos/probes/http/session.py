@@ -312,6 +312,12 @@ class Iteration:
         other.sequence = self.sequence.copy()
         return other
 
+    def identical_copy(self) -> Iteration:
+        """Return a `copy` that keeps the generated values, and so sends the very same requests."""
+        other = self.copy()
+        other.sequence.generated_values = dict(self.sequence.generated_values)
+        return other
+
     @property
     def status(self) -> int:
         """The status of the response to the latest request, or 0 if there is none."""

@@ -28,7 +28,7 @@ def with_advice(findings: Sequence[Finding], dependencies: Sequence[Dependency])
     by_name = {dependency.name: dependency for dependency in dependencies}
     advised = []
     for finding in findings:
-        dependency = by_name.get(finding.dependency)
+        dependency = by_name.get(finding.description.advised_dependency or finding.dependency)
         witnesses = _findings_with_stack(finding, findings)
         advice = None if dependency is None else _select_advice(finding, witnesses, dependency)
         advised.append(finding if advice is None else _add_advice(finding, advice, has_stack=bool(witnesses)))

@@ -25,6 +25,7 @@ class InvariantBroken(Evidence, frozen=True, tag="invariant_broken"):
     verification: Outcome
     outcome: Outcome
     has_lost_reply: bool
+    is_repetition: bool = False
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
@@ -45,7 +46,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return Gap.SERVICE_DOWN if knowledge.has_invariant else None
     if verification.after.is_good or verification.gap:
         return verification.gap
-    evidence = InvariantBroken(verification.after, history.outcome, history.trial.has_fault("lose_reply", "blackhole"))
+    has_lost_reply = history.trial.has_fault("lose_reply", "blackhole")
+    evidence = InvariantBroken(verification.after, history.outcome, has_lost_reply, len(history.copies) > 1)
     return Weakness(Severity.HIGH, evidence, profile.name)
 
 
@@ -53,6 +55,13 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
     name = without_backticks(dependency.name)
     evidence: InvariantBroken = finding.evidence
+    if evidence.is_repetition:
+        return Description(
+            title=f"Broken invariant when a request comes twice: {without_backticks(finding.cause)}",
+            text=f"The scan sent the same {request} more than once. Your verification, which had succeeded until then, "
+            f"{describe_outcome(evidence.verification)}.",
+            fix="Make the request safe to repeat, even while it runs. Restore the data before you scan again.",
+        )
     fault = "got no reply" if evidence.has_lost_reply else "failed"
     return Description(
         title=f"Broken invariant when {name} fails: {without_backticks(finding.cause)}",

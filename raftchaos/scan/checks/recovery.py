@@ -58,6 +58,7 @@ _PAST_FAULTS: Final = {
     "lose_reply": "a reply from {} was lost",
     "http_modify": "a reply from {} was cut short",
     "half_open": "the open connections to {} went silent",
+    "latency": "a call to {} was delayed",
     "blackhole": "{} hung for a while",
 }
 """For each type of fault, a clause that says what happened to a dependency."""

@@ -58,15 +58,15 @@ def timeline(
     calls: Sequence[Call], milestones: Sequence[Milestone], started_at: float, focus: Call | None = None
 ) -> tuple[TimelineEvent, ...]:
     """Return the events around the call `focus`, or else the first fault, with their times since `started_at`."""
-    events = [_event(call, started_at) for call in calls if call.fault_ids or call.kind is not CallKind.HANDSHAKE]
+    events = [call_event(call, started_at) for call in calls if call.fault_ids or call.kind is not CallKind.HANDSHAKE]
     events += [
         TimelineEvent(round(1000 * (at - started_at)), "", text, "by the scan" if is_fault else "")
         for at, text, is_fault in milestones
     ]
-    events = _with_counts(sorted(events, key=lambda event: event.offset_ms))
+    events = with_counts(sorted(events, key=lambda event: event.offset_ms))
     if focus is None:
         return _shortened(events, next((index for index, event in enumerate(events) if event.fault), 0))
-    focused = _event(focus, started_at)
+    focused = call_event(focus, started_at)
     indexes = (
         index
         for index, event in enumerate(events)
@@ -125,7 +125,8 @@ def _later_calls_in_transaction(history: History) -> list[Call]:
     return [call for transaction in own_transactions for call in transaction.calls if call.id in later_ids]
 
 
-def _event(call: Call, sent_at: float) -> TimelineEvent:
+def call_event(call: Call, sent_at: float) -> TimelineEvent:
+    """Return a call with its fault and its result."""
     fault = ""
     if call.fault_ids:
         fault_type = call.fault_ids[0].rpartition("-")[0]
@@ -138,7 +139,8 @@ def _event(call: Call, sent_at: float) -> TimelineEvent:
     return TimelineEvent(max(0, round(1000 * (call.started_at - sent_at))), call.proxy, text, fault)
 
 
-def _with_counts(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
+def with_counts(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
+    """Replace each series of equal events by one that has their number."""
     runs = (list(run) for _, run in itertools.groupby(events, lambda event: replace(event, offset_ms=0)))
     return [replace(run[0], count=len(run)) for run in runs]
 

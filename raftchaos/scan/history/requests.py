@@ -9,6 +9,7 @@ from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.history.aftermath import IdleAftermath, RepeatedFailures, SkippedWork
 from raftchaos.scan.history.content import Content
+from raftchaos.scan.history.copies import Hold
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.verification import Verification
 from raftchaos.scan.planning.trials import Trial
@@ -128,6 +129,11 @@ class History:
     # ---- Of `Procedure.IDLE`
     idle_aftermath: IdleAftermath | None = None
     """What still differed from the normal state after the faults had been reverted."""
+
+    # ---- Of the procedures that repeat a request
+    copies: tuple[Response, ...] = ()
+    """The response to each copy. `outcome` is that of the first, and `calls` is the whole trace."""
+    hold: Hold | None = None
 
     @property
     def gap(self) -> Gap | None:

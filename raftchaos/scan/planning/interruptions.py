@@ -40,7 +40,7 @@ def at_each_statement(
         del statements[faults.MAX_CALLS_PER_NAME - 1 : -1]
         yield Gap.TOO_MANY_CALLS
     for statement in statements:
-        selector = _selector(profile, statement)
+        selector = selector_of(profile, statement)
         yield faults.single_failure(profile, call, "reset_peer", {}, **selector)
         if error := _statement_error(call):
             yield faults.single_failure(profile, call, error.type, error.parameters, **selector)
@@ -66,7 +66,7 @@ def failed_reads(profile: RequestProfile, call: DistinctCall) -> list[Trial | Ga
 def late_reply(profile: RequestProfile, statement: Call) -> Trial:
     """Return the trial in which the reply to a statement arrives well after its client has given up."""
     call = profile.all_calls[call_key(statement)]
-    trial = faults.single_failure(profile, call, "blackhole", {}, **_selector(profile, statement))
+    trial = faults.single_failure(profile, call, "blackhole", {}, **selector_of(profile, statement))
     return replace(trial, stage=Stage.SLOW, procedure=Procedure.REPLY_LATE)
 
 
@@ -130,7 +130,8 @@ def _statement_error(call: DistinctCall) -> FaultTemplate | None:
     return traits.error_reply if traits.is_database else None
 
 
-def _selector(profile: RequestProfile, statement: Call) -> dict[str, int | str]:
+def selector_of(profile: RequestProfile, statement: Call) -> dict[str, int | str]:
+    """Return the parameters that select one of a profile's `last_calls` among those of its name."""
     selector: dict[str, int | str] = {}
     namesakes = [call for call in profile.last_calls if call_key(call) == call_key(statement)]
     if statement.kind is CallKind.COMMIT and statement.previous_name:

@@ -6,6 +6,7 @@ import math
 from dataclasses import dataclass, field
 
 from raftchaos.proxy.results.calls import Call
+from raftchaos.scan.history.baseline import Baseline
 from raftchaos.scan.history.effects import left_behind
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
@@ -48,6 +49,8 @@ class Knowledge:
     """The trials that have taken effect, by their keys."""
     background_calls: dict[CallKey, BackgroundCall] = field(default_factory=dict)
     """The subscriptions and the periodic calls of the idle service."""
+    baselines: dict[str, Baseline] = field(default_factory=dict)
+    """The serial runs of each request that has been repeated, by its name."""
 
     @property
     def working_profiles(self) -> list[RequestProfile]:

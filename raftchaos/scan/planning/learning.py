@@ -190,6 +190,7 @@ class RequestTraits:
     writes: bool
     kind: RequestKind
     is_webhook: bool = field(default=False, kw_only=True)
+    has_delivery_id: bool = field(default=False, kw_only=True)
 
     @property
     def is_concurrent(self) -> bool:
@@ -355,6 +356,7 @@ def learn_profile(traits: RequestTraits, samples: Sequence[Sample], background: 
         writes=traits.writes,
         kind=traits.kind,
         is_webhook=traits.is_webhook,
+        has_delivery_id=traits.has_delivery_id,
         outcome=last.outcome,
         seconds=seconds,
         calls=tuple(sorted(regular.values(), key=lambda distinct: distinct.example.started_at)),

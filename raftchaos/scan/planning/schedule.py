@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from enum import IntEnum, auto
 from typing import Final
 
 from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.essential_writes import essential_writes
+from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import RequestKind, call_key
 from raftchaos.scan.planning.shared_calls import fails_housekeeping_call
-from raftchaos.scan.planning.trials import Preparation, Stage, Trial
+from raftchaos.scan.planning.trials import Preparation, Procedure, Stage, Trial
 
 _FIRST_COMMAND_TRIALS: Final = 4
 """The trials of a command for one dependency and stage that keep their turn, so that each stage gets some time."""
@@ -19,6 +21,16 @@ _FIRST_HELD_CALLS: Final = 8
 """The same for the held calls of a request, which take a timeout each if the service cannot overlap them."""
 _MAX_OVERLAPPING_TRIALS: Final = 24
 """The number of trials whose calls are held at once. Each needs two faults, and a session allows 64."""
+
+
+class _Priority(IntEnum):
+    """The groups of trials, from the first to the last."""
+
+    QUICK_FAILURE = auto()
+    REPETITION = auto()
+    CRASH_OF_STEP = auto()
+    COMMIT_OF_STEP = auto()
+    OTHER = auto()
 
 
 class Schedule:
@@ -33,6 +45,8 @@ class Schedule:
         """Held calls overlap only within a group."""
         self._housekeeping_trials: set[bytes] = set()
         self._commit_trials: set[bytes] = set()
+        self._positions: dict[bytes, int] = {}
+        """The order of the trials that repeat a request."""
         self._fatal_targets: set[tuple[str, str]] = set()
 
     def next_batch(self, pending: Sequence[Trial]) -> list[Trial]:
@@ -42,6 +56,11 @@ class Schedule:
                 similar = (trial.request, trial.dependency, trial.stage)
                 self._turns[trial.key] = self._similar_trials[similar]
                 self._similar_trials[similar] += 1
+                if trial.is_repetition:
+                    if trial.key not in self._positions:
+                        for other in repetitions.in_order(self._knowledge.profiles[trial.request]):
+                            self._positions.setdefault(other.key, len(self._positions))
+                    continue
                 if fails_housekeeping_call(trial, self._knowledge):
                     self._housekeeping_trials.add(trial.key)
                 if _interrupts_commit_of_step(trial, self._knowledge):
@@ -68,7 +87,7 @@ class Schedule:
         """Run the other trials of this request and dependency last, because this one has left the service broken."""
         self._fatal_targets.add((trial.request, trial.dependency))
 
-    def _rank(self, trial: Trial) -> tuple[bool, bool, bool, Stage, bool]:
+    def _rank(self, trial: Trial) -> tuple[bool, bool, _Priority, Stage, int]:
         """Order trials by stage, but put those last that are slow or unlikely to show anything new.
 
         Each trial of a step costs runs of its flow, so time is often short. Those at its commits therefore come first.
@@ -84,10 +103,17 @@ class Schedule:
         # Single failures keep their turn, since a slow recovery is excused once a circuit breaker may have opened.
         is_deferred |= is_housekeeping and trial.stage is Stage.LASTING_FAILURE
         is_fatal = (trial.request, trial.dependency) in self._fatal_targets
-        is_quick = profile.kind is not RequestKind.STEP and trial.stage is Stage.SINGLE_FAILURE
-        can_wait = not is_quick and trial.key not in self._commit_trials
-        needs_restart = trial.preparation is Preparation.RESTART
-        return (needs_restart, is_deferred or is_fatal, can_wait, trial.stage, is_housekeeping)
+        is_step = profile.kind is RequestKind.STEP
+        needs_restart = trial.preparation is Preparation.RESTART or (trial.procedure is Procedure.CRASH and not is_step)
+        position = self._positions.get(trial.key, int(is_housekeeping))
+        return (needs_restart, is_deferred or is_fatal, self._priority(trial, is_step=is_step), trial.stage, position)
+
+    def _priority(self, trial: Trial, *, is_step: bool) -> _Priority:
+        if trial.is_repetition:
+            return _Priority.CRASH_OF_STEP if trial.procedure is Procedure.CRASH else _Priority.REPETITION
+        if not is_step and trial.stage is Stage.SINGLE_FAILURE:
+            return _Priority.QUICK_FAILURE
+        return _Priority.COMMIT_OF_STEP if trial.key in self._commit_trials else _Priority.OTHER
 
     def _launch_rank(self, trial: Trial) -> tuple[int, int]:
         """Order trials so that held calls block as few of the later launches as possible.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from enum import Enum, IntEnum, auto
 from functools import cached_property
+from typing import Final
 
 import msgspec
 
@@ -51,6 +52,23 @@ class Procedure(Enum):
     """Send the request until its call has failed more often than a large pool has slots."""
     IDLE = auto()
     """Send no request during the faults, which are meant for the background work. The site names no request."""
+    RACE = auto()
+    """Send a second copy of the request while a call of the first one is held."""
+    RETRY = auto()
+    """Send the request, and send it again without the faults if it has failed."""
+    CRASH = auto()
+    """Kill the service while a reply is held, restart it, and send the request again."""
+    REDELIVER = auto()
+    """Send the request twice in sequence."""
+    COMMIT_LATE = auto()
+    """Hold a commit for as long as the workers need for the request's jobs."""
+    CONFLICT = auto()
+    """Send the request once, and leave it to the service to repeat an aborted transaction."""
+
+
+_REPEATING_PROCEDURES: Final = frozenset(
+    {Procedure.RACE, Procedure.RETRY, Procedure.CRASH, Procedure.REDELIVER, Procedure.COMMIT_LATE, Procedure.CONFLICT}
+)
 
 
 class Preparation(Enum):
@@ -95,7 +113,7 @@ class Trial:
         """The procedure, the request and the faults, such as "hold GET /cart: blackhole at redis (name=GET)"."""
         faults = " + ".join(map(_fault_name, (*self.context, *self.faults)))
         action = f"{self.procedure.name.lower()} {self.site.request}".rstrip()
-        return f"{action}: {faults}"
+        return f"{action}: {faults}" if faults else action
 
     @cached_property
     def key(self) -> bytes:
@@ -121,6 +139,11 @@ class Trial:
     def sends_once(self) -> bool:
         """Whether the calls in the trial's history are those of a single send to the warm service."""
         return self.procedure in (Procedure.SEND, Procedure.REPLY_LATE) and self.preparation is Preparation.NONE
+
+    @property
+    def is_repetition(self) -> bool:
+        """Whether the trial's total effect is compared with that of serial runs."""
+        return self.procedure in _REPEATING_PROCEDURES
 
     def has_fault(self, *fault_types: str) -> bool:
         return any(fault.type in fault_types for fault in self.faults)

@@ -23,7 +23,7 @@ from raftchaos.scan.procedures.in_flight import send_once
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.progress import ScanEvent, ServiceRestarting
 from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.targets.base import Target
+from raftchaos.scan.targets.base import ServiceTarget, Target
 from raftchaos.scan.tracer import Tracer, now
 
 _MAX_RESTARTS: Final = 100
@@ -122,6 +122,16 @@ class Health:
     def can_restart(self) -> bool:
         """Whether the scan has started the service itself."""
         return self._service is not None
+
+    @property
+    def can_kill(self) -> bool:
+        """Whether the scan can end the service as a crash would."""
+        return isinstance(self._service, ServiceTarget)
+
+    async def kill(self) -> None:
+        """End all processes of the service at once. The caller must restart it."""
+        assert isinstance(self._service, ServiceTarget), "the scan has started the service"
+        await self._service.kill()
 
     async def restart(self) -> None:
         """Restart the service, and send it no request."""

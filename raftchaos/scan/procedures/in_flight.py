@@ -10,7 +10,7 @@ from typing import Final, Self, TypeVar
 from raftchaos.scan.history.outcomes import ClientFailure, Outcome, OutcomeKind
 from raftchaos.scan.history.requests import Response
 from raftchaos.scan.planning.learning import RequestKind
-from raftchaos.scan.procedures.request import FlowStep, HasFixtures, ResponseListener, ScanRequest
+from raftchaos.scan.procedures.request import FlowStep, HasFixtures, ResponseListener, ScanRequest, Sendable
 from raftchaos.scan.tracer import Tracer, now
 
 _Result = TypeVar("_Result")
@@ -22,13 +22,13 @@ _REFRESH_SECONDS: Final = 0.2
 class Send:
     """A single send of a request, which runs in its own task."""
 
-    def __init__(self, request: ScanRequest, timeout: float, on_response: ResponseListener) -> None:
+    def __init__(self, request: Sendable, timeout: float, on_response: ResponseListener) -> None:
         self._name = request.name
         self._on_response = on_response
         self.sent_at = now()
         self.task = asyncio.create_task(self._send(request, timeout))
 
-    async def _send(self, request: ScanRequest, timeout: float) -> Response:
+    async def _send(self, request: Sendable, timeout: float) -> Response:
         outcome = await request.send(timeout)
         response = Response(self._name, outcome, now() - self.sent_at, self.sent_at)
         self._on_response(response)
@@ -60,7 +60,7 @@ class Sends:
         if unfinished:
             await asyncio.wait(unfinished)
 
-    def start(self, request: ScanRequest, timeout: float) -> Send:
+    def start(self, request: Sendable, timeout: float) -> Send:
         self.started.append(Send(request, timeout, self._tracer.expected_work.expect))
         return self.started[-1]
 

@@ -33,7 +33,7 @@ from raftchaos.scan.planning.learning import (
 )
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.in_flight import tear_down_flows
-from raftchaos.scan.procedures.request import FlowStep, ScanRequest
+from raftchaos.scan.procedures.request import FlowStep, Repeatable, ScanRequest
 from raftchaos.scan.procedures.sampling import Sampler
 from raftchaos.scan.progress import LearningStarted, ScanEvent
 from raftchaos.scan.tracer import Tracer, now
@@ -146,7 +146,10 @@ async def learn(
 
 
 def _traits_of(request: ScanRequest) -> RequestTraits:
-    return RequestTraits(request.name, request.writes, request.kind, is_webhook=request.is_webhook)
+    has_delivery_id = isinstance(request, Repeatable) and request.has_delivery_id
+    return RequestTraits(
+        request.name, request.writes, request.kind, is_webhook=request.is_webhook, has_delivery_id=has_delivery_id
+    )
 
 
 async def _sample_in_turns(

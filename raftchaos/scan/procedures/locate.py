@@ -37,7 +37,8 @@ def locating_trial(history: History, blamed: Call | None, profile: RequestProfil
     selector = trial.faults[0].parameters.get("call", {}) if trial.faults else {}
     if blamed is not None:
         dependency = blamed.proxy
-        number = sum(call_key(other) == call_key(blamed) and other.id <= blamed.id for other in history.calls)
+        calls = profile.last_calls if blamed in profile.last_calls else history.calls
+        number = sum(call_key(other) == call_key(blamed) and other.id <= blamed.id for other in calls)
         selector = {"name": blamed.name, "number": max(1, number)}
     name = selector.get("name", trial.call)
     call = profile.all_calls.get((dependency, name))

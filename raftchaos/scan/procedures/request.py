@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
+from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
 
 from raftchaos.scan.history.outcomes import ClientFailure, Outcome
@@ -10,6 +11,28 @@ from raftchaos.scan.history.requests import Response
 from raftchaos.scan.planning.learning import RequestKind
 
 ResponseListener = Callable[[Response], None]
+
+
+class Sendable(Protocol):
+    """The part of a `ScanRequest` that a single send needs."""
+
+    @property
+    def name(self) -> str:
+        """The name of the request."""
+
+    async def send(self, timeout: float) -> Outcome:
+        """Send the request as `ScanRequest.send` does."""
+
+
+@dataclass(frozen=True)
+class IdenticalCopies:
+    """A `Sendable` whose sends all have the same bytes, and may overlap."""
+
+    name: str
+    send_copy: Callable[[float], Awaitable[Outcome]]
+
+    async def send(self, timeout: float) -> Outcome:
+        return await self.send_copy(timeout)
 
 
 class ScanRequest(Protocol):
@@ -48,6 +71,21 @@ class ScanRequest(Protocol):
 
         The first good response is the baseline for later ones; no fault is active at that time. A failure is an
         outcome, never an exception. If the call is cancelled, it closes its connection or ends its processes.
+        """
+
+
+@runtime_checkable
+class Repeatable(Protocol):
+    """An HTTP request, which a client may send more than once."""
+
+    @property
+    def has_delivery_id(self) -> bool:
+        """Whether it has an idempotency key or a webhook's ID, by which the service can recognize a copy."""
+
+    async def identical_copies(self, on_response: ResponseListener) -> IdenticalCopies:
+        """Fix the values of the next send, and return the means to send it several times.
+
+        A flow goes on with the first good response. `on_response` is the same as for `HasFixtures.set_up`.
         """
 
 

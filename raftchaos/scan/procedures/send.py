@@ -29,7 +29,8 @@ from raftchaos.scan.procedures.idle import IdleService
 from raftchaos.scan.procedures.in_flight import Send, Sends, send_once, set_up_fixtures, tear_down_flows
 from raftchaos.scan.procedures.learn import WarmUp
 from raftchaos.scan.procedures.repeated_failures import fail_repeatedly
-from raftchaos.scan.procedures.request import ScanRequest
+from raftchaos.scan.procedures.repetition import Repetition
+from raftchaos.scan.procedures.request import Repeatable, ScanRequest
 from raftchaos.scan.procedures.saturation import Saturation
 from raftchaos.scan.tracer import Tracer, now
 
@@ -69,6 +70,8 @@ class TrialRunner:
 
     async def run(self, trial: Trial, grace_seconds: float = 0.0) -> History:
         """Run a trial alone, and leave the service alone for `grace_seconds` between its faults and its recovery."""
+        if trial.is_repetition:
+            return await self._repeat(trial, grace_seconds)
         if trial.procedure is Procedure.HOLD and trial.faults:
             return (await self.run_overlapping([trial], grace_seconds)).histories[trial.key]
         if trial.procedure is Procedure.IDLE:
@@ -102,6 +105,33 @@ class TrialRunner:
         history = await late_effects.with_later_calls(history, self._tracer, self._requests[trial.request], timeout)
         await self.finish_flows()
         return history
+
+    async def _repeat(self, trial: Trial, grace_seconds: float) -> History:
+        request = self._requests[trial.request]
+        assert isinstance(request, Repeatable), "only HTTP requests get these trials"
+        await self._begin([trial])
+        copies = await request.identical_copies(self._tracer.expected_work.expect)
+        await self._tracer.wait_for_later_work()
+        history = await Repetition(trial, copies, self._tracer, self._health, self._knowledge).run(grace_seconds)
+        if len(history.affected_calls) > 1:  # The service's own retries may have opened a circuit breaker.
+            self._health.note_faults(replace(trial, stage=Stage.LASTING_FAILURE))
+        flow_failure = await tear_down_flows(self._requests.values(), self._tracer, may_repeat=False)
+        if trial.procedure is Procedure.CRASH and trial.faults:
+            await request.prepare()
+        # A copy that has succeeded after the faults shows the recovery, which saves a run of the flow.
+        has_recovered = any(copy.outcome.is_good for copy in history.copies) and self._health.exit_code() is None
+        may_have_left_damage = trial.procedure is Procedure.RETRY and (
+            len(history.copies) == 1 or history.copies[-1].outcome.status != self._usual_status(trial)
+        )
+        if has_recovered and flow_failure is None and not (trial.faults and may_have_left_damage):
+            self._health.note_success(trial.request)
+            return history
+        history = replace(history, recovery=await self._health.recover(trial.request))
+        await self.finish_flows()
+        return history
+
+    def _usual_status(self, trial: Trial) -> int | None:
+        return self._knowledge.profiles[trial.request].outcome.status
 
     async def finish_flows(self) -> None:
         """Let a paused flow end."""

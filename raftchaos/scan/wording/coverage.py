@@ -74,6 +74,10 @@ _GAPS: Final = {
     Gap.SHARED_CALL: "the call carries no data, and was tried in two similar requests instead. Scan a request alone "
     "to try all of its calls",
     Gap.ENOUGH_LOAD: "other calls have used up the time for repeated failures. If you scan many requests, try fewer",
+    Gap.ONE_AT_A_TIME: "the service handled one such request at a time, so two could not race. Start it with several "
+    "threads or processes, as in production",
+    Gap.CANNOT_KILL: "the scan kills only a service that it has started. Put the service's command after `--`",
+    Gap.ENOUGH_CRASHES: "each crash costs a start, so only some are tried. Try more with `--check crash_retry`",
     Gap.SERVICE_DOWN: "the service was down, and could not be restarted",
     Gap.SERVICE_EXITED: "the service exited instead of responding. Fix that first",
     Gap.STORED_DAMAGE: "a request no longer worked as before, even after a restart. Remove what the scan has left in "

@@ -9,7 +9,7 @@ from typing import Generic, Protocol, TypeVar
 from raftchaos.experiments.results.finding_details import TimelineEvent
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.cases import AnyTrial, Exemption, Gap, Site
-from raftchaos.scan.check import BaseCheck, Judgment
+from raftchaos.scan.check import BaseCheck, Judgment, Weakness
 from raftchaos.scan.evidence.stacks import Stack
 from raftchaos.scan.results import Dependency, ScanResult
 from raftchaos.scan.targets.inspector import Inspector
@@ -126,8 +126,8 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
         """Return whether the target has exited or stayed broken at any time, even if no trial could be blamed."""
         return False
 
-    def note_damage(self, history: HistoryT) -> None:
-        """Take into account that the aftermath of a trial is a finding."""
+    def note_finding(self, check: CheckT, history: HistoryT, weakness: Weakness) -> None:
+        """Take into account that a trial shows a confirmed weakness."""
 
     # ---- The result
 

@@ -15,7 +15,8 @@ from raftchaos.common.errors import FaultRefused, UsageError
 from raftchaos.experiments.results.finding_details import TimelineEvent
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested, ScanStopped, Site
-from raftchaos.scan.check import Check, Judgment, Plan
+from raftchaos.scan.check import Check, Judgment, Plan, Weakness
+from raftchaos.scan.evidence.copies_timeline import copies_timeline
 from raftchaos.scan.evidence.stacks import Stack
 from raftchaos.scan.evidence.timeline import normal_timeline, trial_timeline
 from raftchaos.scan.history.effects import Effects, with_known_writes
@@ -51,6 +52,7 @@ from raftchaos.scan.targets.inspector import Inspector
 from raftchaos.scan.tracer import Tracer, now
 from raftchaos.scan.workloads.base import Workload
 from raftchaos.scan.workloads.deployment import DeploymentWorkload
+from raftchaos.scan.workloads.repetitions import RepetitionTrials
 
 _MAX_ATTEMPTS: Final = 3
 """How often a trial is run if its faults do not take effect, for example because a background call takes them."""
@@ -119,6 +121,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         self._knowledge = Knowledge(settings, has_invariant=service.verifier is not None)
         self._health = Health(self._requests, service.target, self.tracer, self._knowledge, on_event)
         self._runner = TrialRunner(self._requests, self.tracer, self._health, self._knowledge, service.warm_up)
+        self._repetitions = RepetitionTrials(self._runner, self._health, self._knowledge)
         self._schedule = Schedule(self._knowledge)
         self._gaps = {Site(skipped.request): skipped.reason for skipped in service.skipped_requests}
         """The sites whose calls are not known."""
@@ -214,6 +217,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
         return [trial for trial in batch if not self._knowledge.profiles[trial.request].writes] or batch[:1]
 
     def reason_to_skip(self, trial: Trial, *, has_similar_finding: bool) -> Gap | None:
+        if trial.is_repetition:
+            return self._repetitions.reason_to_skip(trial)
         if interruptions.has_no_timeout_to_exceed(trial, self._knowledge):
             return Gap.NO_OUTCOME
         if has_similar_finding and (trial.has_fault("blackhole") or (trial.only_for and trial.stage is Stage.SLOW)):
@@ -231,12 +236,17 @@ class RequestWorkload(Workload[Check, Trial, History]):
     async def prepare_batch(self, batch: Sequence[Trial]) -> None:
         if self._service.verifier is not None:
             await self._service.verifier.require_invariant()
+        if batch[0].is_repetition:
+            with self._blaming_last_trial():
+                await self._repetitions.prepare(batch[0])
 
     async def run(self, batch: Sequence[Trial]) -> Sequence[History]:
         dropped_calls = self.tracer.dropped_calls
         with self._blaming_last_trial():
             if batch[0].procedure is Procedure.HOLD:
                 histories = await self._hold(batch)
+            elif batch[0].is_repetition:
+                histories = [await self._repetitions.run(batch[0])]
             else:
                 histories = [await self._send(batch[0])]
         histories = [
@@ -250,7 +260,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
             return await self._verified([replace(history, recovery=Recovery()) for history in histories])
         histories = await self._verified(histories)
         for history in histories:
-            if history.took_effect:
+            if history.took_effect and not history.trial.is_repetition:
                 self._knowledge.remember(history)
         self._last_history = min(
             histories, key=lambda history: history.recovery.is_complete, default=self._last_history
@@ -371,12 +381,18 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def judge(self, check: Check, history: History) -> Judgment:
         has_other_damage = history.recovery.exit_code is not None or bool(history.recovery.damaged_request)
         has_other_damage |= check.judges_verification
+        has_other_damage |= history.trial.is_repetition and not history.recovery.is_complete
+        if history.trial.only_for != check.name and not history.trial.faults and not check.judges_verification:
+            return None
         if history.trial.only_for not in (None, check.name) and not (check.judges_aftermath and has_other_damage):
             return None
         return check.judge(history, self._knowledge.profiles[history.trial.request], self._knowledge)
 
     async def passes_control(self, history: History) -> bool:
         with self._blaming_last_trial():
+            if history.trial.is_repetition:
+                is_good = await self._repetitions.passes_control(history.trial)
+                return is_good and await self._probe_damaged_request(history) is None
             control = await self._runner.run(replace(history.trial, faults=()))
         if await self._probe_damaged_request(history) is not None:
             return False
@@ -418,8 +434,10 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def has_seen_damage(self) -> bool:
         return self._health.was_ever_down
 
-    def note_damage(self, history: History) -> None:
-        if not history.recovery.is_complete:
+    def note_finding(self, check: Check, history: History, weakness: Weakness) -> None:
+        if history.trial.is_repetition and history.trial.only_for == check.name:
+            self._repetitions.note_finding(history.trial, weakness.severity)
+        if check.judges_aftermath and not history.recovery.is_complete:
             self._schedule.postpone_similar(history.trial)
             if history.recovery.exit_code is None:
                 self._health.fatal_dependencies.add(history.trial.dependency)
@@ -440,6 +458,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
 
     def timelines(self, history: History) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
         request = history.trial.site.request
+        if len(history.copies) > 1:
+            return copies_timeline(history, self._knowledge.profiles[request]), ()
         return trial_timeline(history), normal_timeline(self._knowledge.profiles[request], history) if request else ()
 
     async def waiting_stacks(self, history: History, call: Call | None, inspector: Inspector) -> Sequence[Stack]:

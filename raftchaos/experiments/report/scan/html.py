@@ -13,7 +13,7 @@ from raftchaos.experiments.report.html_page import (
     with_code_spans,
 )
 from raftchaos.experiments.report.markup import Markup, tag
-from raftchaos.experiments.report.scan.details import location_lines
+from raftchaos.experiments.report.scan.details import copies_lines, has_copies, location_lines
 from raftchaos.experiments.report.scan.findings import acceptance_notes, new_findings, replay_advice
 from raftchaos.experiments.report.scan.sequence_diagram import sequence_diagram
 from raftchaos.experiments.report.text import format_duration
@@ -60,7 +60,9 @@ def _details(details: FindingDetails) -> Iterable[Markup]:
         yield tag("pre", "\n".join(location_lines(details)))
     timelines = {"With the fault": details.timeline, "Normally": details.normal_timeline}
     names = (event.dependency for events in timelines.values() for event in events)
-    if dependencies := list(dict.fromkeys(filter(None, names))):
+    if has_copies(details):
+        yield tag("pre", "\n".join(copies_lines(details.timeline)))
+    elif dependencies := list(dict.fromkeys(filter(None, names))):
         diagrams = (sequence_diagram(title, events, dependencies) for title, events in timelines.items() if events)
         yield tag("div", *diagrams, class_="sequences")
     for line in details.log_lines:

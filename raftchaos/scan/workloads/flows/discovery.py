@@ -15,7 +15,7 @@ from raftchaos.scan.workloads.flows.patterns import RequestPattern, StepCounter,
 from raftchaos.scan.workloads.flows.program import ProgramFlow, ProgramRequest, StepBaseline
 from raftchaos.scan.workloads.flows.runner import StepDescription
 from raftchaos.scan.workloads.http.readiness import GATEWAY_STATUSES
-from raftchaos.scan.workloads.http.sources import SAFE_METHODS, looks_like_webhook, unique_name
+from raftchaos.scan.workloads.http.sources import SAFE_METHODS, has_delivery_id, looks_like_webhook, unique_name
 
 _RETRY_SECONDS: Final = 0.5
 _STARTING_SECONDS: Final = 5.0
@@ -148,6 +148,7 @@ def _describe(name: str, request: ProgramRequest) -> StepDescription:
         name=name,
         writes=_writes(request),
         is_webhook=looks_like_webhook(request.declaration),
+        has_delivery_id=has_delivery_id(request.declaration),
         may_be_copied=not _writes(request),
         first_send=request.period,
     )

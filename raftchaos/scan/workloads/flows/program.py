@@ -109,8 +109,11 @@ class ProgramRequest:
         return secrets_in(headers) + secrets_in_data([query, body_fields(self.declaration)])
 
     async def send(self, timeout: float) -> Outcome:
-        self.outcome, self.response = await self._exchange(timeout)
-        return self.outcome
+        outcome, response = await self._exchange(timeout)
+        if not self.outcome.is_good:
+            self.outcome = outcome
+            self.response = response
+        return outcome
 
     async def send_copy(self, timeout: float) -> Outcome:
         outcome, _ = await self._exchange(timeout)

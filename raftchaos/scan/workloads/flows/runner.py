@@ -17,7 +17,7 @@ from raftchaos.scan.history.outcomes import ClientFailure, Outcome, OutcomeKind
 from raftchaos.scan.history.requests import Response
 from raftchaos.scan.planning.learning import RequestKind
 from raftchaos.scan.procedures.learn import Period
-from raftchaos.scan.procedures.request import ResponseListener
+from raftchaos.scan.procedures.request import IdenticalCopies, ResponseListener
 from raftchaos.scan.tracer import now
 
 
@@ -33,13 +33,13 @@ class PendingRequest(Protocol):
         """The values of the request that differ from run to run."""
 
     async def send(self, timeout: float) -> Outcome:
-        """Send the request to the service, also once more, and keep the response from the flow."""
+        """Send the request, also again or several times at once, and keep the first good response for the flow."""
 
     async def send_copy(self, timeout: float) -> Outcome:
         """Send the same request independently of the flow. Several copies may be in progress at once."""
 
     def answer(self, *, hides_failure: bool) -> None:
-        """Let the flow go on with the latest response, or with that of an earlier run in place of a failure."""
+        """Let the flow go on with the kept response, or with that of an earlier run in place of a failure."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -49,6 +49,7 @@ class StepDescription:
     name: str
     writes: bool
     is_webhook: bool
+    has_delivery_id: bool
     may_be_copied: bool
     """Whether a copy of the request leaves nothing behind that later steps would have to clean up."""
     first_send: Period | None
@@ -119,12 +120,14 @@ class FlowRunner:
         return self._outcome is not None and not self._outcome.is_good
 
     async def send(self, timeout: float) -> Outcome:
-        """Send the request at which the flow waits."""
+        """Send the request at which the flow waits. Of several sends, the first good one counts."""
         assert self._pending is not None, "the flow waits at a step"
         self._sent_positions.add(self._pending.position)
-        self._outcome = Outcome(OutcomeKind.NO_RESPONSE)  # It stays so if the caller stops waiting.
-        self._outcome = await self._pending.send(timeout)
-        return self._outcome
+        self._outcome = self._outcome or Outcome(OutcomeKind.NO_RESPONSE)  # It stays so if the caller stops waiting.
+        outcome = await self._pending.send(timeout)
+        if self._has_failed_step:
+            self._outcome = outcome
+        return outcome
 
     async def finish(self, on_response: ResponseListener, *, may_repeat: bool = True) -> ClientFailure | None:
         """Let the paused run end. Return when the flow has failed, if the response that was kept back seemed good.
@@ -175,6 +178,7 @@ class StepRequest:
         self.name = description.name
         self.writes = description.writes
         self.is_webhook = description.is_webhook
+        self.has_delivery_id = description.has_delivery_id
         self.first_send = description.first_send
         self._may_be_copied = description.may_be_copied
         self._runner = runner
@@ -211,6 +215,10 @@ class StepRequest:
             self._usual_outcome = outcome
         return outcome
 
+    async def identical_copies(self, on_response: ResponseListener) -> IdenticalCopies:
+        await self.set_up(on_response)
+        return IdenticalCopies(self.name, self.send)
+
     async def tear_down(self, on_response: ResponseListener, *, may_repeat: bool = True) -> ClientFailure | None:
         return await self._runner.finish(on_response, may_repeat=may_repeat)
 
@@ -238,6 +246,7 @@ class StandaloneStep:
         self.name = step.name
         self.writes = step.writes
         self.is_webhook = step.is_webhook
+        self.has_delivery_id = step.has_delivery_id
         self._step = step
         self._request = request
         self._has_failed = False
@@ -252,3 +261,7 @@ class StandaloneStep:
         outcome = await self._request.send_copy(timeout)
         self._has_failed = not outcome.is_good
         return outcome
+
+    async def identical_copies(self, on_response: ResponseListener) -> IdenticalCopies:
+        """Return the step of a new run, whose data no earlier send has touched."""
+        return await self._step.identical_copies(on_response)

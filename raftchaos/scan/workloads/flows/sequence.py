@@ -9,7 +9,13 @@ from raftchaos.probes.spec.http_requests import PLACEHOLDER, SequenceRequest
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.workloads.flows.runner import StepDescription
 from raftchaos.scan.workloads.http.requests import HttpScanRequest
-from raftchaos.scan.workloads.http.sources import SAFE_METHODS, DeclaredRequest, mask_tokens, with_unique_names
+from raftchaos.scan.workloads.http.sources import (
+    SAFE_METHODS,
+    DeclaredRequest,
+    has_delivery_id,
+    mask_tokens,
+    with_unique_names,
+)
 
 
 class SequenceFlow:
@@ -29,6 +35,7 @@ class SequenceFlow:
                 name=request.name,
                 writes=request.writes,
                 is_webhook=request.is_webhook,
+                has_delivery_id=has_delivery_id(request.steps[0]),
                 # Nothing cleans up after the last step in any case, and its copies get new unique values.
                 may_be_copied=request.steps[0].method.upper() in SAFE_METHODS or position == len(declared.steps) - 1,
                 first_send=sequence.first_sends.get(position),
@@ -74,11 +81,15 @@ class _SequenceStep:
         self.outcome = Outcome(OutcomeKind.NO_RESPONSE)
         self._sequence = sequence
         self._iteration = iteration
-        self._before_request = iteration.copy()
+        self._before_request = iteration.identical_copy()
 
     async def send(self, timeout: float) -> Outcome:
-        self.outcome = await self._sequence.send_step(self._iteration, self.position, timeout)
-        return self.outcome
+        attempt = self._before_request.identical_copy()
+        outcome = await self._sequence.send_step(attempt, self.position, timeout)
+        if not self.outcome.is_good:
+            self.outcome = outcome
+            self._iteration.sequence = attempt.sequence
+        return outcome
 
     async def send_copy(self, timeout: float) -> Outcome:
         return await self._sequence.send_step(self._before_request.copy(), self.position, timeout)

@@ -50,10 +50,11 @@ from raftchaos.probes.spec.http_requests import PLACEHOLDER, RequestPlan, Sequen
 from raftchaos.scan.history.outcomes import ClientFailure, Outcome, OutcomeKind
 from raftchaos.scan.planning.learning import RequestKind
 from raftchaos.scan.procedures.learn import Period
+from raftchaos.scan.procedures.request import IdenticalCopies, ResponseListener
 from raftchaos.scan.tracer import now
 from raftchaos.scan.workloads.http.content import UsualContent
 from raftchaos.scan.workloads.http.path_values import EarlierResponse
-from raftchaos.scan.workloads.http.sources import DeclaredRequest
+from raftchaos.scan.workloads.http.sources import DeclaredRequest, has_delivery_id
 
 _SECRETS_TIMEOUT_SECONDS: Final = 10.0
 _ACCESS: Final = DirectAccess(ProbePolicy())
@@ -104,6 +105,7 @@ class HttpScanRequest:
         self.name = declared.name
         self.writes = declared.writes
         self.is_webhook = declared.is_webhook
+        self.has_delivery_id = has_delivery_id(declared.steps[-1])
         self.declared = declared
         self.session = session
         self.is_misconfigured = False
@@ -143,6 +145,11 @@ class HttpScanRequest:
         outcome = await self.warm_up(timeout)
         self._complete_baseline(outcome)
         return outcome
+
+    async def identical_copies(self, on_response: ResponseListener) -> IdenticalCopies:
+        """Return the next send of a single request as one that can be repeated."""
+        iteration = self.begin()
+        return IdenticalCopies(self.name, lambda timeout: self.send_step(iteration.identical_copy(), 0, timeout))
 
     async def send_step(self, iteration: Iteration, position: int, timeout: float) -> Outcome:
         """Send one request of a pass. The first good response to the last one completes the baseline."""

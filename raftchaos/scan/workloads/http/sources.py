@@ -54,6 +54,12 @@ _TOKEN: Final = re.compile(
 _WEBHOOK_PATH: Final = re.compile(r"(?<![a-z])(web_?hooks?|callbacks?|ipn)(?![a-z])", re.IGNORECASE)
 _WEBHOOK_HEADER: Final = re.compile(r"[\w-]+-signature[\w-]*|[\w-]*webhook[\w-]*|x-\w+-(delivery|event)", re.IGNORECASE)
 """The headers with which providers sign or identify a delivery, such as `Stripe-Signature` and `X-GitHub-Delivery`."""
+_DELIVERY_ID_NAME: Final = re.compile(
+    r".*idempoten.*|(.*-)?((webhook|svix|event|delivery|transmission)-(uu)?id|delivery)|repeatability-request-id",
+    re.IGNORECASE,
+)
+"""The headers that are the same in each delivery, such as `Idempotency-Key`, `Webhook-Id` and `X-GitHub-Delivery`."""
+_EVENT_ID_FIELD: Final = re.compile(r"((event|webhook|delivery|message|notification|update)_?)?id", re.IGNORECASE)
 
 Headers = Mapping[str, str | SecretReference]
 
@@ -85,6 +91,16 @@ def looks_like_webhook(request: SequenceRequest) -> bool:
     """Return whether a request has the path or a header of a webhook, whose sender reads only the status."""
     has_path = _WEBHOOK_PATH.search(request.path.partition("?")[0]) is not None
     return request.method.upper() == "POST" and (has_path or any(map(_WEBHOOK_HEADER.fullmatch, request.headers or ())))
+
+
+def has_delivery_id(request: SequenceRequest) -> bool:
+    """Return whether a request has an idempotency key or a webhook's ID, in a header or at the top of its body."""
+    body = body_fields(request)
+    fields = list(map(str, body)) if isinstance(body, dict) else []
+    if any(map(_DELIVERY_ID_NAME.fullmatch, request.headers or ())):
+        return True
+    has_event_id = looks_like_webhook(request) and any(map(_EVENT_ID_FIELD.fullmatch, fields))
+    return has_event_id or any("idempotency" in name.lower() for name in fields)
 
 
 def body_fields(request: SequenceRequest) -> object:

@@ -1,0 +1,47 @@
+"""The crash retry check: a request that a crash has interrupted must be safe to send again.
+
+Unlike a failed call, a crash runs no code that cleans up, and erases what the service keeps in its memory.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.scan.cases import NotTested
+from raftchaos.scan.check import Judgment
+from raftchaos.scan.history.anomalies import Comparison
+from raftchaos.scan.planning import repetitions
+from raftchaos.scan.repetition_check import (
+    judge_retry,
+    repetition_check,
+)
+from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.wording.repetitions import (
+    describe_retry,
+)
+
+RESETS_DATA: Final = NotTested(
+    "resets_data", "the service erases data when it starts. Prepare the data before the scan"
+)
+_ERASING_COMMANDS: Final = ("DROP", "TRUNCATE", "FLUSH")
+
+
+def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
+    if any(call.name.upper().startswith(_ERASING_COMMANDS) for call in comparison.history.trace):
+        return RESETS_DATA
+    return judge_retry(comparison, settings)
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    interruption = f"The service was killed after the request had sent {finding.site.call} to {dependency.name}."
+    return describe_retry(finding, "A retry after a crash", interruption)
+
+
+CHECK = repetition_check(
+    name="crash_retry",
+    summary="When a request is sent again after a crash, its work is done completely, and no part of it too often.",
+    planner=repetitions.crashes,
+    judge=judge,
+    describe=describe,
+)

@@ -1,0 +1,69 @@
+"""The late commit check: a job must be done even if its worker is faster than the commit of its data."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from raftchaos.experiments.report.text import format_duration
+from raftchaos.proxy.results.calls import CallOutcome
+from raftchaos.scan.cases import NotTested
+from raftchaos.scan.check import Judgment
+from raftchaos.scan.history.anomalies import Comparison
+from raftchaos.scan.planning import repetitions
+from raftchaos.scan.repetition_check import (
+    UNKNOWN_RESULT,
+    RepetitionAnomalies,
+    certain,
+    note_on,
+    repetition_check,
+    weakness_of,
+)
+from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.wording.repetitions import (
+    AFTER_COMMIT_FIX,
+    describe_anomalies,
+)
+from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
+
+NO_WORKER: Final = NotTested(
+    "no_worker",
+    "a message goes out before a commit, but the scan saw no worker act on it. Let the command start the worker too",
+)
+
+
+def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
+    history = comparison.history
+    if not history.outcome.is_good or history.affected_calls[0].outcome is not CallOutcome.ANSWERED:
+        return UNKNOWN_RESULT
+    missing = comparison.missing()
+    if certain(missing):
+        return replace(weakness_of(comparison, certain(missing), grace_seconds=settings.recovery_seconds), call=None)
+    has_later_work = any(write.seconds_after_response is not None for write in comparison.baseline.profile.effect)
+    return note_on(missing) if has_later_work else NO_WORKER
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    evidence: RepetitionAnomalies = finding.evidence
+    request = without_backticks(request_label(finding.site.request))
+    return Description(
+        title=f"A job is lost if the commit is slow: {request}",
+        text=paragraph(
+            f"The request sends a job before {finding.site.call}. When that reached {dependency.name} late, the "
+            f"request {describe_outcome(evidence.outcomes[0])}, but its work was not done within "
+            f"{format_duration(evidence.watched_seconds)}.",
+            describe_anomalies(evidence.anomalies),
+        ),
+        fix=f"The worker can get the job before it can see the data. {AFTER_COMMIT_FIX}",
+        problem=Problem.EFFECT_AFTER_COMMIT,
+    )
+
+
+CHECK = repetition_check(
+    name="late_commit",
+    summary="A job is done even if its worker is faster than the commit of its data.",
+    planner=repetitions.late_commits,
+    judge=judge,
+    describe=describe,
+)

@@ -1,0 +1,181 @@
+"""The race condition check: two copies of a request at once must have the effect of one, or of two in sequence.
+
+The first copy is held before a write, a lock or a commit while the second one runs, so the order needs no luck. A
+second copy that waits for a lock, or that is refused, is correct.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from http import HTTPStatus
+from typing import Final
+
+from msgspec import structs
+
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
+from raftchaos.scan.cases import Gap, NotTested
+from raftchaos.scan.check import Judgment, Weakness
+from raftchaos.scan.history.anomalies import AnomalyKind, Comparison
+from raftchaos.scan.history.copies import SecondCopy, is_server_error
+from raftchaos.scan.history.effects import Effects, count_calls
+from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
+from raftchaos.scan.history.writes import resource_of, stored_writes
+from raftchaos.scan.planning import repetitions
+from raftchaos.scan.planning.learning import call_key
+from raftchaos.scan.repetition_check import (
+    CATCH_UP_SECONDS,
+    RepetitionAnomalies,
+    certain,
+    doubted,
+    note_on,
+    repetition_check,
+    weakness_of,
+)
+from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.wording.repetitions import (
+    IDEMPOTENCY_KEY_FIX,
+    describe_anomalies,
+    repeated_action,
+    subject_of,
+)
+from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
+
+GAVE_UP: Final = NotTested(
+    "gave_up", "a copy ended while the scan held a call, so the two did not overlap. Raise the service's timeouts"
+)
+_REFUSALS: Final[dict[int | None, Severity]] = {
+    HTTPStatus.PRECONDITION_FAILED: Severity.HIGH,
+    HTTPStatus.CONFLICT: Severity.MEDIUM,
+}
+"""The statuses that promise a single winner. Two winners in place of 409 are harmless for some requests."""
+_FIXES: Final = {
+    Problem.ROW_LOCK: "Lock the row that you check, as with `SELECT ... FOR UPDATE`, and keep the lock until the "
+    "writes are committed. Or claim it with one conditional write, and go on only if that has changed it.",
+    Problem.UNIQUE_CONSTRAINT: "Let a unique constraint decide which copy inserts the row, and answer its violation "
+    "as you answer a duplicate.",
+    Problem.ATOMIC_UPDATE: "Let the database compute the new value, as in `SET n = n + 1`, or lock the row when you "
+    "read it.",
+    Problem.IDEMPOTENCY_KEY: f"Let only one copy at a time get from the check to the write. {IDEMPOTENCY_KEY_FIX}",
+}
+
+
+def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
+    history = comparison.history
+    assert history.hold is not None, "the trial has taken effect"
+    if history.hold.second_copy is SecondCopy.NOT_STARTED:
+        return Gap.ONE_AT_A_TIME
+    held = history.affected_calls[0]
+    has_timed_out = any(call.outcome is CallOutcome.CLIENT_CLOSED for call in history.trace)
+    if history.responded_at < history.hold.released_at or held.outcome is CallOutcome.CLIENT_CLOSED:
+        return GAVE_UP
+    outcomes = [copy.outcome for copy in history.copies]
+    if any(outcome.kind is OutcomeKind.NO_RESPONSE for outcome in outcomes):
+        return Gap.NO_OUTCOME
+    anomalies = [*comparison.conflicting_values(held, history.hold.released_at), *comparison.duplicates(len(outcomes))]
+    if not all(outcome.is_good for outcome in outcomes):  # The loser may keep a record of its attempt.
+        anomalies = doubted(anomalies, comparison.is_pending_record)
+    missing = comparison.missing() if any(outcome.is_good for outcome in outcomes) else []
+    lesser_anomalies = [*comparison.unusual_rows(), *comparison.unbalanced(), *missing]
+    second_status = comparison.baseline.second_status
+    if certain(anomalies):
+        weakness = weakness_of(comparison, certain(anomalies))
+    elif second_status in _REFUSALS and _have_both_won(comparison):
+        weakness = weakness_of(comparison, (), _REFUSALS[second_status])
+    elif certain(lesser_anomalies):
+        weakness = weakness_of(comparison, certain(lesser_anomalies), Severity.MEDIUM, CATCH_UP_SECONDS)
+    elif _has_unhandled_error(comparison) and not has_timed_out:
+        weakness = replace(weakness_of(comparison, (), Severity.LOW), call=_rejected_write(comparison))
+    else:
+        return note_on([*anomalies, *lesser_anomalies])
+    return _with_read(weakness, comparison, held)
+
+
+def _have_both_won(comparison: Comparison) -> bool:
+    """Return whether both copies have succeeded, and have made all usual writes to some table."""
+    stored = count_calls(Effects.of(comparison.history).stored)
+    serial = count_calls({write for writes in comparison.baseline.runs[-1].twice.writes.values() for write in writes})
+    return all(copy.outcome.is_good for copy in comparison.history.copies) and any(
+        serial[write.key] < 2 * write.count <= stored[write.key] for write in comparison.baseline.profile.effect
+    )
+
+
+def _has_unhandled_error(comparison: Comparison) -> bool:
+    """Return whether a copy got 500, and no serial run does. With 503, a service asks for a retry on purpose."""
+    if any(is_server_error(run.second_outcome) for run in comparison.baseline.runs):
+        return False
+    return any(copy.outcome.status == HTTPStatus.INTERNAL_SERVER_ERROR for copy in comparison.history.copies)
+
+
+def _rejected_write(comparison: Comparison) -> Call | None:
+    rejected = {call_key(call) for call in comparison.history.trace if call.outcome is CallOutcome.ERROR}
+    return next((call for call in comparison.baseline.profile.last_calls if call_key(call) in rejected), None)
+
+
+def _with_read(weakness: Weakness, comparison: Comparison, held: Call) -> Weakness:
+    """Add the read on which the first copy has probably relied: its last one of a table that the request writes."""
+    profile = comparison.baseline.profile
+    write = weakness.call or held
+    usual = TotalEffect(stored_writes(profile.last_calls))
+    written = {resource_of(each.example) for each in profile.effect}
+    remaining = count_calls(call for call in comparison.history.trace if call.id < held.id)
+    reads = []
+    for call in profile.last_calls:
+        if call.kind is CallKind.READ and remaining[call_key(call)] > 0 and resource_of(call) in written:
+            remaining[call_key(call)] -= 1
+            reads.append(call)
+    same_table = [read for read in reads if resource_of(read) == resource_of(write)]
+    is_insert = usual.counts[Quantity(Measure.ROWS, *resource_of(write))] > 0
+    evidence = structs.replace(weakness.evidence, is_checked_insert=is_insert and bool(same_table))
+    return replace(weakness, evidence=evidence, read=next(reversed(same_table or reads), None))
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    evidence: RepetitionAnomalies = finding.evidence
+    request = without_backticks(request_label(finding.site.request))
+    first, second = map(describe_outcome, evidence.outcomes)
+    harm, problem = _harm_and_problem(evidence)
+    return Description(
+        title=f"Two requests at once {harm}: {request}",
+        text=paragraph(
+            f"While one copy of the request was about to send {finding.site.call}, a second one ran, as after a double "
+            "click.",
+            f"Both {first}." if first == second else f"The first {first}, and the second {second}.",
+            describe_anomalies(evidence.anomalies),
+            f"When they ran one after the other, the second {describe_outcome(evidence.serial_outcome)}.",
+        ),
+        fix=_FIXES[problem],
+        problem=problem,
+        advised_dependency=next((anomaly.quantity.dependency for anomaly in evidence.anomalies), None),
+    )
+
+
+def _harm_and_problem(evidence: RepetitionAnomalies) -> tuple[str, Problem]:
+    problem = Problem.UNIQUE_CONSTRAINT if evidence.is_checked_insert else Problem.ROW_LOCK
+    if not evidence.anomalies:
+        return "cause status 500" if any(map(is_server_error, evidence.outcomes)) else "both succeed", problem
+    anomaly = evidence.anomalies[0]
+    subject = subject_of(anomaly.quantity)
+    match anomaly.kind:
+        case AnomalyKind.DUPLICATE:
+            is_call = anomaly.quantity.measure is Measure.CALLS
+            return f"duplicate {repeated_action(anomaly.quantity)}", Problem.IDEMPOTENCY_KEY if is_call else problem
+        case AnomalyKind.LOST_UPDATE:
+            return f"lose an update of {subject}", Problem.ATOMIC_UPDATE
+        case AnomalyKind.REPEATED_NUMBER:
+            return f"get the same {subject}", Problem.ROW_LOCK
+        case AnomalyKind.OVERWRITTEN:
+            return f"leave a wrong {subject}", Problem.ROW_LOCK
+        case _:
+            return "leave incomplete data", Problem.ROW_LOCK
+
+
+CHECK = repetition_check(
+    name="race_condition",
+    summary="Two copies of a request at once have the effect of one, or of two in sequence.",
+    planner=repetitions.races,
+    judge=judge,
+    describe=describe,
+)

@@ -1,0 +1,74 @@
+"""The redelivery check: a request with an idempotency key or a webhook's ID must take effect only once.
+
+Providers deliver a webhook at least once, and a client sends a key because it may repeat the request.
+"""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import SMTP_MESSAGE_CALL
+from raftchaos.scan.check import Judgment
+from raftchaos.scan.history.anomalies import Comparison
+from raftchaos.scan.history.totals import Measure, Quantity
+from raftchaos.scan.planning import repetitions
+from raftchaos.scan.repetition_check import (
+    RepetitionAnomalies,
+    certain,
+    doubted,
+    note_on,
+    repetition_check,
+    weakness_of,
+)
+from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.wording.repetitions import (
+    describe_anomalies,
+    repeated_action,
+)
+from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
+
+
+def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
+    baseline = comparison.baseline
+    is_recognized = any(usual.once == usual.twice != 0 for usual in baseline.counts().values())
+
+    def may_be_intended(quantity: Quantity) -> bool:
+        if quantity.measure is Measure.MESSAGES:  # The worker may be the one that recognizes a duplicate.
+            return quantity.name != SMTP_MESSAGE_CALL
+        # A service that leaves out some of its rows may keep the others as a log of deliveries.
+        return is_recognized and quantity.measure is Measure.ROWS
+
+    anomalies = doubted(comparison.duplicates(1), may_be_intended)
+    if certain(anomalies):
+        return weakness_of(comparison, certain(anomalies))
+    if baseline.second_status == comparison.history.copies[-1].outcome.status == HTTPStatus.INTERNAL_SERVER_ERROR:
+        return weakness_of(comparison, (), Severity.LOW)
+    return note_on(anomalies)
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    evidence: RepetitionAnomalies = finding.evidence
+    request = without_backticks(request_label(finding.site.request))
+    harm = f"duplicates {repeated_action(evidence.anomalies[0].quantity)}" if evidence.anomalies else "gets status 500"
+    return Description(
+        title=f"A second delivery {harm}: {request}",
+        text=paragraph(
+            "After its success, the request was sent again with the same idempotency key or webhook ID, and "
+            f"{describe_outcome(evidence.outcomes[-1])}.",
+            describe_anomalies(evidence.anomalies),
+        ),
+        fix="Store that ID under a unique constraint, in the same transaction as the work. If it is already there, "
+        "skip the work, and answer with success.",
+        problem=Problem.REDELIVERY,
+    )
+
+
+CHECK = repetition_check(
+    name="redelivery",
+    summary="A request with an idempotency key or a webhook's ID takes effect only once.",
+    planner=repetitions.redeliveries,
+    judge=judge,
+    describe=describe,
+)

@@ -1,0 +1,93 @@
+"""The transaction conflict check: a service that retries an aborted transaction must get the effect of a single run.
+
+Databases end deadlocks and serialization failures by a rollback, which undoes neither outside calls nor changes to
+objects in memory. A request that simply fails is correct here; `unsafe_retry` tests what its client does next.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from raftchaos.common.records.record import Texts
+from raftchaos.common.text import format_names
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.scan.check import Evidence, Judgment, Weakness
+from raftchaos.scan.history.anomalies import AnomalyKind, Comparison
+from raftchaos.scan.history.effects import Effects, names_of
+from raftchaos.scan.planning import repetitions
+from raftchaos.scan.planning.learning import call_key
+from raftchaos.scan.repetition_check import (
+    CATCH_UP_SECONDS,
+    RepetitionAnomalies,
+    certain,
+    note_on,
+    repetition_check,
+    weakness_of,
+)
+from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.wording.repetitions import (
+    describe_anomalies,
+    repeated_action,
+)
+from raftchaos.scan.wording.sentences import request_label, without_backticks
+
+
+class RetriedWithoutTransaction(Evidence, frozen=True, tag="retried_without_transaction"):
+    """Writes that normally share a transaction were each committed alone in the retry."""
+
+    writes: Texts
+
+
+def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
+    history = comparison.history
+    if not history.outcome.is_good:
+        return None
+    missing = comparison.missing()
+    anomalies = [*comparison.duplicates(1), *missing]
+    if certain(anomalies):
+        weakness = weakness_of(comparison, certain(anomalies), grace_seconds=CATCH_UP_SECONDS)
+        return replace(weakness, symptom_of=("swallowed_error", "partial_write") if certain(missing) else ())
+    profile = comparison.baseline.profile
+    single_keys = {call_key(call) for call in profile.last_calls if not call.in_transaction}
+    unprotected = [
+        write
+        for write in Effects.of(history).stored
+        if not write.in_transaction and profile.distinct_call(write) and call_key(write) not in single_keys
+    ]
+    if len(unprotected) > 1:
+        return Weakness(Severity.MEDIUM, RetriedWithoutTransaction(names_of(unprotected)), profile.name)
+    return note_on(anomalies)
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    evidence: RepetitionAnomalies | RetriedWithoutTransaction = finding.evidence
+    request = without_backticks(request_label(finding.site.request))
+    fix = "Begin each attempt with a new transaction, and load the objects that it changes within the attempt."
+    problem: Problem | None = Problem.TRANSACTION_RETRY
+    if isinstance(evidence, RetriedWithoutTransaction):
+        harm = "is retried without a transaction"
+        result = f"It sent {format_names(evidence.writes)} again without BEGIN, so that nothing could be rolled back."
+    else:
+        first = evidence.anomalies[0]
+        harm = "loses a write" if first.kind is AnomalyKind.MISSING else f"duplicates {repeated_action(first.quantity)}"
+        result = describe_anomalies(evidence.anomalies)
+        if first.kind is AnomalyKind.DUPLICATE and first.quantity.dependency != dependency.name:
+            fix = "A rollback does not undo that call, so move it out of the code that is retried."
+            problem = None
+    return Description(
+        title=f"A transaction conflict {harm}: {request}",
+        text=f"When {dependency.name} aborted the transaction at {finding.site.call}, as after a deadlock, the request "
+        f"still succeeded. {result}",
+        fix=fix,
+        problem=problem,
+    )
+
+
+CHECK = repetition_check(
+    name="transaction_conflict",
+    summary="A request that succeeds after a deadlock or a serialization failure has the effect of a single run.",
+    planner=repetitions.conflicts,
+    judge=judge,
+    describe=describe,
+)

@@ -1,0 +1,241 @@
+"""The oracle of all trials that repeat a request: their total effect must lie between one copy and two in sequence.
+
+This is serializability (Papadimitriou, 1979), applied to whole requests, with the service's own serial runs as the
+specification. An *anomaly* is a difference that no serial run explains. Each check selects its rules.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from enum import StrEnum
+from typing import Final
+
+from raftchaos.common.records.record import Integer, Record
+from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, ValueKind
+from raftchaos.scan.history.baseline import Baseline, UsualCounts, agreed
+from raftchaos.scan.history.effects import Effects, normal_transactions
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect, WrittenValue
+from raftchaos.scan.planning.learning import call_key
+
+_DERIVED_KINDS: Final = (ValueKind.NUMBER, ValueKind.DOCUMENT)
+"""The kinds of value that services compute from what they have read. Flags and texts are equal for other reasons."""
+_VARYING_NUMBER: Final = re.compile(
+    r"(?i:\w*(_id|_ms|seconds|duration|elapsed|latency|code|token|ref|reference))|\w+(Id|Ms)"
+)
+"""The columns whose numbers may be new in each attempt, without building on the one before."""
+
+
+class AnomalyKind(StrEnum):
+    """The way in which a total effect differs from the baseline."""
+
+    DUPLICATE = "duplicate"
+    """A quantity is larger than after the same number of copies in sequence."""
+    MISSING = "missing"
+    """A quantity is smaller than after a single copy, or a column has not got its usual value."""
+    UNBALANCED = "unbalanced"
+    """One quantity counts two copies, and another only one."""
+    LOST_UPDATE = "lost_update"
+    """Both copies have updated a column, and it holds the result of only one."""
+    REPEATED_NUMBER = "repeated_number"
+    """Two new rows have the same number, which differs in sequence."""
+    OVERWRITTEN = "overwritten"
+    """A column had got its usual final value, and then got another one."""
+
+
+class Anomaly(Record, frozen=True, omit_defaults=True):
+    """A difference between a total effect and the baseline. A column's values have no counts."""
+
+    kind: AnomalyKind
+    quantity: Quantity
+    count: Integer | None = None
+    expected_count: Integer | None = None
+    is_doubtful: bool = False
+    """Whether a sound service may cause it too, as with a log of attempts. It then gives only a note."""
+
+
+class Comparison:
+    """The total effect of a trial beside the baseline of its request."""
+
+    def __init__(self, history: History, baseline: Baseline) -> None:
+        self.history = history
+        self.baseline = baseline
+        effects = Effects.of(history)
+        self.total = TotalEffect(effects.stored)
+        unknown = TotalEffect(write for transaction in effects.unknown for write in transaction.writes)
+        self._usual_counts = {
+            quantity: usual for quantity, usual in baseline.counts().items() if quantity not in self.total.uncountable
+        }
+        self._columns = baseline.columns()
+        tables = {quantity.table for quantity in (*self._usual_counts, *self._columns)}
+        self.is_uncertain = any(quantity.table in tables for quantity in (*unknown.writes, *unknown.uncountable))
+        """Whether the trace does not show what became of a write that counts."""
+        self.is_complete = bool(tables) and not baseline.once.has_unreadable_write
+        """Whether the request has writes that can be compared, and no statement that cannot."""
+
+    # ---- Quantities that add up
+
+    def duplicates(self, copy_count: int) -> Iterator[Anomaly]:
+        """Yield the quantities that exceed those of some number of copies in sequence."""
+        for quantity, usual in self._usual_counts.items():
+            count = self.total.counts[quantity]
+            # Only a counter can fall too far, since no row can be deleted twice.
+            sign = -1 if usual.once < 0 and quantity.measure is Measure.COUNTER else 1
+            limit = max(0, sign * usual.once, sign * usual.after(copy_count))
+            if sign * count > limit:
+                yield Anomaly(AnomalyKind.DUPLICATE, quantity, count, sign * limit, self._may_repeat(quantity))
+            elif count == usual.once and self._has_unusual_value(quantity, copy_count):
+                yield Anomaly(AnomalyKind.DUPLICATE, quantity, is_doubtful=self._may_repeat(quantity))
+        for column in self._columns:
+            if self._is_applied_again(column, copy_count):
+                yield Anomaly(AnomalyKind.DUPLICATE, column)
+
+    def unusual_rows(self) -> Iterator[Anomaly]:
+        """Yield the new rows in the tables that serial runs only update."""
+        for table in dict.fromkeys(column.table for column in self._columns):
+            rows = Quantity(Measure.ROWS, *table)
+            is_usual = any(rows in run.twice.writes or rows in run.twice.uncountable for run in self.baseline.runs)
+            if self.total.counts[rows] > 0 and not is_usual:
+                yield Anomaly(AnomalyKind.DUPLICATE, rows, self.total.counts[rows], 0)
+
+    def missing(self) -> list[Anomaly]:
+        """Return the parts of a single copy's effect that are not there, without the optional ones."""
+        anomalies = [
+            Anomaly(AnomalyKind.MISSING, quantity, count, usual.once, self.baseline.is_incidental(quantity))
+            for quantity, usual in self._usual_counts.items()
+            if _falls_short(quantity, count := self.total.counts[quantity], usual)
+        ]
+        anomalies += [Anomaly(AnomalyKind.MISSING, column) for column in self._columns if self._lacks_update(column)]
+        return [anomaly for anomaly in anomalies if anomaly.quantity not in self.baseline.optional]
+
+    def unbalanced(self) -> list[Anomaly]:
+        """Return a quantity that was doubled and one that was not, if two copies in sequence double both."""
+        doubled = []
+        single = []
+        for quantity, usual in self._usual_counts.items():
+            is_left_out = quantity in self.baseline.optional or self.baseline.is_incidental(quantity)
+            if is_left_out or not usual.once or usual.twice != 2 * usual.once:
+                continue
+            if self.total.counts[quantity] == usual.twice:
+                doubled.append(quantity)
+            elif self.total.counts[quantity] == usual.once:
+                single.append(quantity)
+        if not doubled or not single:
+            return []
+        pair = [min(quantities, key=lambda quantity: quantity.is_outside) for quantities in (doubled, single)]
+        # A row whose message or call has not followed may be the very record from which that is made up for.
+        is_doubtful = any(quantity.is_outside for quantity in pair) or any(map(self.is_pending_record, doubled))
+        is_doubtful = is_doubtful or self._follows_response(pair[1])
+        return [
+            Anomaly(AnomalyKind.UNBALANCED, each, self.total.counts[each], self._usual_counts[each].twice, is_doubtful)
+            for each in pair
+        ]
+
+    def is_pending_record(self, quantity: Quantity) -> bool:
+        """Return whether a request commits some rows and updates them later, so that they can show a failed attempt."""
+        transactions = (TotalEffect(each.writes) for each in normal_transactions(self.baseline.profile))
+        is_inserted = False
+        for effect in transactions if quantity.measure is Measure.ROWS else ():
+            if is_inserted and any(effect.updates(other) for other in effect.writes if other.table == quantity.table):
+                return True
+            is_inserted = is_inserted or quantity in effect.counts
+        return False
+
+    def _follows_response(self, quantity: Quantity) -> bool:
+        key = call_key(self.baseline.first_write(quantity))
+        return any(each.key == key and each.seconds_after_response is not None for each in self.baseline.profile.effect)
+
+    def _may_repeat(self, quantity: Quantity) -> bool:
+        write = self.baseline.first_write(quantity)
+        if write.protocol is CallProtocol.REDIS and write.name.upper().startswith(("EVAL", "FCALL")):
+            return True  # The script of a queue may drop a job whose ID it knows.
+        unusual = (other for other in self.total.writes if other not in self.baseline.runs[-1].twice.writes)
+        may_be_undone = quantity.is_outside and any(other.dependency == quantity.dependency for other in unusual)
+        return may_be_undone or self.baseline.is_incidental(quantity)
+
+    # ---- Values
+
+    def _is_applied_again(self, column: Quantity, copy_count: int) -> bool:
+        """Return whether a number that the service computes, such as a balance, has changed more than it may."""
+        updates = self.total.updates(column)
+        if not updates or updates[-1].kind is not ValueKind.NUMBER or _VARYING_NUMBER.fullmatch(column.column or ""):
+            return False
+        usual = agreed(
+            UsualCounts(_count_distinct(run.once.updates(column)), _count_distinct(run.twice.updates(column)))
+            for run in self.baseline.runs
+        )
+        if usual is None or not usual.once:
+            return False
+        same_row = [value for value in updates if value.row_digest == updates[-1].row_digest]
+        if usual.after(copy_count) != usual.once or self._ends_as_usual(column):
+            return False
+        is_single_change = len(self.history.copies) == 1 and self._has_unusual_value(column, copy_count)
+        return is_single_change or _count_distinct(same_row) > usual.once
+
+    def _ends_as_usual(self, column: Quantity) -> bool:
+        """Return whether a column's last value is its first or its usual one, as after a change that was undone."""
+        *earlier, last = self.total.updates(column)
+        return last.digest in (value.digest for value in (*earlier, *self.baseline.once.updates(column)[-1:]))
+
+    def _has_unusual_value(self, quantity: Quantity, copy_count: int) -> bool:
+        """Return whether a single copy has written another value than all others do."""
+        usual = agreed(frozenset(value.digest for value in run.once.values(quantity)) for run in self.baseline.runs)
+        values = self.total.values(quantity)
+        return copy_count == 1 and usual is not None and any(value.digest not in usual for value in values)
+
+    def _lacks_update(self, column: Quantity) -> bool:
+        if not all(run.once.updates(column) for run in self.baseline.runs):
+            return False
+        values = self.total.values(column)
+        final = agreed(run.once.updates(column)[-1].digest for run in self.baseline.runs)
+        if final is not None and self.baseline.once.updates(column)[-1].kind is ValueKind.CONSTANT:
+            return all(value.digest != final for value in values)
+        # A retry may insert a row in its final state, where a single copy updates one.
+        usual_inserts = sum(value.is_new_row for value in self.baseline.once.values(column))
+        return not self.total.updates(column) and len(values) <= usual_inserts
+
+    def conflicting_values(self, held: Call, released_at: float) -> Iterator[Anomaly]:
+        """Yield the columns to which the two copies of a race have written values that do not fit together."""
+        for column in self._columns:
+            values = _decisive_values(self.total, column)
+            serial = [_decisive_values(run.twice, column) for run in self.baseline.runs]
+            if len(values) <= 1:
+                continue
+            final = agreed(run[-1].digest for run in serial)
+            last = values[-1]
+            if last.digest == final:
+                continue
+            is_overwritten = not last.is_new_row and any(
+                value.digest == final and value.row_digest == last.row_digest for value in values
+            )
+            if last.kind is ValueKind.CONSTANT:
+                if is_overwritten and all(run.once.values(column)[-1].digest == final for run in self.baseline.runs):
+                    yield Anomaly(AnomalyKind.OVERWRITTEN, column)
+            elif last.kind in _DERIVED_KINDS and all(len(run) == len(values) for run in serial):
+                # After a fresh read, both copies may rightly have computed the same total.
+                is_stale = final is not None or not self._has_read_since(held, released_at, last.write)
+                is_repeated = is_stale and all(_count_distinct(values) < _count_distinct(run) for run in serial)
+                if not last.is_new_row and (is_repeated or is_overwritten):
+                    yield Anomaly(AnomalyKind.LOST_UPDATE, column, is_doubtful=self._follows_response(column))
+                elif is_repeated and last.kind is ValueKind.NUMBER:
+                    yield Anomaly(AnomalyKind.REPEATED_NUMBER, column, is_doubtful=self._follows_response(column))
+
+    def _has_read_since(self, held: Call, released_at: float, write: Call) -> bool:
+        later_calls = (call for call in self.history.trace if released_at <= call.started_at < write.started_at)
+        return any(call.kind is CallKind.READ and call.proxy == write.proxy for call in (held, *later_calls))
+
+
+def _falls_short(quantity: Quantity, count: int, usual: UsualCounts) -> bool:
+    if quantity.measure is Measure.COUNTER and not any(usual):  # A transfer has lost one of its halves.
+        return count < 0
+    return count < min(usual) if usual.once >= 0 else max(usual) < count <= 0
+
+
+def _decisive_values(effect: TotalEffect, column: Quantity) -> list[WrittenValue]:
+    """Return the updates of a column or, without any, its values in new rows."""
+    return effect.updates(column) or effect.values(column)
+
+
+def _count_distinct(values: Sequence[WrittenValue]) -> int:
+    return len({value.digest for value in values})

@@ -1,0 +1,150 @@
+"""The *baseline* of a request: its total effect when it is sent once, and when it is sent twice in sequence.
+
+A *serial run* sends two copies without faults, one after the other, and so measures both. Only what all serial runs
+agree on is ever compared, which leaves out IDs, times and most background work.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Hashable, Iterable
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple, TypeVar
+
+from raftchaos.proxy.results.calls import Call, CallProtocol, WriteOperation
+from raftchaos.scan.history.essential_writes import is_bookkeeping
+from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
+from raftchaos.scan.history.writes import stored_writes, surely_writes, words_of
+from raftchaos.scan.planning.learning import CallKey, RequestProfile, call_key
+from raftchaos.scan.protocols import traits_of
+
+MIN_SERIAL_RUNS: Final = 2
+"""The number of runs that must agree before the first trial. The control of each new weakness adds another."""
+_RECORD_OF_ATTEMPTS: Final = re.compile(
+    r"(audit|change|event|access|activity|request)?(logs?|logentry|trail)|attempts?|tries|retries|historical\w*"
+    r"|events?|requests?|deliver(y|ies)|inbox|webhook\w*|versions?|revisions?|cache|stats|metrics?|rate(limit)?|locks?"
+)
+"""The words for a table or a counter that may rightly grow with each attempt. They turn a finding into a note."""
+_ROW_METADATA: Final = re.compile(
+    r"(last_?)?(updated|modified|changed)\w*|last_?(seen|login|used|activ|access)\w*|(lock_|row_)?version|__v"
+    r"|\w*(attempt|retry|retries|tries|deliver(y|ies)|received|seen)(s|_?count)?",
+    re.IGNORECASE,
+)
+"""The columns that say when or how often a row was written, rather than what it holds."""
+
+_Value = TypeVar("_Value", bound=Hashable)
+
+
+def agreed(values: Iterable[_Value]) -> _Value | None:
+    """Return the value that all runs have, or None if they differ."""
+    distinct = set(values)
+    return distinct.pop() if len(distinct) == 1 else None
+
+
+class SerialRun(NamedTuple):
+    """The result of two copies in sequence."""
+
+    once: TotalEffect
+    twice: TotalEffect
+    second_outcome: Outcome
+
+    @classmethod
+    def of(cls, history: History) -> SerialRun:
+        """Return the result of a trial with two copies and without faults."""
+        _, second = history.copies
+        writes = stored_writes(history.trace)
+        first_writes = (write for write in writes if write.started_at < second.sent_at)
+        return cls(TotalEffect(first_writes), TotalEffect(writes), second.outcome)
+
+
+class UsualCounts(NamedTuple):
+    """The size of a quantity after one copy, and after two in sequence."""
+
+    once: int
+    twice: int
+
+    def after(self, copy_count: int) -> int:
+        """Return the size after any number of copies in sequence."""
+        return self.once + (self.twice - self.once) * (copy_count - 1)
+
+
+@dataclass
+class Baseline:
+    """The serial runs of a request, and what the scan knows about the purpose of its writes."""
+
+    profile: RequestProfile
+    foreign_writes: frozenset[CallKey] = frozenset()
+    """The writes that the idle service or a reading request makes too, and that are therefore never compared."""
+    runs: list[SerialRun] = field(default_factory=list)
+    optional: set[Quantity] = field(default_factory=set)
+    """The quantities without which the request has succeeded, such as a welcome mail."""
+
+    @property
+    def once(self) -> TotalEffect:
+        """The effect of the latest single copy."""
+        return self.runs[-1].once
+
+    @property
+    def second_status(self) -> int | None:
+        """The status that a second copy always gets, or None if that varies."""
+        return agreed(run.second_outcome.status for run in self.runs)
+
+    def counts(self) -> dict[Quantity, UsualCounts]:
+        """Return the quantities that add up, and that have the same size in all runs."""
+        counts = {}
+        for quantity in self.once.counts:
+            usual = agreed(UsualCounts(run.once.counts[quantity], run.twice.counts[quantity]) for run in self.runs)
+            is_countable = not any(quantity in run.twice.uncountable for run in self.runs)
+            if usual is not None and is_countable and self._is_own(quantity):
+                counts[quantity] = usual
+        return counts
+
+    def columns(self) -> list[Quantity]:
+        """Return the columns of the request's own data that every run sets."""
+        columns = (quantity for quantity in self.once.writes if quantity.measure is Measure.VALUE)
+        return [column for column in columns if self._is_own(column) and not self.is_incidental(column)]
+
+    def first_write(self, quantity: Quantity) -> Call:
+        """Return the first write of a quantity that a single copy has."""
+        return self.once.writes[quantity][0]
+
+    def is_incidental(self, quantity: Quantity) -> bool:
+        """Return whether names suggest that a quantity only keeps a record of requests. That is a guess."""
+        if quantity.column is not None and _ROW_METADATA.fullmatch(quantity.column):
+            return True
+        # The words of a request's name are its purpose, but those of a webhook only say how it arrives.
+        own_words = () if self.profile.is_webhook else {word.removesuffix("s") for word in words_of(self.profile.name)}
+        words = (word for word in words_of(quantity.name) if word.removesuffix("s") not in own_words)
+        is_record = not quantity.is_outside and any(map(_RECORD_OF_ATTEMPTS.fullmatch, words))
+        return is_record or is_bookkeeping(self.first_write(quantity), self.profile)
+
+    def _is_own(self, quantity: Quantity) -> bool:
+        """Return whether every run has a quantity as lasting data of this request."""
+        if not all(quantity in run.once.writes for run in self.runs):
+            return False
+        write = self.first_write(quantity)
+        if call_key(write) in self.foreign_writes or self._is_temporary(quantity):
+            return False
+        if quantity.measure is Measure.CALLS:
+            return surely_writes(write, self.profile)
+        if write.protocol is CallProtocol.REDIS and not quantity.is_outside:
+            # Beside a database, keys that are set or deleted are taken to be a cache.
+            has_database = any(traits_of(call.protocol).is_database for call in self.profile.calls)
+            return not has_database or quantity.measure is Measure.COUNTER or self.once.counts[quantity] > 0
+        return True
+
+    def _is_temporary(self, quantity: Quantity) -> bool:
+        """Return whether the rows of a quantity expire, or are deleted again, as those of a lock or a queue are."""
+        change = self.first_write(quantity).change
+        if change is None or quantity.is_outside:
+            return False
+        changes = [call.change for call in self.profile.last_calls if call.change and call.change.table == change.table]
+        if any(other.ttl_seconds is not None for other in changes):
+            return True
+        rows = Quantity(Measure.ROWS, *quantity.table)
+        if not changes or self.once.counts[rows] > 0:
+            return False
+        begins_with_insert = changes[0].operation in (WriteOperation.INSERT, WriteOperation.UPSERT)
+        return begins_with_insert and changes[-1].operation is WriteOperation.DELETE

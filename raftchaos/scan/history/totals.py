@@ -1,0 +1,134 @@
+"""The *total effect* of one or more copies of a request: what their permanent writes add up to.
+
+Only the sum is ever compared, so no write has to be attributed to a copy. The trace has digests in place of values,
+which is enough to tell whether two writes store the same.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+from raftchaos.common.records.record import Record, Text
+from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, Change, ValueKind, WriteOperation
+from raftchaos.scan.history.essential_writes import is_live_notification
+from raftchaos.scan.protocols import traits_of
+
+_ROW_SIGNS: Final = {WriteOperation.INSERT: 1, WriteOperation.DELETE: -1}
+_COUNTER_SIGNS: Final = {ValueKind.INCREMENT: 1, ValueKind.DECREMENT: -1}
+
+
+class Measure(StrEnum):
+    """The way in which writes add up."""
+
+    ROWS = "rows"
+    """The inserted rows of a table, less the deleted ones."""
+    COUNTER = "counter"
+    """The increments of a column, less its decrements."""
+    CALLS = "calls"
+    """The writing calls to another service. Those with the same idempotency key count once."""
+    MESSAGES = "messages"
+    """Mails, jobs and other messages."""
+    VALUE = "value"
+    """The values that a column is set to. They do not add up, since each replaces the one before."""
+
+
+class Quantity(Record, frozen=True):
+    """A part of a total effect."""
+
+    measure: Measure
+    dependency: Text
+    name: Text
+    """The table, or the name of the call."""
+    column: Text | None = None
+
+    @property
+    def is_outside(self) -> bool:
+        """Whether it leaves the service's databases, so that no rollback can undo it."""
+        return self.measure in (Measure.CALLS, Measure.MESSAGES)
+
+    @property
+    def table(self) -> tuple[str, str]:
+        """The dependency and the name, which all quantities of one table share."""
+        return (self.dependency, self.name)
+
+
+class WrittenValue(NamedTuple):
+    """A value that a write has given to a column."""
+
+    digest: str
+    kind: ValueKind
+    is_new_row: bool
+    row_digest: str
+    write: Call
+
+
+class TotalEffect:
+    """The sum of some permanent writes."""
+
+    def __init__(self, writes: Iterable[Call]) -> None:
+        self.counts: Counter[Quantity] = Counter()
+        self.writes: defaultdict[Quantity, list[Call]] = defaultdict(list)
+        """The writes behind each quantity. Both are in the order in which they took effect."""
+        self.uncountable: set[Quantity] = set()
+        """The rows of the tables with a write whose reply does not say how many it has added, such as an upsert."""
+        self.has_unreadable_write = False
+        self._values: defaultdict[Quantity, list[WrittenValue]] = defaultdict(list)
+        self._idempotency_keys: set[tuple[Quantity, str]] = set()
+        # A write that waits for a lock takes effect only shortly before its reply.
+        for write in sorted(writes, key=lambda write: write.ended_at or write.started_at):
+            if write.kind is CallKind.BLOCKING or is_live_notification(write):
+                continue
+            if write.is_message:
+                self._add_outside_write(write, Measure.MESSAGES)
+            elif write.change is not None:
+                self._add_change(write, write.change)
+            elif write.kind is CallKind.WRITE and traits_of(write.protocol).is_http:
+                self._add_outside_write(write, Measure.CALLS)
+            elif write.kind is CallKind.WRITE and traits_of(write.protocol).is_database:
+                self.has_unreadable_write = True
+                self.uncountable.add(Quantity(Measure.ROWS, write.proxy, write.name.partition(" ")[2]))
+
+    def values(self, column: Quantity) -> list[WrittenValue]:
+        """Return the values that a column was set to, or the amounts by which a counter was changed, in order."""
+        return self._values.get(column, [])
+
+    def updates(self, column: Quantity) -> list[WrittenValue]:
+        """Return those of its values that may have replaced another."""
+        return [value for value in self.values(column) if not value.is_new_row]
+
+    def _add_outside_write(self, write: Call, measure: Measure) -> None:
+        quantity = Quantity(measure, write.proxy, write.name)
+        if write.is_idempotent:
+            self._count(quantity, write, 0 if self.counts[quantity] else 1)
+        else:
+            self._count(quantity, write, 1)
+
+    def _add_change(self, write: Call, change: Change) -> None:
+        rows = Quantity(Measure.ROWS, write.proxy, change.table)
+        if change.operation in _ROW_SIGNS and write.rows_changed is not None:
+            self._count(rows, write, _ROW_SIGNS[change.operation] * write.rows_changed)
+        elif change.operation is not WriteOperation.UPDATE and write.protocol is not CallProtocol.REDIS:
+            self.uncountable.add(rows)
+        is_new_row = change.operation is WriteOperation.INSERT
+        for assignment in change.assignments:
+            measure = Measure.COUNTER if assignment.kind in _COUNTER_SIGNS else Measure.VALUE
+            column = Quantity(measure, write.proxy, change.table, assignment.column)
+            if measure is Measure.COUNTER:
+                self._count(column, write, _COUNTER_SIGNS[assignment.kind])
+            else:
+                self.writes[column].append(write)
+            self._values[column].append(
+                WrittenValue(assignment.digest, assignment.kind, is_new_row, change.row_digest, write)
+            )
+
+    def _count(self, quantity: Quantity, write: Call, amount: int) -> None:
+        # All writes of a MongoDB transaction share its number, which is therefore no key of a single one.
+        if write.idempotency_key_digest and not write.in_transaction:
+            if (quantity, write.idempotency_key_digest) in self._idempotency_keys:
+                return
+            self._idempotency_keys.add((quantity, write.idempotency_key_digest))
+        self.counts[quantity] += amount
+        self.writes[quantity].append(write)

@@ -1,0 +1,205 @@
+"""Sending the same request more than once: in sequence, at the same time, and after a failure or a crash."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
+from raftchaos.scan.history.anomalies import Comparison
+from raftchaos.scan.history.copies import Hold, SecondCopy, is_accepted, is_temporary_failure
+from raftchaos.scan.history.effects import count_calls
+from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.writes import stored_writes
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.later_work import LaterWork
+from raftchaos.scan.planning.trials import Procedure, Trial
+from raftchaos.scan.procedures.health import Health
+from raftchaos.scan.procedures.in_flight import Send, Sends
+from raftchaos.scan.procedures.request import Sendable
+from raftchaos.scan.tracer import Tracer, now
+
+_RETRY_PAUSES_SECONDS: Final = (0.0, 0.3, 1.5)
+"""The pause before each retry. The last one outlasts a reconnection, and a lease of one second."""
+_LOCK_WAIT_SECONDS: Final = 0.25
+"""How much longer than usual a call must take to count as waiting for a lock. A wrong guess can only hide a race."""
+_SILENCE_SECONDS: Final = 0.6
+"""The same for a copy that makes no call, and may be waiting for a thread, or for a lock in its process."""
+_REPLAY_WAIT_FACTOR: Final = 2.0
+"""A replay waits longer for both, because it would take a slow copy for the sign of a fix."""
+_COMMIT_DELAY_SECONDS: Final = 0.4
+"""The time, in addition to twice the usual one, that a worker gets to act on a job whose data is not committed."""
+_EXECUTION_SECONDS: Final = 0.1
+"""The time that a server gets to carry out a call before the service is killed."""
+
+
+class Repetition:
+    """One run of a trial that repeats its request. Without faults, each such trial is a serial run."""
+
+    def __init__(self, trial: Trial, request: Sendable, tracer: Tracer, health: Health, knowledge: Knowledge) -> None:
+        self._trial = trial
+        self._request = request
+        self._tracer = tracer
+        self._health = health
+        self._knowledge = knowledge
+        self._profile = knowledge.profiles[trial.request]
+        self._timeout = knowledge.settings.timeout_seconds + 2 * self._profile.response_timeout_seconds
+        self._sends = Sends(tracer)
+        self._hold: Hold | None = None
+
+    async def run(self, grace_seconds: float) -> History:
+        """Send the copies, and give the service up to `grace_seconds` to finish what is then still missing."""
+        procedure = self._trial.procedure
+        await self._tracer.inject(self._trial.faults)
+        async with self._sends:
+            first = self._start_copy()
+            if not self._trial.faults:
+                took_effect = await self._send_in_sequence(first)
+            elif procedure in (Procedure.RACE, Procedure.COMMIT_LATE):
+                took_effect = await self._hold_and_release(first)
+            elif procedure is Procedure.CRASH:
+                took_effect = await self._crash(first)
+            else:
+                await self._sends.wait([first], self._profile.response_timeout_seconds)
+                await self._tracer.revert_all()
+                took_effect = bool(self._tracer.affected_calls())
+            await self._tracer.revert_all()
+            await self._sends.wait(self._sends.started, math.inf)
+            is_retried = took_effect and bool(self._trial.faults) and procedure in (Procedure.RETRY, Procedure.CRASH)
+            if is_retried and not is_accepted(first.response().outcome):
+                await self._retry(grace_seconds)
+            await self._wait_for_later_work()
+            if grace_seconds and took_effect:
+                remaining_seconds = first.sent_at + first.response().seconds + grace_seconds - now()
+                await self._tracer.wait_until(self._is_as_usual, remaining_seconds)
+        return replace(self._history(), took_effect=took_effect)
+
+    def _start_copy(self) -> Send:
+        return self._sends.start(self._request, self._timeout)
+
+    async def _send_in_sequence(self, first: Send) -> bool:
+        await self._sends.wait([first], math.inf)
+        if not first.response().outcome.is_good:
+            return False
+        await self._wait_for_later_work()
+        self._start_copy()
+        return True
+
+    # ---- Holding the first copy
+
+    async def _reach_fault(self, first: Send) -> bool:
+        """Wait until the fault holds a call, and return whether the first copy is then still in progress."""
+        await self._tracer.wait_until(lambda: first.has_ended or bool(self._tracer.affected_calls()), self._timeout)
+        return not first.has_ended
+
+    async def _hold_and_release(self, first: Send) -> bool:
+        if not await self._reach_fault(first):
+            return False
+        second_copy = None
+        if self._trial.procedure is Procedure.RACE:
+            second_copy = await self._run_second_copy()
+        else:
+            await self._tracer.watch(_COMMIT_DELAY_SECONDS + 2 * LaterWork.of(self._profile).seconds)
+        self._hold = Hold(now(), second_copy)
+        return True
+
+    async def _run_second_copy(self) -> SecondCopy:
+        """Start a second copy, and wait until it has ended or makes no more progress."""
+        second = self._start_copy()
+        profile = self._profile
+        factor = _REPLAY_WAIT_FACTOR if self._knowledge.is_replay else 1.0
+
+        def own_calls() -> Sequence[Call]:
+            calls = profile.own_calls(self._tracer.calls_since(second.sent_at), self._knowledge.background)
+            return [call for call in calls if call.kind is not CallKind.BLOCKING]
+
+        def has_stopped() -> bool:
+            calls = own_calls()
+            quiet_seconds = now() - max((call.ended_at or call.started_at for call in calls), default=second.sent_at)
+            if pending := [call for call in calls if call.outcome is CallOutcome.PENDING]:
+                return quiet_seconds >= factor * (_LOCK_WAIT_SECONDS + 2 * max(map(self._usual_seconds, pending)))
+            return quiet_seconds >= factor * (_SILENCE_SECONDS + 2 * profile.seconds)
+
+        timeout = factor * profile.response_timeout_seconds
+        await self._tracer.wait_until(lambda: second.has_ended or has_stopped(), timeout)
+        if second.has_ended:
+            return SecondCopy.ENDED
+        return SecondCopy.WAITING if own_calls() else SecondCopy.NOT_STARTED
+
+    def _usual_seconds(self, call: Call) -> float:
+        usual = self._profile.distinct_call(call)
+        if usual is None or usual.example.ended_at is None:
+            return self._profile.seconds
+        return usual.example.ended_at - usual.example.started_at
+
+    async def _crash(self, first: Send) -> bool:
+        if not await self._reach_fault(first):
+            return False
+        await self._tracer.watch(_EXECUTION_SECONDS + self._usual_seconds(self._tracer.affected_calls()[0]))
+        if first.has_ended:
+            return False
+        await self._health.kill()
+        await self._tracer.revert_all()
+        await self._health.restart()
+        return True
+
+    # ---- After the faults
+
+    async def _retry(self, grace_seconds: float) -> None:
+        """Send the request again, for as long as a client would."""
+        baseline = self._knowledge.baselines[self._profile.name]
+        await self._tracer.watch(self._profile.trailing_seconds)
+        last_pause = grace_seconds - sum(_RETRY_PAUSES_SECONDS)
+        for pause in (*_RETRY_PAUSES_SECONDS, last_pause) if last_pause > 0 else _RETRY_PAUSES_SECONDS:
+            await self._tracer.watch(pause)
+            if self._health.exit_code() is not None:
+                return
+            copy = self._start_copy()
+            await self._sends.wait([copy], math.inf)
+            outcome = copy.response().outcome
+            if not is_temporary_failure(outcome) or outcome.kind is OutcomeKind.NO_RESPONSE:
+                return
+            await self._tracer.refresh()
+            if outcome.status == baseline.second_status and self._is_as_usual():
+                return
+
+    async def _wait_for_later_work(self) -> None:
+        """Wait for the later work of each copy that has made the usual writes. A recognized duplicate causes none."""
+        tracer = self._tracer
+        work = LaterWork.of(self._profile)
+        await tracer.refresh()
+        await tracer.watch(max(self._profile.trailing_seconds, 2 * work.seconds))
+        tracer.expected_work.clear()
+        if not work.writes:
+            return
+        sends = self._sends.started
+        stored = count_calls(stored_writes(tracer.calls_since(sends[0].sent_at)))
+        early_writes = (write for write in self._profile.effect if write.key not in work.writes)
+        good_count = sum(send.response().outcome.is_good for send in sends)
+        for _ in range(min([good_count, *(stored[write.key] // write.count for write in early_writes)])):
+            tracer.expected_work.expect(replace(sends[0].response(), outcome=self._profile.outcome))
+        await tracer.wait_until(lambda: not tracer.count_missing_writes(), tracer.expected_work.timeout_seconds)
+        tracer.expected_work.clear()
+
+    def _is_as_usual(self) -> bool:
+        comparison = Comparison(self._history(), self._knowledge.baselines[self._profile.name])
+        return all(anomaly.is_doubtful for anomaly in (*comparison.missing(), *comparison.unbalanced()))
+
+    def _history(self) -> History:
+        copies = tuple(send.response() for send in self._sends.started)
+        trace = tuple(self._tracer.calls_since(copies[0].sent_at))
+        return History(
+            trial=self._trial,
+            outcome=copies[0].outcome,
+            seconds=copies[0].seconds,
+            took_effect=True,
+            calls=trace,  # The baseline tells the request's writes from those in the background.
+            sent_at=copies[0].sent_at,
+            trace=trace,
+            watched_until=now(),
+            copies=copies,
+            hold=self._hold,
+        )

@@ -1,0 +1,233 @@
+"""The parts that all checks of repeated requests share: their evidence, their notes, and the judgment of a retry."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+from functools import partial
+from http import HTTPStatus
+from typing import Final
+
+from msgspec import structs
+
+from raftchaos.common.records.record import Finite, Text
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import Call, CallOutcome
+from raftchaos.scan.cases import Gap, NotTested
+from raftchaos.scan.check import SERVICE_EXITED, Check, Evidence, Judgment, Weakness
+from raftchaos.scan.history.anomalies import Anomaly, Comparison
+from raftchaos.scan.history.copies import is_accepted, is_temporary_failure
+from raftchaos.scan.history.effects import Effects
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
+from raftchaos.scan.history.writes import resource_of, stored_writes
+from raftchaos.scan.planning import repetitions
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import RequestProfile
+from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.settings import ScanSettings
+
+CATCH_UP_SECONDS: Final = 3.0
+"""How long a reproduction waits for background work to complete what a request has left unfinished."""
+_MAX_LEASE_SECONDS: Final = 900.0
+"""A key that expires within this time is a lease. A longer one outlasts the retries of most clients."""
+_COMPARES_ORDER: Final = re.compile(r" WHERE .*(?<![<>@-])[<>](?![<>@])", re.IGNORECASE)
+
+UNREADABLE_WRITE: Final = NotTested(
+    "unreadable_write",
+    "the scan cannot add up these writes, as with a script, a WITH or a cache. Check your data with `--verify`",
+)
+UNKNOWN_RESULT: Final = NotTested(
+    "unknown_result", "the service stopped waiting for a write, so the scan cannot tell what that has stored"
+)
+MAY_BE_LEASE: Final = NotTested(
+    "may_be_lease", "retries were refused after a failure, but what blocks them seems to expire. Make sure that it does"
+)
+NOT_RECOVERED: Final = NotTested(
+    "not_recovered", "the retries failed, but so did new requests, as while a circuit breaker is open"
+)
+RETRY_REJECTED: Final = NotTested(
+    "retry_rejected", "the service rejected the retry, perhaps because its token or its session was no longer valid"
+)
+
+
+class RepetitionAnomalies(Evidence, frozen=True, kw_only=True, tag="repetition_anomalies"):
+    """The differences between a trial and the serial runs of its request. With none, only the responses differ."""
+
+    anomalies: tuple[Anomaly, ...]
+    outcomes: tuple[Outcome, ...]
+    """The outcome of each copy."""
+    serial_outcome: Outcome
+    """The outcome of the second of two copies in sequence."""
+    fault_type: Text | None
+    watched_seconds: Finite
+    """How long the scan has waited for missing work."""
+    is_checked_insert: bool = False
+    """Whether the blamed write adds a row to a table that the request has read before."""
+
+
+def repetition_check(
+    *,
+    name: str,
+    summary: str,
+    planner: repetitions.Planner,
+    judge: Callable[[Comparison, ScanSettings], Judgment],
+    describe: Callable[[Finding, Dependency], Description],
+) -> Check:
+    """Return a check that judges only its own trials, and only those whose total effect is known."""
+
+    def judge_history(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+        if history.trial.only_for != name:
+            return None
+        if history.gap is not None:
+            return history.gap
+        if history.recovery.exit_code is not None:
+            return SERVICE_EXITED
+        if history.outcome.kind is OutcomeKind.NO_RESPONSE:
+            return Gap.NO_OUTCOME
+        comparison = Comparison(history, knowledge.baselines[profile.name])
+        if comparison.is_uncertain:
+            return UNKNOWN_RESULT
+        return judge(comparison, knowledge.settings) or (None if comparison.is_complete else UNREADABLE_WRITE)
+
+    return Check(
+        name=name,
+        summary=summary,
+        plan=partial(repetitions.plan_for, planner),
+        judge=judge_history,
+        describe=describe,
+        compares_requests=True,
+        spans_dependencies=True,
+    )
+
+
+def certain(anomalies: Iterable[Anomaly]) -> list[Anomaly]:
+    """Return the anomalies that are not doubtful, with those of messages last."""
+    selected = (anomaly for anomaly in anomalies if not anomaly.is_doubtful)
+    return sorted(selected, key=lambda anomaly: anomaly.quantity.measure is Measure.MESSAGES)
+
+
+def doubted(anomalies: Iterable[Anomaly], is_doubtful: Callable[[Quantity], bool]) -> list[Anomaly]:
+    """Return anomalies, of which those with certain quantities have become doubtful."""
+    return [structs.replace(each, is_doubtful=each.is_doubtful or is_doubtful(each.quantity)) for each in anomalies]
+
+
+def note_on(anomalies: Sequence[Anomaly]) -> NotTested | None:
+    """Return the note that doubtful anomalies get in place of a finding, or None if there are none."""
+    if not anomalies:
+        return None
+    return NotTested(
+        "may_be_harmless_difference",
+        f"the writes of `{anomalies[0].quantity.name.replace('`', '')}` were repeated or left out, which may be "
+        "intended, as for a log or an unfinished attempt. Make sure that it is",
+    )
+
+
+def weakness_of(
+    comparison: Comparison, anomalies: Sequence[Anomaly], severity: Severity | None = None, grace_seconds: float = 0.0
+) -> Weakness:
+    """Return a weakness at the write of the first anomaly. By default, it is high unless only messages are affected."""
+    history = comparison.history
+    profile = comparison.baseline.profile
+    if severity is None:
+        is_only_messages = all(anomaly.quantity.measure is Measure.MESSAGES for anomaly in anomalies)
+        severity = Severity.MEDIUM if is_only_messages else Severity.HIGH
+    evidence = RepetitionAnomalies(
+        anomalies=tuple(anomalies),
+        outcomes=tuple(copy.outcome for copy in history.copies),
+        serial_outcome=comparison.baseline.runs[-1].second_outcome,
+        fault_type=next((fault.type for fault in history.trial.faults), None),
+        watched_seconds=grace_seconds,
+    )
+    call = _usual_write(profile, anomalies[0].quantity) if anomalies else None
+    return Weakness(severity, evidence, profile.name, grace_seconds, call=call)
+
+
+def _usual_write(profile: RequestProfile, quantity: Quantity) -> Call | None:
+    """Return the write of a normal send that determines a quantity."""
+    writes = TotalEffect(stored_writes(profile.last_calls)).writes.get(quantity)
+    if not writes:
+        return None
+    return writes[-1] if quantity.measure is Measure.VALUE else writes[0]
+
+
+# ---- The judgment of a retry
+
+
+def judge_retry(comparison: Comparison, settings: ScanSettings) -> Judgment:
+    """Judge a request that has failed and was sent again. A failure that it hides is a matter for other checks."""
+    copies = comparison.history.copies
+    if len(copies) == 1:
+        return None
+    last = copies[-1].outcome
+    missing = comparison.missing()
+    is_blocked = is_temporary_failure(last) and last.status != comparison.baseline.second_status
+    if certain(missing) or is_blocked:
+        if not is_accepted(last) and (excuse := _excuse_for_refusal(comparison)) is not None:
+            return excuse
+        grace_seconds = settings.recovery_seconds if is_temporary_failure(last) else CATCH_UP_SECONDS
+        # What blocks the retries may still expire after the scan has stopped waiting.
+        weakness = weakness_of(comparison, certain(missing), Severity.MEDIUM if is_blocked else None, grace_seconds)
+        return replace(weakness, cause=f"{weakness.cause}:unfinished", symptom_of=("partial_write",))
+
+    duplicates = doubted(comparison.duplicates(len(copies)), partial(_is_expected_again, comparison))
+    unbalanced = comparison.unbalanced()
+    if certain(duplicates):
+        weakness = weakness_of(comparison, certain(duplicates))
+    elif certain(unbalanced):
+        weakness = weakness_of(comparison, unbalanced, Severity.MEDIUM, CATCH_UP_SECONDS)
+    else:
+        return note_on([*missing, *duplicates, *unbalanced])
+    is_outside = all(anomaly.quantity.is_outside for anomaly in certain([*duplicates, *unbalanced]))
+    causes = ("effect_without_commit", "duplicate_write") if is_outside else ("partial_write",)
+    return replace(weakness, cause=f"{weakness.cause}:repeated", symptom_of=causes)
+
+
+def _excuse_for_refusal(comparison: Comparison) -> NotTested | None:
+    """Return why a sound service may have refused the last retry, or None."""
+    history = comparison.history
+    last = history.copies[-1]
+    if history.recovery.failed_requests or not history.recovery.is_complete:
+        return NOT_RECOVERED
+    last_calls = [call for call in history.trace if call.started_at >= last.sent_at]
+    if any(call.outcome is CallOutcome.CONNECTION_LOST for call in last_calls):
+        return NOT_RECOVERED
+    claims = [write for write in Effects.of(history).stored if write.started_at < history.copies[1].sent_at]
+    is_usual_refusal = last.outcome.status == comparison.baseline.second_status
+    has_stored_data = _has_stored_data(comparison, TotalEffect(claims))
+    if is_usual_refusal and has_stored_data:
+        return None
+    if last.outcome.is_rate_limited or any(_may_expire(claim, last_calls) for claim in claims):
+        return MAY_BE_LEASE
+    if last.outcome.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+        return RETRY_REJECTED
+    return None if has_stored_data or is_temporary_failure(last.outcome) else RETRY_REJECTED
+
+
+def _may_expire(claim: Call, retry_calls: Sequence[Call]) -> bool:
+    """Return whether a write has a short time to live, or the retry has looked for its row with a limit, as on age."""
+    if claim.change is not None and claim.change.ttl_seconds is not None:
+        return claim.change.ttl_seconds <= _MAX_LEASE_SECONDS
+    return any(
+        resource_of(call) == resource_of(claim) and _COMPARES_ORDER.search(call.statement) for call in retry_calls
+    )
+
+
+def _has_stored_data(comparison: Comparison, effect: TotalEffect) -> bool:
+    baseline = comparison.baseline
+    own = (each for each in (*baseline.counts(), *baseline.columns()) if not baseline.is_incidental(each))
+    return any(quantity in effect.writes and not quantity.is_outside for quantity in own)
+
+
+def _is_expected_again(comparison: Comparison, quantity: Quantity) -> bool:
+    """Return whether even a careful service repeats a write when its request is retried."""
+    if quantity.measure is not Measure.MESSAGES:
+        is_best_effort = quantity in comparison.baseline.optional and quantity.measure is Measure.COUNTER
+        return is_best_effort or comparison.is_pending_record(quantity)
+    # A message about committed data is delivered at least once: nobody can send it and record that in one step.
+    message = comparison.total.writes[quantity][0]
+    earlier_calls = (call for call in comparison.history.trace if call.id < message.id)
+    is_unconfirmed = message.proxy == comparison.history.trial.dependency
+    return is_unconfirmed or _has_stored_data(comparison, TotalEffect(stored_writes(earlier_calls)))

@@ -1,0 +1,122 @@
+"""The part of the request workload that prepares the trials with several copies, and leaves out the needless ones."""
+
+from __future__ import annotations
+
+import itertools
+from dataclasses import replace
+from typing import Final
+
+from raftchaos.common.records.record import pack
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.scan.cases import Gap
+from raftchaos.scan.history.anomalies import Comparison
+from raftchaos.scan.history.baseline import MIN_SERIAL_RUNS, Baseline, SerialRun
+from raftchaos.scan.history.copies import SecondCopy, is_accepted
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.writes import stored_writes
+from raftchaos.scan.planning import repetitions
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import CallKey, call_key
+from raftchaos.scan.planning.trials import Procedure, Trial
+from raftchaos.scan.procedures.health import Health
+from raftchaos.scan.procedures.send import TrialRunner
+from raftchaos.scan.tracer import now
+
+_CRASH_BUDGET_SHARE: Final = 0.1
+"""The share of the scan's time after which the service is not killed again."""
+_INTERRUPTING_PROCEDURES: Final = (Procedure.RETRY, Procedure.CRASH, Procedure.CONFLICT)
+
+
+class RepetitionTrials:
+    """Runs the trials that repeat a request, each after the runs that its baseline needs."""
+
+    def __init__(self, runner: TrialRunner, health: Health, knowledge: Knowledge) -> None:
+        self._runner = runner
+        self._health = health
+        self._knowledge = knowledge
+        self._tried: set[bytes] = set()
+        self._sequential_requests: set[str] = set()
+        """The requests whose second copy has made no call while the first was held."""
+        self._points_without_cleanup: set[bytes] = set()
+        """The calls after whose lost reply the request has stored nothing more, just as if it had been killed."""
+        self._findings: set[tuple[str, Procedure]] = set()
+        self._crash_seconds = 0.0
+
+    def reason_to_skip(self, trial: Trial) -> Gap | None:
+        """Return why a trial is impossible or not worth its time, or None."""
+        if trial.procedure is not Procedure.RETRY and (trial.request, trial.procedure) in self._findings:
+            return Gap.SIMILAR_FINDING
+        if trial.procedure is Procedure.RACE and trial.request in self._sequential_requests:
+            return Gap.ONE_AT_A_TIME
+        if trial.procedure is not Procedure.CRASH:
+            return None
+        if not self._health.can_kill:
+            return Gap.CANNOT_KILL
+        if (trial.request, Procedure.RETRY) in self._findings:
+            return Gap.SIMILAR_FINDING
+        # One crash is always tried, since only a start shows what the service does with unfinished work.
+        is_represented = self._crash_seconds > 0 and _point_of(trial) in self._points_without_cleanup
+        is_time_up = self._crash_seconds > _CRASH_BUDGET_SHARE * self._knowledge.settings.budget_seconds
+        return Gap.ENOUGH_CRASHES if is_represented or (is_time_up and not self._knowledge.is_replay) else None
+
+    def note_finding(self, trial: Trial, severity: Severity) -> None:
+        """Take into account that a trial has a finding. Another race of its request may still show a worse one."""
+        if severity is Severity.HIGH or trial.procedure is not Procedure.RACE:
+            self._findings.add((trial.request, trial.procedure))
+
+    async def prepare(self, trial: Trial) -> None:
+        """Make the serial runs of a trial's request and, if the trial needs that, learn which writes are optional."""
+        profile = self._knowledge.profiles[trial.request]
+        baseline = self._knowledge.baselines.setdefault(profile.name, Baseline(profile, self._foreign_writes()))
+        for _ in range(MIN_SERIAL_RUNS - len(baseline.runs)):
+            await self.passes_control(trial)
+        if trial.procedure in _INTERRUPTING_PROCEDURES:
+            failures = (planned.trial for planned in repetitions.failed_commits(profile))
+            for failure in itertools.takewhile(lambda failure: failure.key != trial.key, failures):
+                if failure.key not in self._tried:
+                    await self.run(failure)
+
+    async def passes_control(self, trial: Trial) -> bool:
+        """Add a serial run to the baseline of a trial's request, and return whether that has succeeded."""
+        history = await self._runner.run(replace(trial, faults=()))
+        if history.took_effect:
+            self._knowledge.baselines[trial.request].runs.append(SerialRun.of(history))
+        return history.took_effect
+
+    async def run(self, trial: Trial) -> History:
+        """Run a trial after `prepare`. Without a baseline, it does not take effect."""
+        baseline = self._knowledge.baselines[trial.request]
+        if len(baseline.runs) < MIN_SERIAL_RUNS:
+            return History(trial, baseline.profile.outcome, seconds=0.0, took_effect=False)
+        started_at = now()
+        history = await self._runner.run(trial)
+        self._tried.add(trial.key)
+        if trial.procedure is Procedure.CRASH:
+            self._crash_seconds += now() - started_at
+        if history.hold is not None and history.hold.second_copy is SecondCopy.NOT_STARTED:
+            self._sequential_requests.add(trial.request)
+        if history.took_effect and trial.has_fault("reset_peer") and is_accepted(history.outcome):
+            baseline.optional.update(anomaly.quantity for anomaly in Comparison(history, baseline).missing())
+        if history.took_effect and trial.has_fault("lose_reply") and _stops_at_fault(history):
+            self._points_without_cleanup.add(_point_of(trial))
+        return history
+
+    def _foreign_writes(self) -> frozenset[CallKey]:
+        knowledge = self._knowledge
+        readers = (profile for profile in knowledge.working_profiles if not profile.writes)
+        writes = [write.example for reader in readers for write in reader.effect]
+        writes += stored_writes(knowledge.background.calls)
+        # Redis commands and scripts have no key in their names, so equal names say little.
+        return frozenset(call_key(write) for write in writes if " " in write.name)
+
+
+def _point_of(trial: Trial) -> bytes:
+    return pack((trial.site, trial.faults[0].parameters["call"]))
+
+
+def _stops_at_fault(history: History) -> bool:
+    """Return whether the first copy has failed, and has stored nothing after its fault."""
+    if len(history.copies) == 1:
+        return False
+    fault_at = history.affected_calls[0].started_at
+    return not any(fault_at < write.started_at < history.copies[1].sent_at for write in stored_writes(history.trace))
