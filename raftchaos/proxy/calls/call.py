@@ -7,6 +7,7 @@ from enum import Enum, auto
 from typing import Any, Final, NamedTuple, Protocol
 
 from raftchaos.proxy.calls.value_search import ValueSearch
+from raftchaos.proxy.calls.writes import Write
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.protocols.http1.parser import RequestHead
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
@@ -45,6 +46,7 @@ class CallDescription(NamedTuple):
     """The start of an SQL statement, with its literals."""
     is_message: bool = False
     row_count: RowCount = RowCount.EXACT
+    session: bytes = b""
 
 
 class CallFault(Protocol):
@@ -74,6 +76,7 @@ class ActiveCall:
         "description",
         "ended_at",
         "has_failed",
+        "has_rolled_back",
         "id",
         "is_reply_complete",
         "outcome",
@@ -82,9 +85,11 @@ class ActiveCall:
         "selected_by",
         "started_at",
         "status",
+        "takes_lock",
         "toxics",
         "undelivered_bytes",
         "value_search",
+        "write",
     )
 
     def __init__(
@@ -109,6 +114,9 @@ class ActiveCall:
         """Whether the reply is an error."""
         self.status: int | None = None
         self.rows_changed: int | None = None
+        self.write: Write | None = None
+        self.takes_lock = False
+        self.has_rolled_back = False
         self.selected_by: list[CallFault] = []
         """The faults whose parameter `call` selects this call."""
         self.affected_by: list[CallFault] = []

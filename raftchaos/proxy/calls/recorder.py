@@ -3,21 +3,28 @@
 from __future__ import annotations
 
 import hmac
-import itertools
+import math
 from typing import Final
 
 from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.calls.sql_literals import without_literals
 from raftchaos.proxy.calls.value_search import ValueSearch
+from raftchaos.proxy.calls.writes import Write
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
-from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, ProxyClient, RecordedCalls
+from raftchaos.proxy.results.calls import Assignment, Call, CallKind, CallProtocol, Change, ProxyClient, RecordedCalls
 from raftchaos.proxy.spec.fault_parameters import ProxyParameters
 
 MAX_RECORDED_CALLS: Final = 20_000
-"""The number of calls that a proxy keeps during a scan until they are fetched. Each takes about 1 KiB."""
+"""The number of calls that a proxy keeps during a scan until they are fetched. Most take about 1 KiB."""
 _DIGEST_BYTES: Final = 8  # This is enough to tell the requests of one scan apart.
 _MAX_LIBRARY_BYTES: Final = 100
 _UNPARSED_PROTOCOLS: Final = (CallProtocol.TCP, CallProtocol.TLS)
+_ASSIGNMENTS_PER_CALL: Final = 8  # With the longest names, they take as much room in a message as a call may.
+
+
+def call_weight(call: Call) -> int:
+    """Return the number of calls for which a call counts in a message of limited size."""
+    return 1 if call.change is None else 1 + math.ceil(len(call.change.assignments) / _ASSIGNMENTS_PER_CALL)
 
 
 class _RecordingToxic(Toxic):
@@ -62,6 +69,10 @@ class CallRecorder(TrafficFault):
     def needs_calls(self) -> bool:
         return True
 
+    @property
+    def records_calls(self) -> bool:
+        return True
+
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
         if client.calls is None:
             return None
@@ -93,13 +104,22 @@ class CallRecorder(TrafficFault):
         return bool(self._changed_calls)
 
     def take(self, max_calls: int = MAX_RECORDED_CALLS) -> RecordedCalls:
-        """Return the calls that have started or changed since they were last taken, and at most `max_calls` of them."""
-        calls = list(itertools.islice(self._changed_calls, max_calls))
-        for call in calls:
+        """Return the calls that have started or changed since they were last taken.
+
+        Args:
+            max_calls: The total `call_weight` after which no further call is added.
+        """
+        snapshots = {}
+        for call in self._changed_calls:
+            if max_calls <= 0:
+                break
+            snapshots[call] = self._snapshot(call)
+            max_calls -= call_weight(snapshots[call])
+        for call in snapshots:
             del self._changed_calls[call]
         dropped_count = self._dropped_count
         self._dropped_count = 0
-        return RecordedCalls(tuple(map(self._snapshot, calls)), self._client(), dropped_count)
+        return RecordedCalls(tuple(snapshots.values()), self._client(), dropped_count)
 
     def _client(self) -> ProxyClient | None:
         if self._protocol is None:
@@ -124,13 +144,28 @@ class CallRecorder(TrafficFault):
             status=call.status,
             digest=self._digest(call.content_hash.digest()),
             is_idempotent=description.is_idempotent,
-            idempotency_key_digest=self._digest(description.idempotency_key) if description.idempotency_key else "",
+            idempotency_key_digest=self._digest(description.idempotency_key),
             in_transaction=description.in_transaction,
+            session=self._digest(description.session),
+            has_rolled_back=call.has_rolled_back,
             rows_changed=call.rows_changed,
+            change=None if call.write is None else self._change(call.write),
+            takes_lock=call.takes_lock,
             is_message=description.is_message,
             has_request_data=call.value_search is not None and call.value_search.has_found,
             fault_ids=tuple(fault.trial_id for fault in call.affected_by if fault.trial_id),
         )
 
+    def _change(self, write: Write) -> Change:
+        return Change(
+            operation=write.operation,
+            table=write.table,
+            row_digest=self._digest(write.row_fingerprint),
+            assignments=tuple(
+                Assignment(column, value.kind, self._digest(value.fingerprint)) for column, value in write.assignments
+            ),
+            ttl_seconds=write.ttl_seconds,
+        )
+
     def _digest(self, content: bytes) -> str:
-        return hmac.digest(self._digest_key, content, "sha256")[:_DIGEST_BYTES].hex()
+        return hmac.digest(self._digest_key, content, "sha256")[:_DIGEST_BYTES].hex() if content else ""

@@ -41,6 +41,7 @@ class CallTracker:
         "connection",
         "current",
         "is_active",
+        "is_recorded",
         "now",
         "previous_name",
     )
@@ -52,6 +53,8 @@ class CallTracker:
         self._undelivered_calls: list[ActiveCall] = []  # The open calls whose reply is complete.
         self.is_active = False
         """Whether a fault needs the calls of this connection. If not, filters must not report any."""
+        self.is_recorded = False
+        """Whether a scan records the calls. Only then do filters read what a write changes."""
         self.current: list[ActiveCall | None] = [None, None]
         """For each direction, the call to which the data that is emitted now belongs."""
         self.now = 0.0
@@ -66,6 +69,7 @@ class CallTracker:
         self._fault_by_toxic = fault_by_toxic
         was_active = self.is_active
         self.is_active = any(fault.needs_calls for fault in fault_by_toxic.values())
+        self.is_recorded = self.is_active and any(fault.records_calls for fault in fault_by_toxic.values())
         if was_active and not self.is_active:
             self._open_calls = {}
             self._undelivered_calls = []
@@ -100,7 +104,7 @@ class CallTracker:
                 call.selected_by.append(fault)
                 toxic.on_call_selected(call, now)
         call.add_content(content)
-        self._report_change(call)
+        self.report_change(call)
         return call
 
     def complete(self, call: ActiveCall | None, now: float, *, failed: bool = False, status: int | None = None) -> None:
@@ -135,7 +139,12 @@ class CallTracker:
             return
         call.affected_by.append(fault)
         fault.count_affected_call()
-        self._report_change(call)
+        self.report_change(call)
+
+    def report_change(self, call: ActiveCall) -> None:
+        """Tell the faults that more is known about a call."""
+        for fault in self._fault_by_toxic.values():
+            fault.on_call_changed(call)
 
     # ---- The interface for the engine
 
@@ -175,11 +184,7 @@ class CallTracker:
         if call.outcome is CallOutcome.PENDING:
             call.outcome = outcome
             call.ended_at = self.now
-            self._report_change(call)
-
-    def _report_change(self, call: ActiveCall) -> None:
-        for fault in self._fault_by_toxic.values():
-            fault.on_call_changed(call)
+            self.report_change(call)
 
 
 class ReplyQueue:

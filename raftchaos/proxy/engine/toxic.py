@@ -471,6 +471,11 @@ class TrafficFault(ABC):
     # ---- Calls
 
     @property
+    def records_calls(self) -> bool:
+        """Whether the fault records a trace, for which filters read the content of writes."""
+        return False
+
+    @property
     def needs_calls(self) -> bool:
         """Whether the connections to which this fault is attached must report their calls."""
         return self.call_selector is not None

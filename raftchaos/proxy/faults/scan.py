@@ -18,7 +18,7 @@ from typing import ClassVar, Final
 
 from raftchaos.common import limits
 from raftchaos.common.errors import FaultRefused
-from raftchaos.proxy.calls.recorder import CallRecorder
+from raftchaos.proxy.calls.recorder import CallRecorder, call_weight
 from raftchaos.proxy.calls.value_search import spellings
 from raftchaos.proxy.catalog.scan import ScanParameters
 from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
@@ -141,7 +141,7 @@ class Scan(TrafficFault):
         has_more = False
         for proxy, recorder in list(self._recorders.items()):
             recorded = recorder.take(max_calls)
-            max_calls -= len(recorded.calls)
+            max_calls -= sum(map(call_weight, recorded.calls))
             clients = () if recorded.client is None else (recorded.client,)
             traces.append(Trace(recorded.calls, clients, dropped_calls=recorded.dropped_calls))
             traces.append(Trace(open_connection_ids={proxy: tuple(recorder.open_connections)}))

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, ClassVar, Protocol
+from typing import Any, ClassVar, Final, Protocol
 
 from msgspec import Struct
 
@@ -24,6 +24,9 @@ from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.measurement.command_timer import CommandTimer
 from raftchaos.proxy.protocols.base import ProtocolFilter
 from raftchaos.proxy.results.coverage import MissCause
+
+_MAX_INSPECTED_BYTES: Final = 128 * 1024
+"""How much of a request is read to tell what it writes. It bounds the memory of a connection and the time taken."""
 
 
 class ProtocolError(Exception):
@@ -78,6 +81,7 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         "_discarding_request",
         "_flushed_bytes",
         "_reports_calls",
+        "_request_copy",
         "_request_parser",
         "calls",
         "close_mode",
@@ -94,12 +98,16 @@ class RequestResponseFilter(ProtocolFilter, ABC):
     call_unit: ClassVar[CallUnit] = CallUnit.CALLS
     """What reports call the requests of the protocol."""
 
+    inspects_requests: ClassVar[bool] = False
+    """Whether the filter implements `inspect_request`."""
+
     def __init__(self, pipeline: Pipeline, requests: RequestParser) -> None:
         self.pipeline = pipeline
         self.calls = pipeline.calls
         self._reports_calls = False
         self.command_timer = pipeline.command_timer = CommandTimer(self.call_unit)
         """Measures the time from each request to its response."""
+        self._request_copy: bytearray | None = None
         self._request_parser = requests
         # The number of bytes at the start of the parser's buffer that were already relayed.
         self._flushed_bytes = 0
@@ -230,6 +238,7 @@ class RequestResponseFilter(ProtocolFilter, ABC):
             if fragment.request is not None:
                 self.on_request_forwarded(fragment.request)
         self._flushed_bytes = len(self._request_parser.buffer)
+        self._request_copy = None  # It would lack these bytes.
 
     def on_data(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
         self.command_timer.now = now
@@ -304,6 +313,32 @@ class RequestResponseFilter(ProtocolFilter, ABC):
             self.report_request(fragment.request, fragment.data, now)
         elif (call := self.calls.current[UPSTREAM]) is not None:
             call.add_content(fragment.data)
+        if self.inspects_requests:
+            self._collect_request(fragment)
+
+    def _collect_request(self, fragment: RequestFragment) -> None:
+        """While a scan records, copy each request until it is complete or too long, and then have it inspected."""
+        if not self.calls.is_recorded:
+            self._request_copy = None
+        elif fragment.request is not None:
+            self._request_copy = bytearray()
+        if (copy := self._request_copy) is None:
+            return
+        copy += fragment.data[: _MAX_INSPECTED_BYTES - len(copy)]
+        is_too_long = len(copy) == _MAX_INSPECTED_BYTES
+        if is_too_long or self.is_between_requests:
+            self._request_copy = None
+            self.inspect_request(bytes(copy), is_complete=not is_too_long)
+            if (call := self.calls.current[UPSTREAM]) is not None and (call.write or call.takes_lock):
+                self.calls.report_change(call)
+
+    @property
+    def is_between_requests(self) -> bool:
+        """Whether the latest fragment has completed its request. It is needed only with `inspects_requests`."""
+        return True
+
+    def inspect_request(self, data: bytes, *, is_complete: bool) -> None:
+        """Record in the current call what a request writes. `data` is the whole request, or the start of a long one."""
 
     def flush_partial(self, direction: int, now: float, out: list[Command]) -> None:
         if direction == UPSTREAM and not self._discarding_request:

@@ -117,7 +117,7 @@ class Assignment(Record, frozen=True, array_like=True):
     column: Text
     kind: ValueKind
     digest: Text
-    """A keyed hash of the value, or of the amount of an increment."""
+    """A keyed hash of the value, or of the amount of an increment. It is "" for a computed value."""
 
 
 class Change(Record, frozen=True, omit_defaults=True):
@@ -127,7 +127,10 @@ class Change(Record, frozen=True, omit_defaults=True):
     table: Text
     """The table or the collection. For Redis, it is the first word of the key, or `*` if that may be a value."""
     row_digest: Text = ""
-    """A keyed hash of what selects the rows: the WHERE clause with its values, the filter, or the key."""
+    """A keyed hash of what selects the rows: the WHERE clause with its values, the filter, or the key.
+
+    It is "" if that is unknown, and for new rows and documents.
+    """
     assignments: tuple[Assignment, ...] = ()
     """The values that it sets. Of several new rows, only the first is listed."""
     ttl_seconds: Finite | None = None
@@ -169,6 +172,10 @@ class Call(Record, frozen=True, kw_only=True, omit_defaults=True):
     """A keyed hash of the request's idempotency key, or "" if it has none."""
     in_transaction: bool = False
     """Whether the call was made within a transaction. This is true for COMMIT, and false for BEGIN."""
+    session: Text = ""
+    """A keyed hash that identifies the call's MongoDB transaction across connections, or "" if it has none."""
+    has_rolled_back: bool = False
+    """Whether the call's error has undone and ended its whole transaction, as a deadlock does in MySQL."""
     rows_changed: Count | None = None
     """The number of rows, documents, keys or members that a write has changed, or None if its reply does not prove one.
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.common.errors import FaultRefused, UsageError
+from raftchaos.proxy.calls.recorder import call_weight
 from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
 from raftchaos.proxy.faults.scan import Scan
 from raftchaos.proxy.spec.trials import merge_traces
@@ -56,7 +57,7 @@ def execute_scan_command(
         remaining_calls = MAX_SCAN_CALLS_PER_EXCHANGE
         for scan, proxies in targets:
             scan.complete_exchange(command.sequence, remaining_calls, proxies)
-            remaining_calls -= len(scan.reply.trace.calls)
+            remaining_calls -= sum(map(call_weight, scan.reply.trace.calls))
     return ScanReply(
         trace=merge_traces([scan.reply.trace for scan in scans]), has_more=any(scan.reply.has_more for scan in scans)
     )

@@ -53,7 +53,7 @@ class Transaction:
         if call.kind is CallKind.COMMIT:
             self.commit = call
             self.is_open = False
-        elif call.kind is CallKind.ROLLBACK or _resets_session(call):
+        elif call.kind is CallKind.ROLLBACK or call.has_rolled_back or _resets_session(call):
             self.is_open = False
         elif call.outcome is CallOutcome.ERROR:
             self.is_aborted |= call.protocol is CallProtocol.POSTGRESQL
@@ -73,24 +73,30 @@ class Transaction:
 def split_transactions(calls: Iterable[Call]) -> list[Transaction]:
     """Return the transactions among some calls, in the order in which they begin."""
     result: list[Transaction] = []
-    latest: dict[tuple[str, int], Transaction] = {}
+    latest: dict[tuple[str, int | str], Transaction] = {}
     for call in calls:
         # A transaction of MongoDB belongs to a session, which may use any connection.
         is_mongodb = call.protocol is CallProtocol.MONGODB
-        session = (call.proxy, 0 if is_mongodb else call.connection)
+        session = (call.proxy, call.session if is_mongodb else call.connection)
         current = latest.get(session)
         is_outside = call.kind in _DATA_KINDS and not call.in_transaction
         if current is not None and is_outside and not current.is_guarded and not is_mongodb:
             current.is_open = False  # The server says so, perhaps after a COMMIT at the end of a longer query.
         if is_outside and may_write(call):
             result.append(Transaction([call], [call], call, is_open=False))
-        elif current is not None and current.is_open:
+        elif current is not None and (current.is_open or _repeats_commit(call, current)):
             current.add(call)
         elif call.in_transaction or call.kind in (CallKind.BEGIN, CallKind.COMMIT) or call.name.upper() == "WATCH":
             latest[session] = Transaction()
             latest[session].add(call)
             result.append(latest[session])
     return result
+
+
+def _repeats_commit(call: Call, transaction: Transaction) -> bool:
+    """Return whether a MongoDB driver asks again for a commit that was not confirmed."""
+    is_unconfirmed = transaction.commit is not None and transaction.commit.outcome is not CallOutcome.ANSWERED
+    return bool(call.session) and call.kind is CallKind.COMMIT and is_unconfirmed
 
 
 def _resets_session(call: Call) -> bool:

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import threading
+import uuid
 from collections.abc import Callable, Coroutine, Iterator
+from datetime import UTC, datetime
+from decimal import Decimal
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -26,7 +30,9 @@ from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol, RecordedCalls
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
+from raftchaos.scan.history.writes import stored_writes
 from raftchaos.testing.chaos import Chaos
+from tests.support.proxy.changes import digests, summary
 from tests.support.proxy.engine_driver import fault
 from tests.support.proxy.process_driver import listener, spare_ports
 from tests.support.services import real_servers
@@ -389,3 +395,72 @@ def test_only_a_count_of_changes_from_redis_is_recorded(tmp_path: Path) -> None:
         for command in commands:
             client.execute_command(*command.split())
         assert [call.rows_changed for call in proxy.calls()] == list(commands.values())
+
+
+@pytest.mark.servers
+async def test_postgresql_clients_agree_on_what_a_write_changes(database: RecordingProxy) -> None:
+    """asyncpg has prepared its statement, and has learned the types, before the recording."""
+    row = [7, Decimal("-12345.60"), 1.5, "it's \\", True, None, '{"a": 1}', uuid.uuid4(), datetime.now(UTC)]
+    columns = "a bigint, b numeric, c float8, d text, e bool, f int, g jsonb, h uuid, i timestamptz"
+    with connect(database.port, autocommit=True) as connection:
+        connection.execute(f"create table items ({columns})".encode())
+        other = await asyncpg.connect(f"postgresql://shop@127.0.0.1:{database.port}/postgres", ssl=False)
+        prepared = "insert into items values ($1, $2, $3, $4, $5, $6, $7, $8, $9) returning a"
+        await other.fetchval(prepared, *row)
+        database.record()
+        await other.fetchval(prepared, *row)
+        await other.close()
+        sql = b"insert into items values (%s, %s, %s, %s, %s, %s, %s::jsonb, %s, %s)"
+        psycopg.ClientCursor(connection).execute(sql, row)
+        for placeholder in (b"%t", b"%b"):
+            connection.execute(sql.replace(b"%s", placeholder), row)
+        calls = database.calls()
+    kinds = "#1:number #2:number #3:number #4:constant #5:constant #6:constant #7:document #8:constant #9:time"
+    assert [(summary(call), call.rows_changed) for call in calls] == [(f"insert items {kinds}", 1)] * 4
+    assert len({tuple(digests(call)[:-1]) for call in calls}) == 1  # A time keeps its encoding.
+
+
+@pytest.mark.parametrize("prepare_threshold", [None, 0], ids=["simple", "extended"])
+@pytest.mark.parametrize("error", ["deadlock_detected", "serialization_failure"])
+@pytest.mark.parametrize("name", ["UPDATE orders", "COMMIT"])
+@pytest.mark.servers
+def test_a_conflict_undoes_a_postgresql_transaction(
+    database: RecordingProxy, orders: Callable[[], list[int]], name: str, error: str, prepare_threshold: int | None
+) -> None:
+    with connect(database.port, prepare_threshold=prepare_threshold) as connection:
+        database.record(fault("postgresql_error", error=error, call={"name": name, "count": 1}))
+        for expected_rows, expected_writes in [([], 0), ([2], 2)]:
+            with contextlib.suppress(psycopg.errors.lookup(error.upper())):
+                connection.execute(INSERT, [1])
+                connection.execute("update orders set id = 2")
+                connection.commit()
+            connection.commit()
+            assert (orders(), len(stored_writes(database.calls()))) == (expected_rows, expected_writes)
+
+
+@pytest.mark.servers
+def test_a_deadlock_undoes_a_mariadb_transaction(tmp_path: Path) -> None:
+    """The client ignores the error, so that only its next write is stored."""
+    with (
+        real_servers.mariadb(tmp_path) as port,
+        contextlib.closing(RecordingProxy(port)) as proxy,
+        pymysql.connect(host="127.0.0.1", port=proxy.port, user="root") as connection,
+    ):
+        cursor = connection.cursor()
+        for sql in ("create database shop", "use shop", "create table orders (id int primary key)"):
+            cursor.execute(sql)
+        for name, autocommit in itertools.product(["DELETE orders", "COMMIT"], [False, True]):
+            connection.autocommit(autocommit)
+            cursor.execute("truncate orders")
+            proxy.record(fault("mysql_error", error="deadlock", call={"name": name, "count": 1}))
+            proxy.take()
+            connection.begin()
+            cursor.execute(INSERT, [1])
+            with pytest.raises(pymysql.OperationalError, match="Deadlock"):
+                cursor.execute(name.replace(" ", " FROM "))
+            cursor.execute("insert into orders (id) values (2)")
+            if not autocommit:
+                connection.commit()
+            cursor.execute("select id from orders")
+            assert cursor.fetchall() == ((2,),)
+            assert [*map(summary, stored_writes(proxy.calls()))] == ["insert orders id:number"]

@@ -40,6 +40,8 @@ ERR: Final = b"\xff"
 EOF: Final = b"\xfe"
 _LOCAL_INFILE: Final = b"\xfb"
 _PROGRESS_REPORT: Final = b"\xff\xff\xff"  # MariaDB sends it as an ERR packet, which does not end the response.
+DEADLOCK: Final = ERR + (1213).to_bytes(2, "little")
+"""The start of the error with which the server rolls back a whole transaction."""
 
 STATUS_IN_TRANSACTION: Final = 0x1
 STATUS_AUTOCOMMIT: Final = 0x2
@@ -48,7 +50,7 @@ _STATUS_CURSOR_EXISTS: Final = 0x40
 STATUS_READ_ONLY_TRANSACTION: Final = 0x2000
 
 _INTEGER_BYTES_BY_PREFIX: Final = {0xFC: 2, 0xFD: 3, 0xFE: 8}
-_VALUE_BYTES_BY_TYPE: Final = {1: 1, 2: 2, 3: 4, 4: 4, 5: 8, 6: 0, 8: 8, 9: 4, 13: 2}
+VALUE_BYTES_BY_TYPE: Final = {1: 1, 2: 2, 3: 4, 4: 4, 5: 8, 6: 0, 8: 8, 9: 4, 13: 2}
 """The sizes of numbers and NULL in the binary protocol. Values of all other types begin with their length."""
 
 
@@ -163,7 +165,7 @@ def query_text(payload: bytes, capabilities: int) -> bytes:
             offset += name_size
         for index, value_type in enumerate(types):
             if not null_bitmap >> index & 1:
-                size = _VALUE_BYTES_BY_TYPE.get(value_type)
+                size = VALUE_BYTES_BY_TYPE.get(value_type)
                 if size is None:
                     size, offset = read_integer(payload, offset)
                 offset += size

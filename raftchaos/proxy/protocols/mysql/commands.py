@@ -9,10 +9,12 @@ from raftchaos.common import limits
 from raftchaos.proxy.measurement.command_timer import CommandTimer
 from raftchaos.proxy.protocols.mysql import codec
 from raftchaos.proxy.protocols.mysql.codec import ERR, HEADER_BYTES, OK
+from raftchaos.proxy.protocols.mysql.parameters import has_types
 from raftchaos.proxy.protocols.sql_names import statement_name
 
 _MAX_PREPARED_STATEMENTS: Final = 1_000  # Beyond this number, the least recently used one is forgotten.
 MAX_OK_PREFIX_BYTES: Final = 32  # This covers an OK packet up to its status flags.
+_MAX_TYPES_BYTES: Final = 512  # This much of an execution has the types of more than 200 parameters.
 _LATEST_STATEMENT_ID: Final = b"\xff" * 4  # MariaDB's clients use it to execute a statement before they know its ID.
 
 
@@ -31,13 +33,21 @@ class CommandTracker:
     the filter adds.
     """
 
-    __slots__ = ("_pending", "_response_finder", "_sql_by_statement_id", "_timer", "latest_ok_packet")
+    __slots__ = (
+        "_pending",
+        "_response_finder",
+        "_sql_by_statement_id",
+        "_timer",
+        "_typed_executions",
+        "latest_ok_packet",
+    )
 
     def __init__(self, timer: CommandTimer) -> None:
         self._timer = timer
         self._pending: deque[_PendingCommand] = deque(maxlen=limits.MAX_PIPELINED_REQUESTS)
         self._response_finder: codec.ResponseFinder | None = None  # It exists once the client has pipelined a command.
         self._sql_by_statement_id: dict[bytes, bytes] = {}
+        self._typed_executions: dict[bytes, bytes] = {}
         self.latest_ok_packet = b""
         """The start of its payload, which has the state of the transaction."""
 
@@ -53,18 +63,26 @@ class CommandTracker:
             return self._sql_by_statement_id.get(payload[1:5], b"")
         return codec.query_text(payload, capabilities) if command == codec.COM_QUERY else b""
 
+    def typed_execution(self, payload: bytes) -> bytes:
+        """Return the start of the latest execution of the same statement that had the types of the parameters."""
+        return self._typed_executions.get(payload[1:5], b"")
+
     def on_command(self, payload: bytes, capabilities: int) -> None:
         """Record any command of the client."""
         command = payload[:1]
         statement_id = payload[1:5]
         if command == codec.COM_STMT_CLOSE:
-            self._sql_by_statement_id.pop(statement_id, None)
+            self._forget_statement(statement_id)
         elif command == codec.COM_STMT_PREPARE:
             self._sql_by_statement_id[_LATEST_STATEMENT_ID] = payload[1:]
+            self._typed_executions.pop(_LATEST_STATEMENT_ID, None)
             self._expect_response(_PendingCommand(prepared_sql=payload[1:]))
         elif sql := self.executed_sql(payload, capabilities):
             if command != codec.COM_QUERY:  # Reinserting marks the statement as recently used.
                 self._sql_by_statement_id[statement_id] = self._sql_by_statement_id.pop(statement_id)
+                # Clients may send the types only once, which may be long before a scan.
+                if has_types(payload, capabilities, sql.count(b"?")):
+                    self._typed_executions[statement_id] = payload[:_MAX_TYPES_BYTES]
             self.on_statement(statement_name(sql, mysql=True))
         elif codec.response_format(command) is not None:
             self._expect_response(_PendingCommand())
@@ -93,6 +111,10 @@ class CommandTracker:
         if command.is_timed:
             # Rows are not parsed, so a command is timed until the first byte of its response.
             self._timer.on_response(failed=payload[:1] == ERR)
+        if payload.startswith(codec.DEADLOCK) and (status := codec.ok_status(self.latest_ok_packet)) is not None:
+            no_rows_and_no_id = bytes(2)
+            status &= ~codec.STATUS_IN_TRANSACTION
+            self.latest_ok_packet = OK + no_rows_and_no_id + status.to_bytes(2, "little")
         if payload[:1] != OK:
             return
         if not command.prepared_sql:
@@ -101,4 +123,8 @@ class CommandTracker:
         statement_id = payload[1:5]
         self._sql_by_statement_id[statement_id] = command.prepared_sql
         if len(self._sql_by_statement_id) > _MAX_PREPARED_STATEMENTS:
-            del self._sql_by_statement_id[next(iter(self._sql_by_statement_id))]
+            self._forget_statement(next(iter(self._sql_by_statement_id)))
+
+    def _forget_statement(self, statement_id: bytes) -> None:
+        self._sql_by_statement_id.pop(statement_id, None)
+        self._typed_executions.pop(statement_id, None)

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos.common import limits
@@ -23,15 +24,16 @@ from raftchaos.proxy.protocols.mysql import calls as mysql_calls
 from raftchaos.proxy.protocols.mysql import codec
 from raftchaos.proxy.protocols.mysql.codec import ERR, HEADER_BYTES, OK, Packet, PacketReader, ResponseFormat
 from raftchaos.proxy.protocols.mysql.commands import MAX_OK_PREFIX_BYTES, CommandTracker
+from raftchaos.proxy.protocols.mysql.parameters import read_parameters
 from raftchaos.proxy.protocols.mysql.read_only import SET_READ_ONLY, ReadOnlyMode, may_hide_write
 from raftchaos.proxy.protocols.request_response import RequestResponseFilter
 from raftchaos.proxy.protocols.sql_calls import describe_statement
 from raftchaos.proxy.protocols.sql_names import statement_name
 from raftchaos.proxy.protocols.sql_statements import split_statements
+from raftchaos.proxy.protocols.sql_writes import inspect_statement
 from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.proxy.results.coverage import MissCause
 
-_DEADLOCK: Final = ERR + (1213).to_bytes(2, "little")
 _READ_ONLY_TRANSACTION: Final = ERR + (1792).to_bytes(2, "little")
 
 
@@ -81,6 +83,7 @@ class MySqlFilter(RequestResponseFilter):
 
     protocol: ClassVar[str] = "mysql"
     call_unit = CallUnit.QUERIES
+    inspects_requests = True
 
     def __init__(self, pipeline: Pipeline) -> None:
         self._packet_reader = PacketReader()
@@ -203,6 +206,23 @@ class MySqlFilter(RequestResponseFilter):
             return
         self.calls.current[DOWNSTREAM] = self.calls.begin(description, now, content)
 
+    @property
+    def is_between_requests(self) -> bool:
+        return not self._packet_reader.remaining_bytes
+
+    def inspect_request(self, data: bytes, *, is_complete: bool) -> None:
+        call = self.calls.current[UPSTREAM]
+        payload = data[HEADER_BYTES:]
+        sql = self._executed_sql(Packet(data[HEADER_BYTES - 1], payload))
+        if call is None or not sql:
+            return
+        if payload[:1] == codec.COM_QUERY:
+            inspect_statement(call, sql, is_complete=is_complete)
+        else:
+            reader = partial(read_parameters, payload, self._commands.typed_execution(payload), self._capabilities)
+            is_whole_text = len(codec.COM_STMT_PREPARE + sql) < codec.MAX_PARSED_BYTES
+            inspect_statement(call, sql, is_complete=is_whole_text, read_parameters=reader)
+
     def _complete_call(self, response: bytes, now: float) -> None:
         """Complete the current call at the first bytes of its response, because rows are not parsed."""
         call = self.calls.current[DOWNSTREAM]
@@ -210,6 +230,8 @@ class MySqlFilter(RequestResponseFilter):
             return
         if response[4:5] == OK and not call.is_reply_complete:
             call.rows_changed = mysql_calls.changed_rows(call.description, response[HEADER_BYTES:MAX_OK_PREFIX_BYTES])
+        if response.startswith(codec.DEADLOCK, HEADER_BYTES) and not call.is_reply_complete:
+            call.has_rolled_back = True
         self.calls.complete(call, now, failed=response[4:5] == ERR)
 
     # ---- Fault injection
@@ -243,7 +265,7 @@ class MySqlFilter(RequestResponseFilter):
         name = statement_name(sql, mysql=True)
         self._commands.on_statement(name)
         self._responses.append(response)
-        if response.error.startswith(_DEADLOCK) or name == "commit":
+        if response.error.startswith(codec.DEADLOCK) or name == "commit":
             # A real deadlock or failed COMMIT rolls back the transaction.
             return codec.encode_query(b"ROLLBACK", self._capabilities)
         response.parser = None
@@ -335,7 +357,7 @@ class MySqlFilter(RequestResponseFilter):
             effect.add(MissCause.POSSIBLE_WRITE)
         if effect is not None and response.may_write and mode.is_writable and not failed:
             effect.add(MissCause.POSSIBLE_WRITE)
-        if last_payload.startswith(_DEADLOCK):
+        if last_payload.startswith(codec.DEADLOCK):
             status = 0
         if status is not None:
             mode.on_status(status)

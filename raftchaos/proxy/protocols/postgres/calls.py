@@ -15,16 +15,25 @@ import re
 from collections import deque
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from raftchaos.common import limits
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.calls.tracker import CallTracker
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.protocols.postgres.codec import BACKEND_TYPES, HEADER_BYTES, FrontendMessage, is_startup_message
+from raftchaos.proxy.protocols.postgres.codec import (
+    BACKEND_TYPES,
+    HEADER_BYTES,
+    MAX_PARSED_BYTES,
+    FrontendMessage,
+    is_startup_message,
+)
 from raftchaos.proxy.protocols.postgres.message_types import BackendType, FrontendType, TransactionStatus
+from raftchaos.proxy.protocols.postgres.parameters import read_parameters
 from raftchaos.proxy.protocols.request_response import ProtocolError
 from raftchaos.proxy.protocols.sql_calls import describe_statement
+from raftchaos.proxy.protocols.sql_writes import inspect_statement
 from raftchaos.proxy.results.calls import LOGIN_CALL, CallKind, CallProtocol
 
 _LOGIN: Final = CallDescription(CallProtocol.POSTGRESQL, LOGIN_CALL, CallKind.HANDSHAKE, is_idempotent=True)
@@ -34,12 +43,26 @@ _KEPT_MESSAGE_BYTES: Final = 64  # This is enough for the command tag and the tr
 _CHANGED_ROWS: Final = re.compile(rb"(?:INSERT \d+|UPDATE|DELETE|MERGE) (\d{1,18})\0")
 _MAX_EXPECTED_REPLIES: Final = 16 * limits.MAX_OPEN_CALLS
 """Parsing stops at this number of unanswered messages. Socket buffers fill up long before that."""
+_MAX_LONG_STATEMENTS: Final = 16  # Beyond this number on one connection, only the start of the oldest is known.
 _END_OF_EXECUTE: Final = (
     BackendType.COMMAND_COMPLETE,
     BackendType.EMPTY_QUERY,
     BackendType.PORTAL_SUSPENDED,
     BackendType.ERROR,
 )
+
+
+@dataclass(slots=True)
+class PreparedStatement:
+    """What the proxy remembers of a Parse message."""
+
+    sql: bytes
+    operation: str
+    """The statement's label in the statistics."""
+    is_complete: bool
+    """Whether `sql` is the whole text, and not only its start."""
+    parameter_types: bytes
+    """The number of types and their IDs, as the client or the server has encoded them."""
 
 
 @dataclass(slots=True)
@@ -102,7 +125,15 @@ class _MessageStartReader:
 class PostgresCalls:
     """The calls of one connection, from the moment at which a fault needs them."""
 
-    __slots__ = ("_awaits_execute", "_calls", "_expected_replies", "_has_ended_copy", "_in_transaction", "_reader")
+    __slots__ = (
+        "_awaits_execute",
+        "_calls",
+        "_expected_replies",
+        "_has_ended_copy",
+        "_in_transaction",
+        "_long_statements",
+        "_reader",
+    )
 
     def __init__(self, calls: CallTracker, unanswered_count: int, *, in_transaction: bool) -> None:
         """Start reporting on a connection that still awaits `unanswered_count` ReadyForQuery messages."""
@@ -111,18 +142,19 @@ class PostgresCalls:
         self._in_transaction = in_transaction
         self._awaits_execute = False  # Whether the latest Bind has no Execute yet.
         self._has_ended_copy = False  # Whether the client has just finished the data of a COPY.
+        self._long_statements: dict[bytes, bytes] = {}  # The texts and types of long Parse messages, by name.
         self._reader = _MessageStartReader(is_synchronized=not unanswered_count)
 
     # ---- Requests
 
     def on_message(
-        self, message: FrontendMessage, data: bytes, statements: Mapping[bytes, tuple[bytes, str]], now: float
+        self, message: FrontendMessage, data: bytes, statements: Mapping[bytes, PreparedStatement], now: float
     ) -> None:
         """Handle the start of a message from the client.
 
         Args:
             data: The bytes of the message that have arrived so far.
-            statements: The SQL text and the operation name of each prepared statement.
+            statements: The prepared statements by name.
 
         Raises:
             ProtocolError: Too many messages are unanswered.
@@ -139,7 +171,7 @@ class PostgresCalls:
         elif kind == FrontendType.BIND:
             _, _, after_portal = data[HEADER_BYTES:].partition(b"\0")
             statement, _, parameters = after_portal.partition(b"\0")
-            sql = statements[statement][0] if statement in statements else None
+            sql = statements[statement].sql if statement in statements else None
             self._begin_statement(sql, (sql or b"") + parameters, now, ends_with_ready=False)
         elif kind == FrontendType.EXECUTE:
             if not self._awaits_execute:  # The client fetches more rows from a portal.
@@ -152,6 +184,29 @@ class PostgresCalls:
         elif kind in (FrontendType.PARSE, FrontendType.CLOSE, FrontendType.TERMINATE):  # These belong to no call.
             self._calls.current[UPSTREAM] = None
         self._has_ended_copy = kind in (FrontendType.COPY_DONE, FrontendType.COPY_FAIL)
+
+    def inspect_message(self, data: bytes, statements: Mapping[bytes, PreparedStatement]) -> None:
+        """Record in the current call what a Query or a Bind writes. The message may be cut off."""
+        kind = data[:1]
+        first_string, terminator, remainder = data[HEADER_BYTES:].partition(b"\0")
+        call = self._calls.current[UPSTREAM]
+        if kind == FrontendType.PARSE:
+            self._long_statements.pop(first_string, None)
+            if len(data) > MAX_PARSED_BYTES:
+                self._long_statements[first_string] = remainder
+            if len(self._long_statements) > _MAX_LONG_STATEMENTS:
+                del self._long_statements[next(iter(self._long_statements))]
+        elif kind == FrontendType.QUERY and call is not None:
+            inspect_statement(call, first_string, is_complete=bool(terminator))
+        elif kind == FrontendType.BIND and call is not None:
+            name, _, parameters = remainder.partition(b"\0")
+            if (statement := statements.get(name)) is None:
+                return
+            sql, terminator, types = self._long_statements.get(name, b"").partition(b"\0")
+            if terminator and sql.startswith(statement.sql):
+                statement = PreparedStatement(sql, statement.operation, True, statement.parameter_types or types)
+            reader = partial(read_parameters, parameters, statement.parameter_types)
+            inspect_statement(call, statement.sql, is_complete=statement.is_complete, read_parameters=reader)
 
     def _begin_statement(self, sql: bytes | None, content: bytes, now: float, *, ends_with_ready: bool) -> None:
         description = describe_statement(CallProtocol.POSTGRESQL, sql, in_transaction=self._in_transaction)
@@ -204,6 +259,9 @@ class PostgresCalls:
                 reply.call.has_failed = True
             elif kind == BackendType.COMMAND_COMPLETE and (changed_rows := _CHANGED_ROWS.match(message, HEADER_BYTES)):
                 reply.call.rows_changed = reply.call.description.row_count.rows_changed(int(changed_rows[1]))
+            elif kind == BackendType.PORTAL_SUSPENDED and reply.call.write is not None:
+                # The write is complete, but a client that fetches only its first row never gets the command tag.
+                reply.call.rows_changed = reply.call.write.item_count
         return kind == BackendType.READY_FOR_QUERY or (kind in _END_OF_EXECUTE and not reply.ends_with_ready)
 
     def _end_reply(self, message: bytes, now: float) -> None:

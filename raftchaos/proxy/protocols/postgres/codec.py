@@ -18,7 +18,7 @@ from msgspec import Struct
 from raftchaos.proxy.protocols.postgres.message_types import BackendType, FrontendType
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment
 
-_MAX_PARSED_BYTES: Final = 4 * 1024
+MAX_PARSED_BYTES: Final = 4 * 1024
 """The number of leading bytes of a message that are parsed, enough for the start of a statement."""
 _MAX_WHOLE_QUERY_BYTES: Final = 256 * 1024
 _MAX_MESSAGE_BYTES: Final = 1 << 30
@@ -75,7 +75,7 @@ class FrontendReader:
             body_start = offset + HEADER_BYTES
             end = offset + 1 + int.from_bytes(data[offset + 1 : body_start], "big")
             if data[offset] not in b"DEHd":  # Describe, Execute, Flush and CopyData
-                body_end = end if end - offset < _MAX_PARSED_BYTES else offset + _MAX_PARSED_BYTES
+                body_end = end if end - offset < MAX_PARSED_BYTES else offset + MAX_PARSED_BYTES
                 messages.append((data[offset : offset + 1], data[body_start:body_end]))
             offset = end
         return messages if offset == size else None
@@ -97,7 +97,7 @@ class FrontendReader:
                 if kind not in _FRONTEND_TYPES:
                     raise ProtocolError
                 needed_bytes = (
-                    min(size, header_size + _MAX_PARSED_BYTES) if kind in _TYPES_WITH_PARSED_BODY else header_size
+                    min(size, header_size + MAX_PARSED_BYTES) if kind in _TYPES_WITH_PARSED_BODY else header_size
                 )
                 is_kept = self.keeps_whole_queries and kind == FrontendType.QUERY and size <= _MAX_WHOLE_QUERY_BYTES
                 if not size or len(data) < offset + (size if is_kept else needed_bytes):
@@ -194,7 +194,7 @@ def encode_parse(parameter_types: bytes, sql: bytes) -> bytes:
 
 def has_complete_body(message: FrontendMessage) -> bool:
     """Return whether the message is short enough that the reader has kept its entire body."""
-    return len(message.body) < _MAX_PARSED_BYTES
+    return len(message.body) < MAX_PARSED_BYTES
 
 
 def encode_query(sql: bytes) -> bytes:

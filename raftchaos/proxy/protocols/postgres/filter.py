@@ -23,7 +23,7 @@ from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Com
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.protocols.postgres import codec as postgres_codec
-from raftchaos.proxy.protocols.postgres.calls import PostgresCalls
+from raftchaos.proxy.protocols.postgres.calls import PostgresCalls, PreparedStatement
 from raftchaos.proxy.protocols.postgres.codec import BackendReader, FrontendMessage, FrontendReader
 from raftchaos.proxy.protocols.postgres.message_types import FrontendType, TransactionStatus
 from raftchaos.proxy.protocols.postgres.read_only import ReadOnlyMode
@@ -33,9 +33,12 @@ from raftchaos.proxy.protocols.sql_names import statement_name
 from raftchaos.proxy.results.coverage import MissCause
 
 _MAX_PREPARED_STATEMENTS: Final = 1_000  # Beyond this number, the least recently used one is forgotten.
+_MAX_PARAMETER_TYPES_BYTES: Final = 4096  # This is enough for 1,000 parameters.
 _MARKER: Final = re.compile(rb"raftchaos_fault_(\d+)(_commit)?")
 _ROLLBACK_COMPLETE: Final = b"C\0\0\0\x0dROLLBACK\0"
 _PARSE_AND_BIND_COMPLETE: Final = b"1\0\0\0\x042\0\0\0\x04"
+_PARAMETER_DESCRIPTION: Final = re.compile(rb"1\0\0\0\x04t\0\0(..)", re.DOTALL)
+"""ParseComplete, and the header of a ParameterDescription. The group is the length of the latter."""
 _APPLICATION_NAME: Final = re.compile(rb"\0application_name\0([^\0]*)")
 _READ_ONLY_SQLSTATE: Final = b"\0C25006\0"
 _FATAL_SEVERITY: Final = b"\0VFATAL\0"
@@ -73,6 +76,7 @@ class PostgresFilter(RequestResponseFilter):
         "_errors_by_marker",
         "_frontend_reader",
         "_marker_count",
+        "_new_statement",
         "_prepared_statements",
         "_read_only_mode",
         "_read_only_toxic",
@@ -85,6 +89,7 @@ class PostgresFilter(RequestResponseFilter):
 
     protocol: ClassVar[str] = "postgresql"
     call_unit = CallUnit.QUERIES
+    inspects_requests = True
 
     def __init__(self, pipeline: Pipeline) -> None:
         self._frontend_reader = FrontendReader()
@@ -95,9 +100,9 @@ class PostgresFilter(RequestResponseFilter):
         self._read_only_toxic: Toxic | None = None
         self._read_only_mode: ReadOnlyMode | None = None
         self._encryption_requested = False  # If set, the server's next byte accepts or declines encryption.
-        # Maps the name of each prepared statement to its SQL text and its operation name, which is its label in the
-        # statistics. The least recently used statement comes first.
-        self._prepared_statements: dict[bytes, tuple[bytes, str]] = {}
+        # The prepared statements by name. The least recently used one comes first.
+        self._prepared_statements: dict[bytes, PreparedStatement] = {}
+        self._new_statement: PreparedStatement | None = None  # The statement whose Parse the server answers next.
         # The operation name of the last Bind, which the next Sync records in the statistics. It is None after the end
         # of COPY data, because an earlier Sync has already recorded the COPY.
         self._bound_name: str | None = ""
@@ -189,6 +194,13 @@ class PostgresFilter(RequestResponseFilter):
     def report_request(self, request: FrontendMessage, data: bytes, now: float) -> None:
         self._reported_calls.on_message(request, data, self._prepared_statements, now)
 
+    @property
+    def is_between_requests(self) -> bool:
+        return not self._frontend_reader.remaining_bytes
+
+    def inspect_request(self, data: bytes, *, is_complete: bool) -> None:
+        self._reported_calls.inspect_message(data, self._prepared_statements)
+
     # ---- Tracking
 
     def parse_passively(self, direction: int, data: bytes) -> None:
@@ -208,6 +220,12 @@ class PostgresFilter(RequestResponseFilter):
             if data[:1] in (b"S", b"G"):
                 # The argument names the counter of connections that are encrypted.
                 raise ProtocolError(MissCause.TLS)
+        if self._new_statement is not None:
+            # Clients that leave the types to the server ask for them only once, which may be long before a scan.
+            if header := _PARAMETER_DESCRIPTION.match(data):
+                end = postgres_codec.HEADER_BYTES + 1 + int.from_bytes(header[1])
+                self._new_statement.parameter_types = data[header.end() : min(end, _MAX_PARAMETER_TYPES_BYTES)]
+            self._new_statement = None
         self._responses.feed(data)
 
     def on_request_forwarded(self, request: FrontendMessage) -> None:
@@ -231,10 +249,10 @@ class PostgresFilter(RequestResponseFilter):
         self._responses.awaits_sync = kind in _EXTENDED_QUERY_MESSAGES
         if kind == FrontendType.BIND:
             prepared_name = body.split(b"\0", 2)[1] if b"\0" in body else b""
-            if (sql_and_name := self._prepared_statements.pop(prepared_name, None)) is not None:
+            if (statement := self._prepared_statements.pop(prepared_name, None)) is not None:
                 # Reinserting marks it as recently used.
-                self._prepared_statements[prepared_name] = sql_and_name
-            self._bound_name = OTHER_OPERATIONS if sql_and_name is None else sql_and_name[1]
+                self._prepared_statements[prepared_name] = statement
+            self._bound_name = OTHER_OPERATIONS if statement is None else statement.operation
         elif kind == FrontendType.SYNC:
             if self._bound_name is not None:
                 self.command_timer.on_request(self._bound_name)
@@ -242,8 +260,11 @@ class PostgresFilter(RequestResponseFilter):
         elif kind == FrontendType.PARSE:
             self._bound_name = self._bound_name or ""  # A COPY by a simple query has no Sync that would reset it.
             prepared_name, _, remainder = body.partition(b"\0")
-            sql = remainder.partition(b"\0")[0]
-            self._prepared_statements[prepared_name] = sql, statement_name(sql)
+            sql, terminator, parameter_types = remainder.partition(b"\0")
+            statement = PreparedStatement(sql, statement_name(sql), bool(terminator), parameter_types)
+            self._prepared_statements[prepared_name] = statement
+            if self._new_statement is None and not self.command_timer.pending_requests:
+                self._new_statement = statement
             if len(self._prepared_statements) > _MAX_PREPARED_STATEMENTS:
                 del self._prepared_statements[next(iter(self._prepared_statements))]
         elif kind in b"QF":  # Query or FunctionCall
@@ -271,10 +292,7 @@ class PostgresFilter(RequestResponseFilter):
             return replacement
         if mode.has_missed_requests:
             mode.expect_earlier_responses(self.command_timer.pending_count)
-        sql = None
-        if request.kind == FrontendType.BIND:
-            prepared_name = request.body.partition(b"\0")[2].partition(b"\0")[0]
-            sql, _ = self._prepared_statements.get(prepared_name, (None, ""))
+        sql = self._bound_sql(request) if request.kind == FrontendType.BIND else None
         self.pipeline.emit(UPSTREAM, None, mode.before_message(request.kind, sql), now, out)
         replacement = self._replace_request(request, now, out)
         if request.kind != FrontendType.QUERY:
@@ -286,6 +304,10 @@ class PostgresFilter(RequestResponseFilter):
             return None
         self._track_message(request.kind, request.body)
         return postgres_codec.encode_query(mode.rewrite_query(request.whole_query))
+
+    def _bound_sql(self, bind: FrontendMessage) -> bytes | None:
+        statement = self._prepared_statements.get(bind.body.partition(b"\0")[2].partition(b"\0")[0])
+        return None if statement is None else statement.sql
 
     def _replace_request(self, request: FrontendMessage, now: float, out: list[Command]) -> bytes | None:
         """Return what the server receives instead of a refused request or a state query, or None."""
@@ -310,9 +332,8 @@ class PostgresFilter(RequestResponseFilter):
         if request.kind == FrontendType.QUERY:
             sql = request.body.partition(b"\0")[0]
         elif request.kind == FrontendType.BIND:
-            portal, _, remainder = request.body.partition(b"\0")
-            prepared_name, _, _ = remainder.partition(b"\0")
-            sql, _ = self._prepared_statements.get(prepared_name, (b"", ""))
+            portal = request.body.partition(b"\0")[0]
+            sql = self._bound_sql(request) or b""
         else:
             return None
         if (

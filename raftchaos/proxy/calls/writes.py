@@ -1,0 +1,115 @@
+"""The content of a write as a protocol filter reads it. The recorder turns it into a `Change` with keyed digests."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import time
+from collections.abc import Iterable
+from decimal import Decimal
+from typing import Final, NamedTuple
+
+from raftchaos.proxy.results.calls import ValueKind, WriteOperation
+
+MAX_ASSIGNMENTS: Final = 64
+"""The number of columns that are listed for one write. It bounds the size of a trace."""
+HIDDEN_NAME: Final = "*"
+"""The replacement for a name that may be data."""
+
+_HASH_BYTES: Final = 16
+_MAX_SCALAR_BYTES: Final = 64  # A longer text is neither a number nor a time.
+_UNITS_PER_SECOND: Final = (1, 10**3, 10**6, 10**9)
+_CURRENT_TIME_SECONDS: Final = 400 * 86400  # This includes the expiry of something that lasts a year.
+_NUMBER: Final = re.compile(rb"[-+]?(?:(?:0|[1-9]\d{0,19})(?:\.\d*)?|\.\d+)(?:[eE](?:[-+]\d{1,3}|0))?")
+"""An exponent needs a sign unless it is 0, because 12e45 may be a hexadecimal token."""
+_NUMBERED_LABEL: Final = re.compile(
+    rb"(?:[A-Za-z]{1,12}[-_/#]){1,2}(?:\d{1,8}[-/]){0,2}\d{1,9}"  # INV-2026-42
+    rb"|(?![A-F]+\d+\Z)[A-Z#]{1,5}(?:\d{1,8}[-/])?\d{3,9}"  # INV0042, unless it is hexadecimal
+    rb"|\d{2,8}[-/]\d{3,9}|0\d{1,9}"  # 2026-0042 and 0042
+)
+_TIME: Final = re.compile(
+    rb"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d.*)?|-?\d{1,3}:\d\d:\d\d(?:[-+.Z][-+:\dZ]*)?"
+    rb"|(?:-?[\d.]++ (?:year|mon|month|week|day|hour|minute|second)s?,? ?)+[\d:.]*"
+)
+_UUID: Final = re.compile(rb"[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}")
+_WORDS: Final = re.compile(r"(?![a-f]{8,}\Z)_{0,2}[A-Za-z][a-z]{0,19}+(?:[-_A-Z][a-z]{1,19}+){0,5}(?:ID|URL)?")
+
+
+class Value(NamedTuple):
+    """A value that a write assigns. Equal values have equal fingerprints, however the client has encoded them."""
+
+    kind: ValueKind
+    fingerprint: bytes
+    """A hash without a key, which must not leave the proxy. It is empty if the value is unknown."""
+    number: Decimal | None = None
+
+
+class Write(NamedTuple):
+    """The counterpart of `raftchaos.proxy.results.calls.Change` within the proxy."""
+
+    operation: WriteOperation
+    table: str
+    row_fingerprint: bytes = b""
+    assignments: tuple[tuple[str, Value], ...] = ()
+    ttl_seconds: float | None = None
+    item_count: int | None = None
+    """The number of rows or items that the write changes if its reply shows success but has no count."""
+
+
+def fingerprint(parts: Iterable[bytes]) -> bytes:
+    """Return a hash of a sequence of byte strings."""
+    return hashlib.blake2b(b"".join(len(part).to_bytes(4) + part for part in parts), digest_size=_HASH_BYTES).digest()
+
+
+def opaque_value(content: bytes, kind: ValueKind = ValueKind.CONSTANT) -> Value:
+    """Return a value of a known kind, without interpreting its content."""
+    return Value(kind, fingerprint([content]))
+
+
+COMPUTED: Final = Value(ValueKind.COMPUTED, b"")
+NULL: Final = Value(ValueKind.CONSTANT, fingerprint([]))
+TRUE: Final = opaque_value(b"true")
+FALSE: Final = opaque_value(b"false")
+
+
+def is_current_time(unix_seconds: float) -> bool:
+    """Return whether a number is close enough to the current Unix time to be taken for a time."""
+    return abs(unix_seconds - time.time()) < _CURRENT_TIME_SECONDS
+
+
+def number_value(number: Decimal | float) -> Value:
+    """Return the value of a number, which is the same for 1, 1.0 and 1.00."""
+    exact = Decimal(str(number))
+    if not exact.is_finite():
+        return opaque_value(str(exact).encode())
+    is_time = any(is_current_time(float(exact) / units) for units in _UNITS_PER_SECOND)
+    content = str(exact.normalize() or 0).encode()
+    return Value(ValueKind.TIME if is_time else ValueKind.NUMBER, fingerprint([b"number", content]), exact)
+
+
+def text_value(text: bytes) -> Value:
+    """Return the value of a text, whose form decides its kind. Many clients send all values as text."""
+    if text[:1] + text[-1:] in (b"{}", b"[]"):
+        return opaque_value(text, ValueKind.DOCUMENT)
+    if len(text) > _MAX_SCALAR_BYTES:
+        return opaque_value(text)
+    if _UUID.fullmatch(text):  # Some drivers leave out the hyphens.
+        return opaque_value(text.replace(b"-", b""))
+    if _NUMBER.fullmatch(text):
+        return number_value(Decimal(text.decode()))
+    if _TIME.fullmatch(text):
+        return opaque_value(text, ValueKind.TIME)
+    return opaque_value(text, ValueKind.NUMBER if _NUMBERED_LABEL.fullmatch(text) else ValueKind.CONSTANT)
+
+
+def increment(amount: Value, sign: int = 1) -> Value:
+    """Return the assignment that adds an amount, or subtracts it if `sign` is -1."""
+    if not amount.number:
+        return COMPUTED
+    kind = ValueKind.INCREMENT if amount.number * sign > 0 else ValueKind.DECREMENT
+    return Value(kind, number_value(abs(amount.number)).fingerprint)
+
+
+def public_name(name: str) -> str:
+    """Return the name of a field or a key if it consists of words, and otherwise `HIDDEN_NAME`."""
+    return name if len(name) <= _MAX_SCALAR_BYTES and _WORDS.fullmatch(name) else HIDDEN_NAME
