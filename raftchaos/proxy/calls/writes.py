@@ -54,6 +54,8 @@ class Write(NamedTuple):
     ttl_seconds: float | None = None
     item_count: int | None = None
     """The number of rows or items that the write changes if its reply shows success but has no count."""
+    has_uncounted_updates: bool = False
+    """Whether it may change something although its reply counts nothing, as ZADD does with the score of a member."""
 
 
 def fingerprint(parts: Iterable[bytes]) -> bytes:

@@ -14,6 +14,7 @@ MongoDbErrorName = Literal[
     "write_concern_timeout",
     "unsatisfiable_write_concern",
     "interrupted_by_step_down",
+    "write_conflict",
 ]
 
 
@@ -28,7 +29,8 @@ class MongoDbErrorParameters(ConnectionFaultParameters):
     error: Annotated[
         MongoDbErrorName,
         "The error. not_primary (the default): the primary has stepped down, and refuses writes and reads that need a "
-        "primary; shutdown: the server is shutting down; max_time_expired: reads and writes exceed their time limit. "
+        "primary; shutdown: the server is shutting down; max_time_expired: reads and writes exceed their time limit; "
+        "write_conflict: a write in a transaction aborts it with the label TransientTransactionError. "
         "With write_concern_timeout, unsatisfiable_write_concern and interrupted_by_step_down, a write or commit is "
         "applied, but its reply has a write concern error.",
     ] = "not_primary"

@@ -9,7 +9,18 @@ from raftchaos.common.schema.values import Globs, Probability
 from raftchaos.proxy.spec.fault_parameters import ConnectionFaultParameters, ConnectionMatch, ProxyFaultType
 
 RedisErrorName = Annotated[
-    Literal["readonly", "loading", "oom", "clusterdown", "masterdown", "noreplicas", "busy", "tryagain", "miss"],
+    Literal[
+        "readonly",
+        "loading",
+        "oom",
+        "clusterdown",
+        "masterdown",
+        "noreplicas",
+        "busy",
+        "tryagain",
+        "miss",
+        "watch_conflict",
+    ],
     Shorthand(lambda name: name.lower() if isinstance(name, str) else name),
 ]
 """The first word of a Redis error reply, such as READONLY. Users can write it in uppercase or lowercase."""
@@ -39,7 +50,8 @@ class RedisErrorParameters(ConnectionFaultParameters):
         "The server state to imitate. readonly (the default): a replica refuses to write, as after a failover; "
         "loading: the server has just started; oom: the server is out of memory; clusterdown, tryagain: errors of a "
         "Redis Cluster node; masterdown, noreplicas: the server has lost its master or its replicas; busy: a script "
-        "is running; miss: no error, but lookups such as GET do not find their first key, as after an eviction. "
+        "is running; miss: no error, but lookups such as GET do not find their first key, as after an eviction; "
+        "watch_conflict: EXEC after WATCH discards its transaction and returns nil, as if a watched key had changed. "
         "Unless `match` names commands, a command fails only if a real server would reject it.",
     ] = "readonly"
     probability: Annotated[

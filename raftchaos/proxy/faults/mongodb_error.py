@@ -35,7 +35,7 @@ class _ServerError(NamedTuple):
     name: str
     message: str
     is_state_change: bool = True
-    """Whether the server's role is the cause. Only such an error has labels and a `topologyVersion`."""
+    """Whether the server's role is the cause. Only such an error has a `topologyVersion`."""
 
     def fields(self) -> dict[str, Any]:
         return {"errmsg": self.message, "code": self.code, "codeName": self.name}
@@ -44,7 +44,11 @@ class _ServerError(NamedTuple):
 _NOT_WRITABLE: Final = _ServerError(10107, "NotWritablePrimary", "not primary")
 _NOT_READABLE: Final = _ServerError(13435, "NotPrimaryNoSecondaryOk", "not primary and secondaryOk=false")
 _QUIESCING: Final = _ServerError(91, "ShutdownInProgress", "The server is in quiesce mode and will shut down")
+_WRITE_CONFLICT: Final = _ServerError(
+    112, "WriteConflict", "Write conflict during plan execution and yielding is disabled.", is_state_change=False
+)
 _REFUSALS: Final = {
+    "write_conflict": _WRITE_CONFLICT,
     "not_primary": _NOT_WRITABLE,
     "shutdown": _ServerError(11600, "InterruptedAtShutdown", "interrupted at shutdown"),
     "max_time_expired": _ServerError(50, "MaxTimeMSExpired", "operation exceeded time limit", is_state_change=False),
@@ -86,7 +90,13 @@ class MongoDbError(TrafficFault):
             return False
         if self.error in _WRITE_CONCERN_ERRORS:
             return _has_write_concern(call.kind, in_transaction=call.in_transaction)
+        if self.error == "write_conflict":
+            return self._can_conflict(call.kind, in_transaction=call.in_transaction)
         return self.selects_calls_by_name or call.kind in _DATA_KINDS
+
+    def _can_conflict(self, kind: CallKind, *, in_transaction: bool) -> bool:
+        """Return whether a command can get a write conflict. Outside a transaction, the server itself retries."""
+        return in_transaction and (kind is CallKind.WRITE or (kind is CallKind.COMMIT and self.selects_calls_by_name))
 
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
         if not self.samples_connection(connection_number, client):
@@ -98,6 +108,8 @@ class MongoDbError(TrafficFault):
         kind = command.kind
         if self.error in _WRITE_CONCERN_ERRORS:
             return command.expects_reply and _has_write_concern(kind, in_transaction=command.in_transaction)
+        if self.error == "write_conflict":
+            return self._can_conflict(kind, in_transaction=command.in_transaction)
         if self.call_selector is not None:  # Only the selected calls get here.
             return True
         if self.error == "shutdown":
@@ -206,7 +218,9 @@ def _substitute(command: MongoDbCommand) -> Document:
 
 def _state_fields(error: _ServerError, label: str | None, hello: Document) -> dict[str, Any]:
     fields: dict[str, Any] = {}
-    if error.is_state_change and label:
+    if error is _WRITE_CONFLICT:
+        fields["errorLabels"] = ["TransientTransactionError"]
+    elif error.is_state_change and label:
         fields["errorLabels"] = [label]
     if error.is_state_change and "topologyVersion" in hello:
         fields["topologyVersion"] = hello["topologyVersion"]

@@ -97,6 +97,7 @@ _SERVER_STATES: Final = {
     ),
     "tryagain": _ServerState("TRYAGAIN Multiple keys request during rehashing of slot", CommandFlag.HAS_KEYS),
     "miss": _ServerState(""),
+    "watch_conflict": _ServerState(""),
 }
 _READONLY_REPLY: Final = f"-{_SERVER_STATES['readonly'].message}\r\n".encode()
 
@@ -115,6 +116,7 @@ class RedisError(RefusingFault):
         super().__init__(parameters, seed)
         self._state = _SERVER_STATES[parameters.error]
         self._forges_misses = parameters.error == "miss"
+        self._forges_conflicts = parameters.error == "watch_conflict"
         match = parameters.match
         self._command_globs = [Glob(name.lower()) for name in match.command or ()] if match else []
         self._key_globs = [Glob(key) for key in match.key or ()] if match else []
@@ -124,7 +126,7 @@ class RedisError(RefusingFault):
         self._set_product("Redis")
         self._asking_connections = 0
         self._open_queries: dict[bytes, ServerQuery] = {}
-        if self._state_selects_commands and not self._forges_misses:
+        if self._state_selects_commands and self._state.message:
             self._open_queries[_COMMAND_QUERY] = ServerQuery(_COMMAND_QUERY, self._on_command_reply)
         if _PRODUCT_PLACEHOLDER in self._state.message:
             self._open_queries[_HELLO_QUERY] = ServerQuery(_HELLO_QUERY, self._on_hello_reply)
@@ -165,15 +167,20 @@ class RedisError(RefusingFault):
 
     def hides_key(self, request: RedisCommand) -> bool:
         """Return whether the fault forges misses, and `match` selects this lookup."""
-        conditions = ((self._command_globs, request.name), (self._key_globs, request.first_argument))
         return (
-            self._forges_misses
-            and bool(request.first_argument)
-            and all(not globs or any(glob.matches(text) for glob in globs) for globs, text in conditions)
+            self._forges_misses and bool(request.first_argument) and self._matches(request.name, request.first_argument)
         )
 
+    def reports_conflict(self, watched_key: str) -> bool:
+        """Return whether the fault forges conflicts, and `match` selects an EXEC that watches this key."""
+        return self._forges_conflicts and self._matches("exec", watched_key)
+
+    def _matches(self, name: str, key: str) -> bool:
+        conditions = ((self._command_globs, name), (self._key_globs, key))
+        return all(not globs or any(glob.matches(text) for glob in globs) for globs, text in conditions)
+
     def error_reply(self, request: RedisCommand) -> bytes | None:
-        if self._forges_misses:
+        if not self._state.message:
             return None
         # A command's first argument is nearly always its key.
         if self._key_globs and not any(glob.matches(request.first_argument) for glob in self._key_globs):
@@ -289,8 +296,15 @@ class _RedisErrorToxic(RefusingToxic, RedisToxic):
         return error
 
     def hides_key(self, request: RedisCommand) -> bool:
+        return self._fault.hides_key(request) and self._affects_current_call()
+
+    def reports_conflict(self, watched_key: str) -> bool:
+        return self._fault.reports_conflict(watched_key) and self._affects_current_call()
+
+    def _affects_current_call(self) -> bool:
+        """Return whether `call` and `probability` select the current command, and count it if so."""
         call = self._client.current_call
-        if not self._fault.hides_key(request) or self._fault.skips_call(call) or not self._is_selected():
+        if self._fault.skips_call(call) or not self._is_selected():
             return False
         self._count_affected(call)
         return True

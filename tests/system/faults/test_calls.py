@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import itertools
-import threading
 import uuid
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import asyncpg
 import confluent_kafka
@@ -23,70 +21,22 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from raftchaos.common.subprocesses.spawn import new_event_loop
-from raftchaos.common.system.clock import SystemClock
-from raftchaos.proxy.calls.recorder import CallRecorder
-from raftchaos.proxy.engine.toxic import TrafficFault
-from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol, RecordedCalls
-from raftchaos.proxy.runtime.data_plane import DataPlane
-from raftchaos.proxy.spec.proxy_spec import ProxySpec
+from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.history.writes import stored_writes
 from raftchaos.testing.chaos import Chaos
-from tests.support.proxy.changes import digests, summary
+from tests.support.proxy.changes import change_of, digests, summary
 from tests.support.proxy.engine_driver import fault
-from tests.support.proxy.process_driver import listener, spare_ports
+from tests.support.proxy.process_driver import spare_ports
+from tests.support.proxy.recording_proxy import RecordingProxy
 from tests.support.services import real_servers
 from tests.support.services.grpc_service import GrpcCartService
 from tests.support.services.kafka_cluster import KAFKA_CLIENT_OPTIONS, MockKafkaCluster, brokers
 from tests.support.tls.server_certificates import write_certificate
-from tests.support.waiting import finish_closing_after
 
 __all__ = ["brokers"]  # a fixture
 
-T = TypeVar("T")
 TIMEOUT_SECONDS = 20
 INSERT = "insert into orders values (%s)"
-
-
-class RecordingProxy:
-    """A real proxy that records its calls. It runs in a thread, so that tests can use blocking clients."""
-
-    def __init__(self, upstream_port: int) -> None:
-        self._loop = new_event_loop()
-        self._thread = threading.Thread(target=self._loop.run_forever)
-        self._thread.start()
-        self._recorder = CallRecorder("p", b"key")
-        sock = listener()
-        self.port = sock.getsockname()[1]
-        self._data_plane = self._call(lambda: DataPlane(SystemClock()))
-        self._run(
-            self._data_plane.add_proxy(ProxySpec("p", f"127.0.0.1:{self.port}", f"127.0.0.1:{upstream_port}"), sock)
-        )
-
-    def _run(self, coroutine: Coroutine[Any, Any, T]) -> T:
-        return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result(TIMEOUT_SECONDS)
-
-    def _call(self, function: Callable[[], T]) -> T:
-        async def call() -> T:
-            return function()
-
-        return self._run(call())
-
-    def record(self, *faults: TrafficFault) -> None:
-        """Record calls from now on, with exactly these faults."""
-        self._call(lambda: self._data_plane.proxies["p"].set_faults([self._recorder, *faults]))
-
-    def take(self) -> RecordedCalls:
-        return self._call(self._recorder.take)
-
-    def calls(self) -> list[Call]:
-        return sorted(self.take().calls, key=lambda call: call.id)
-
-    def close(self) -> None:
-        self._run(finish_closing_after(self._data_plane.stop()))
-        self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join(TIMEOUT_SECONDS)
-        self._loop.close()
 
 
 @pytest.fixture(scope="module")
@@ -382,7 +332,7 @@ def test_only_a_count_of_changes_from_redis_is_recorded(tmp_path: Path) -> None:
         "SADD tags a": 0,
         "HSET user name ann": None,
         "HSET user name bob": None,
-        "LPUSH jobs a": None,
+        "LPUSH jobs a": 1,
         "DEL tags user absent": 2,
     }
     with (
@@ -464,3 +414,69 @@ def test_a_deadlock_undoes_a_mariadb_transaction(tmp_path: Path) -> None:
             cursor.execute("select id from orders")
             assert cursor.fetchall() == ((2,),)
             assert [*map(summary, stored_writes(proxy.calls()))] == ["insert orders id:number"]
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.servers
+def test_what_redis_commands_change(tmp_path: Path, protocol: int, in_transaction: bool) -> None:
+    commands = [
+        ("SET lock:1 secret NX PX 90500", "insert lock value:constant", 1),
+        ("SETEX :1:cart_7 60 {}", "upsert cart value:document", None),
+        ("EXPIRE lock:1 70", "update lock", None),
+        ("SET lock:1 secret NX", "insert lock value:constant", 0),
+        ("SETNX secret.x@example.org 5", "insert * value:number", 1),
+        (f"SET page:1 {'x' * 200_000}", "upsert page", None),
+        ("DECRBY stock:1 -2", "upsert stock value:increment", None),
+        ("HSET user:1 firstName secret secret7 3", "upsert user firstName:constant *:number", None),
+        ("HINCRBY user:1 credit -1", "upsert user credit:decrement", None),
+        ("RPUSH jobs:1 a b c", "insert jobs value:constant", 3),
+        ("LPOP jobs:1 2", "delete jobs", 2),
+        ("LPOP absent:1", "delete absent", 0),
+        ("XADD events:1 * a b", "insert events", 1),
+        ("ZADD rank:1 1 a 2 b", "insert rank value:constant", 2),
+        ("ZADD rank:1 3 a", "insert rank value:constant", None),
+        ("ZADD rank:1 NX 3 a", "insert rank value:constant", 0),
+        ("ZINCRBY rank:1 1 a", "upsert rank value:increment", None),
+        ("ZPOPMIN rank:1 5", "delete rank", 2),
+        ("DEL lock:1 lock:2", "delete lock", 1),
+        ("DEL jobs:1 stock:1", None, 2),
+    ]
+    with (
+        real_servers.redis(tmp_path) as port,
+        contextlib.closing(RecordingProxy(port)) as proxy,
+        redis.Redis(port=proxy.port, protocol=protocol) as client,
+    ):
+        proxy.record()
+        pipeline = client.pipeline(transaction=in_transaction)
+        for command, _, _ in commands:
+            pipeline.execute_command(*command.split())
+        pipeline.execute()
+        calls = [call for call in proxy.calls() if call.kind is CallKind.WRITE]
+    assert [(summary(call), call.rows_changed) for call in calls] == [command[1:] for command in commands]
+    assert [change_of(call).ttl_seconds for call in calls[:4]] == [90.5, 60, 70, None]
+    assert "secret" not in repr(calls)
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.servers
+def test_a_watch_conflict_stores_nothing(tmp_path: Path, protocol: int) -> None:
+    with (
+        real_servers.redis(tmp_path) as port,
+        contextlib.closing(RecordingProxy(port)) as proxy,
+        redis.Redis(port=proxy.port, protocol=protocol) as client,
+        redis.Redis(port=port) as rival,
+    ):
+        for is_real in (True, False):
+            pipeline = client.pipeline()
+            pipeline.watch("stock")
+            if is_real:
+                proxy.record()
+                rival.set("stock", 5)
+            else:
+                proxy.record(fault("redis_error", error="watch_conflict", call={"name": "EXEC"}))
+            pipeline.multi()
+            with pytest.raises(redis.WatchError):
+                pipeline.decr("stock").execute()
+            assert stored_writes(proxy.calls()) == []
+        assert client.pipeline().decr("stock").execute() == [4]  # Without WATCH, there is no conflict.

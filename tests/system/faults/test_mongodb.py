@@ -13,21 +13,27 @@ import subprocess
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, nullcontext
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 import pymongo
 import pytest
+from bson import Decimal128, Int64
 from pymongo.errors import NotPrimaryError, PyMongoError
 
 from raftchaos.cli.onboarding.clusters import detect_clusters
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.proxy.results.coverage import Miss, MissCause
 from raftchaos.proxy.results.coverage_text import describe_misses
+from raftchaos.scan.history.writes import stored_writes
 from raftchaos.testing.chaos import Chaos, Proxy
 from tests.applications.installation import install_from_npm, install_server
 from tests.applications.processes import ProcessGroup, is_listening, wait_until
+from tests.support.proxy.changes import digests, summary
+from tests.support.proxy.engine_driver import fault
 from tests.support.proxy.process_driver import spare_ports
+from tests.support.proxy.recording_proxy import RecordingProxy
 from tests.support.requirements import find_program
 
 pytestmark = pytest.mark.servers
@@ -271,3 +277,86 @@ def test_a_driver_that_has_left_a_single_proxy_is_reported(raftchaos: Chaos, rep
         with mongo.latency(latency_ms=1) as fault:
             assert run_with_pymongo(direct_url(mongo.address), "find") == []
     assert fault.unaffected_connections == describe_misses([Miss(MissCause.UNPROXIED_MEMBERS, 1)])
+
+
+@pytest.fixture
+def recording(replica_set: ReplicaSet) -> Iterator[RecordingProxy]:
+    with contextlib.closing(RecordingProxy(int(replica_set.address.rpartition(":")[2]))) as recording_proxy:
+        recording_proxy.record()
+        yield recording_proxy
+
+
+@pytest.fixture
+def recorded_client(recording: RecordingProxy) -> Iterator[pymongo.MongoClient[Any]]:
+    client: pymongo.MongoClient[Any]
+    with pymongo.MongoClient(direct_url(f"127.0.0.1:{recording.port}")) as client:
+        yield client
+
+
+def test_what_commands_change(recording: RecordingProxy, recorded_client: pymongo.MongoClient[Any]) -> None:
+    items = recorded_client.shop.items
+    items.insert_one({"_id": Int64(1), "price": Decimal128("1.00"), "tags": [], "at": datetime.now(UTC)})
+    with pytest.raises(pymongo.errors.DuplicateKeyError):
+        items.insert_one({"_id": 1})
+    items.update_one({}, {"$inc": {"stock.secret1": -1}, "$push": {"tags": "a"}, "$set": {"state": "secret"}})
+    items.replace_one({"_id": 2}, {"price": 2.5}, upsert=True)
+    items.find_one_and_update({}, {"$max": {"price": 3}})
+    items.find_one_and_delete({})
+    items.delete_many({})
+    writes = stored_writes(recording.calls())
+    assert [*map(summary, writes)] == [
+        "insert items _id:number price:number tags:document at:time",
+        "update items stock.*:decrement tags:increment state:constant",
+        "upsert items price:number",
+        "update items price:computed",
+        "delete items",
+        "delete items",
+    ]
+    assert digests(writes[0])[0] == digests(writes[0])[1]
+    assert "secret" not in repr(writes)
+
+
+def test_concurrent_transactions(recording: RecordingProxy, recorded_client: pymongo.MongoClient[Any]) -> None:
+    with recorded_client.start_session() as first, recorded_client.start_session() as second:
+        for session, field in [(first, "undone"), (second, "kept")]:
+            session.start_transaction()
+            recorded_client.shop.orders.insert_one({field: 1}, session=session)
+        first.abort_transaction()
+        second.commit_transaction()
+    assert [*map(summary, stored_writes(recording.calls()))] == ["insert orders _id:constant kept:number"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "number", "attempts"),
+    [
+        ("mongodb_error", "insert orders", 1, 2),
+        ("mongodb_error", "insert orders", 2, 2),
+        ("mongodb_error", "commitTransaction", 1, 2),
+        ("lose_reply", "commitTransaction", 1, 1),
+    ],
+)
+def test_a_repeated_transaction_is_stored_once(
+    recording: RecordingProxy,
+    recorded_client: pymongo.MongoClient[Any],
+    kind: str,
+    name: str,
+    number: int,
+    attempts: int,
+) -> None:
+    orders = recorded_client.shop.orders
+    count = orders.count_documents({})
+    parameters: dict[str, Any] = {"error": "write_conflict"} if kind == "mongodb_error" else {}
+    recording.record(fault(kind, call={"name": name, "number": number, "count": 1}, **parameters))
+    with recorded_client.start_session() as session:
+        session.with_transaction(lambda _: [orders.insert_one({}, session=session) for _ in range(2)])
+    calls = recording.calls()
+    assert len({call.session for call in calls if call.session}) == attempts
+    assert len(stored_writes(calls)) == orders.count_documents({}) - count == 2
+
+
+def test_a_retryable_write_keeps_its_key(recording: RecordingProxy, recorded_client: pymongo.MongoClient[Any]) -> None:
+    recording.record(fault("lose_reply", call={"name": "insert orders", "count": 1}))
+    for _ in range(2):
+        recorded_client.shop.orders.insert_one({})
+    lost, repeated, other = (call.idempotency_key_digest for call in recording.calls() if call.change)
+    assert lost == repeated != other

@@ -114,3 +114,16 @@ def test_what_cannot_be_read_is_relayed(dialog: Dialog, protocol: CallProtocol, 
     play(driver, dialog)
     assert driver.sent == [b"".join(dialog[0::2]), b"".join(dialog[1::2])]
     assert recorder.take().calls[-1].protocol is protocol
+
+
+@every_mail
+def test_a_message_is_held_until_the_revert(mail: Dialog, recorder: CallRecorder) -> None:
+    hold = fault("latency", latencyMs=60_000, direction="upstream", call={"name": SMTP_MESSAGE_CALL, "count": 1})
+    hold.trial_id = "hold"
+    driver = EngineDriver([recorder, hold])
+    play(driver, HELLO + mail[:-1])
+    call = recorder.take().calls[-1]
+    assert (call.outcome, call.fault_ids) == (CallOutcome.PENDING, ("hold",))
+    assert driver.sent[UPSTREAM] == b"".join((HELLO + mail[:-2])[0::2])
+    driver.set_faults(recorder)
+    assert driver.sent[UPSTREAM] == b"".join((HELLO + mail)[0::2])

@@ -19,7 +19,7 @@ from raftchaos.proxy.results.calls import Call, ValueKind
 from raftchaos.proxy.runtime.scans import MAX_SCAN_CALLS_PER_EXCHANGE
 from tests.support.protocols.postgresql_wire import postgresql_message
 from tests.support.proxy.changes import change_of, digests, summary
-from tests.unit.proxy.test_calls import MYSQL, MYSQL_OK, POSTGRESQL, execute, mysql_packet, prepare
+from tests.support.proxy.conversations import MYSQL, MYSQL_OK, POSTGRESQL, execute, mysql_packet, prepare
 
 POSTGRESQL_WRITES = {
     """INSERT /* a='b' */ INTO "s"."T" ("a", b, c, d) VALUES ('1.00'::numeric(4, 2), E'it\\'s', now(), DEFAULT)""": (

@@ -40,7 +40,7 @@ _ATTEMPT_FIELDS: Final = frozenset({"$clusterTime", "lsid", "maxTimeMS", "readCo
 """The fields that may differ when a command is repeated."""
 _ACCUMULATING_OPERATORS: Final = frozenset({"$bit", "$inc", "$mul", "$pop", "$push"})
 _MAX_KEY_BYTES: Final = 256  # A session ID and a transaction number take about 60.
-_MAX_INSPECTED_UPDATES: Final = 100
+MAX_INSPECTED_UPDATES: Final = 100
 """A longer batch of updates counts as not idempotent, because decoding it would hold up other connections."""
 
 
@@ -96,7 +96,7 @@ class MongoDbCommand:
         a retry, and the server then does not apply the write again.
         """
         key = b""
-        if "txnNumber" in self.fields and not self.in_transaction:
+        if "txnNumber" in self.fields:
             with contextlib.suppress(ProtocolError):
                 key = codec.encode({name: self.fields.get(name) for name in ("txnNumber", "lsid")})[:_MAX_KEY_BYTES]
         return CallDescription(
@@ -105,7 +105,8 @@ class MongoDbCommand:
             kind=self.kind,
             is_idempotent=self._is_idempotent(),
             in_transaction=self.in_transaction,
-            idempotency_key=key,
+            idempotency_key=b"" if self.in_transaction else key,
+            session=key if self.in_transaction else b"",
         )
 
     def content(self) -> bytes:
@@ -123,15 +124,15 @@ class MongoDbCommand:
         if self.verb != "update":
             return self.verb == "delete" or self.verb in _SCHEMA_COMMANDS or _sets_values(self.fields.get("update"))
         try:
-            updates = list(itertools.islice(self._updates(), _MAX_INSPECTED_UPDATES + 1))
+            updates = list(itertools.islice(self.batch("updates"), MAX_INSPECTED_UPDATES + 1))
         except ProtocolError:
             return False
-        return 0 < len(updates) <= _MAX_INSPECTED_UPDATES and all(_sets_values(update.get("u")) for update in updates)
+        return 0 < len(updates) <= MAX_INSPECTED_UPDATES and all(_sets_values(update.get("u")) for update in updates)
 
-    def _updates(self) -> Iterator[Document]:
-        """Yield the statements of an `update`, which are either in the body or in a document sequence."""
-        if isinstance(updates := self.fields.get("updates"), list):
-            yield from (update for update in updates if isinstance(update, dict))
+    def batch(self, name: str) -> Iterator[Document]:
+        """Yield the documents or statements of a write, which are in the field `name` or in a document sequence."""
+        if isinstance(items := self.fields.get(name), list):
+            yield from (item for item in items if isinstance(item, dict))
         for sequence in self.message.sequences:
             _, _, documents = sequence.partition(b"\0")
             yield from codec.decode_all(documents)

@@ -25,6 +25,7 @@ from raftchaos.proxy.protocols.mongodb import codec
 from raftchaos.proxy.protocols.mongodb.address_rewrite import REPLICA_SET_MARKER, announced_members
 from raftchaos.proxy.protocols.mongodb.calls import MongoDbCommand, changed_documents, is_error
 from raftchaos.proxy.protocols.mongodb.codec import Document, Message, MessageSplitter
+from raftchaos.proxy.protocols.mongodb.writes import read_write
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment, RequestResponseFilter
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.proxy.results.coverage import MissCause
@@ -185,6 +186,8 @@ class MongoDbFilter(RequestResponseFilter):
             self.calls.current[UPSTREAM] = None
             return
         call = self.calls.begin(request.describe(), now, request.content())
+        if call is not None and self.calls.is_recorded:
+            call.write = read_write(request)
         if not request.expects_reply:
             self.calls.complete(call, now)
 

@@ -48,16 +48,7 @@ _KIND_BY_COMMAND: Final = {
     "exec": CallKind.COMMIT,
     "discard": CallKind.ROLLBACK,
 }
-_COUNTING_COMMANDS: Final = command_set("del hdel hsetnx lrem sadd setnx srem unlink xdel zrem")
-"""The commands that reply with the number of changes. HSET and ZADD leave out updates, and LPUSH reports a length."""
-_COUNT: Final = re.compile(rb":(\d{1,18})\r\n")
 _BLOCK_OPTION: Final = re.compile(rb"\r\nblock\r\n", re.IGNORECASE)
-
-
-def changed_entries(call: CallDescription, reply: bytes) -> int | None:
-    """Return the number of keys or members that a command has changed, or None if its reply does not say."""
-    count = _COUNT.fullmatch(reply) if call.name.lower() in _COUNTING_COMMANDS else None
-    return None if count is None else int(count[1])
 
 
 def describe_command(name: str, data: bytes, *, in_transaction: bool) -> CallDescription:

@@ -30,15 +30,17 @@ from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.protocols.redis import misses, scripts, unblocking
-from raftchaos.proxy.protocols.redis.calls import changed_entries, describe_command
+from raftchaos.proxy.protocols.redis.calls import describe_command
 from raftchaos.proxy.protocols.redis.codec import CommandReader, RedisCommand, ReplyReader
 from raftchaos.proxy.protocols.redis.message_scripts import ScriptSourceReader, runs_message_script
+from raftchaos.proxy.protocols.redis.results import ResultReader
 from raftchaos.proxy.protocols.redis.subscriptions import (
     SUBSCRIPTION_COMMANDS,
     ExpectedConfirmations,
     SubscriberReplyReader,
 )
 from raftchaos.proxy.protocols.redis.toxic import RedisToxic, ReplyRewrite
+from raftchaos.proxy.protocols.redis.writes import read_write
 from raftchaos.proxy.protocols.request_response import (
     ProtocolError,
     RequestEdit,
@@ -80,7 +82,8 @@ Of the CLIENT subcommands, only CLIENT REPLY has this effect.
 """
 
 _STATE_CHANGING_COMMANDS: Final = frozenset(
-    name.encode() for name in (*_TRANSACTION_COMMANDS, *SUBSCRIPTION_COMMANDS, *_UNPAIRED_REPLY_COMMANDS)
+    name.encode()
+    for name in ("hello", "watch", "unwatch", *_TRANSACTION_COMMANDS, *SUBSCRIPTION_COMMANDS, *_UNPAIRED_REPLY_COMMANDS)
 )
 """Commands that change the state of the connection. They must not take the shortcut in `parse_passively`."""
 _COMMAND_NAME: Final = re.compile(rb"[a-z][a-z_.]{1,31}")
@@ -117,16 +120,20 @@ class RedisFilter(RequestResponseFilter):
         "_redis_toxics",
         "_reply_buffer",
         "_reply_reader",
+        "_results",
         "_script_sources",
         "_transaction_failed",
         "_unanswered_queries",
         "_unblock_at",
         "_unblock_reply",
+        "_uses_resp3",
+        "_watched_key",
         "delayed_count",
     )
 
     protocol: ClassVar[str] = "redis"
     call_unit = CallUnit.COMMANDS
+    inspects_requests = True
 
     def __init__(self, pipeline: Pipeline) -> None:
         self._command_reader = CommandReader()
@@ -148,6 +155,9 @@ class RedisFilter(RequestResponseFilter):
         self._held_data = b""  # The client's bytes that wait for the answers to queries.
         self._latest_client_subcommand: str | None = None
         self._awaiting_calls = ReplyQueue()
+        self._results = ResultReader(self.calls)
+        self._watched_key: str | None = None  # The first key of the latest WATCH that is still in force.
+        self._uses_resp3 = False
         self._script_sources = ScriptSourceReader()
         self._library_name = b""
         self._library_version = b""
@@ -202,6 +212,7 @@ class RedisFilter(RequestResponseFilter):
 
     def start_reporting_calls(self) -> None:
         self._awaiting_calls = ReplyQueue(self.command_timer.pending_count)
+        self._results = ResultReader(self.calls)
 
     def report_request(self, request: RedisCommand, data: bytes, now: float) -> None:
         if request.name:  # An empty line gets no reply.
@@ -215,6 +226,15 @@ class RedisFilter(RequestResponseFilter):
         super()._report_fragment(fragment, now)
         if self._script_sources.feed(fragment.request, fragment.data):
             self._mark_as_message()
+
+    @property
+    def is_between_requests(self) -> bool:
+        return self._command_reader.is_between_commands
+
+    def inspect_request(self, data: bytes, *, is_complete: bool) -> None:
+        call = self.calls.current[UPSTREAM]
+        if call is not None and call.description.kind is CallKind.WRITE and call.write is None:
+            call.write = read_write(data)
 
     def _mark_as_message(self) -> None:
         """Record that the script of the current call adds a message, unless the call only loads it."""
@@ -279,6 +299,9 @@ class RedisFilter(RequestResponseFilter):
         # Once the fault of a read-only script has ended, later writes of the transaction would succeed without it.
         if self._transaction_failed or (self._queued_script is not None and self._queued_script[0] not in self.toxics):
             return _EXECABORT_PREVIOUS_ERRORS
+        key = None if self._transaction_failed is None else self._watched_key
+        if key is not None and any(toxic.reports_conflict(key) for toxic in self._redis_toxics):
+            return b"_\r\n" if self._uses_resp3 else b"*-1\r\n"
         call = self.calls.current[UPSTREAM]
         commands = [*self._queued_commands, request] if call is not None and call.selected_by else self._queued_commands
         error = next(filter(None, map(self._queued_command_error, commands)), None)
@@ -329,12 +352,12 @@ class RedisFilter(RequestResponseFilter):
                 )
                 self._add_output(output, reply_data, now, out, is_push=fragment.is_push)
                 received_bytes += len(fragment.data)
+                if self.calls.is_active and not fragment.is_push:
+                    self._results.feed(self._awaiting_calls.oldest(), reply_data, is_last=fragment.is_last)
                 if fragment.is_last and not fragment.is_push:
                     failed = fragment.is_error or (injected_reply is not None and injected_reply.rewrite is None)
                     self._on_reply_complete(failed=failed)
-                    if (call := self._awaiting_calls.pop()) is not None:
-                        call.rows_changed = changed_entries(call.description, reply_data)
-                    self.calls.complete(call, now, failed=failed)
+                    self.calls.complete(self._awaiting_calls.pop(), now, failed=failed)
                     self._add_injected_replies(output, now, out)
         finally:
             self.forward(DOWNSTREAM, b"".join(output), now, out, length=received_bytes)
@@ -518,6 +541,7 @@ class RedisFilter(RequestResponseFilter):
             self._latest_client_subcommand = request.first_argument[:_MAX_NAME_LENGTH].lower()
             if self._latest_client_subcommand == "setinfo":
                 self._record_client_library(request.options)
+        self._track_session(request)
         if name == "multi":
             self._transaction_failed = False
         elif name in _TRANSACTION_END_COMMANDS:
@@ -538,7 +562,15 @@ class RedisFilter(RequestResponseFilter):
         elif name:  # An empty line gets no reply.
             self._expect_server_reply()
 
+    def _track_session(self, request: RedisCommand) -> None:
+        """Record whether the client watches keys, and which version of the protocol it has chosen."""
+        if request.name in ("watch", "unwatch") and self._transaction_failed is None:
+            self._watched_key = request.first_argument if request.name == "watch" else None
+        elif request.name == "reset" or (request.name == "hello" and request.first_argument):
+            self._uses_resp3 = request.first_argument == "3"
+
     def _end_transaction(self) -> None:
+        self._watched_key = None
         self._transaction_failed = None
         self._queued_commands = []
         self._queued_script = None

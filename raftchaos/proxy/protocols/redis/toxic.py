@@ -51,6 +51,10 @@ class RedisToxic(Toxic):
         """Return whether a command must not find its key."""
         return False
 
+    def reports_conflict(self, watched_key: str) -> bool:
+        """Return whether the current EXEC must fail as if a key that its client watches had changed."""
+        return False
+
     def unblock(self, name: str) -> bytes | None:
         """Return the error that ends a blocked command with this lowercase name, or None to let it wait."""
         return None
