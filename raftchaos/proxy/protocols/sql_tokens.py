@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.proxy.calls.writes import FALSE, NULL, TRUE, Value, opaque_value, text_value
 
-_MAX_TOKENS: Final = 5_000  # They take about 10 ms, for which other connections wait.
+_MAX_TOKENS: Final = 5_000  # They take about 60 ms on a busy core, for which other connections wait.
 _MAX_DEPTH: Final = 32  # This bounds the recursion of the functions that read tokens.
 _WORD: Final = rb"[a-z_\x80-\xff][\w$\x80-\xff]*+"
 _NAME_PART: Final = re.compile(rb'"([^"]++)"|`([^`]++)`|([^."`]++)')
