@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 def command(output: str) -> int:
     """Run a demonstration with three peers and a small shop.
 
-    A scan finds three weaknesses in the shop. Then it fails an experiment, and a corrected release passes the same
+    A scan finds four weaknesses in the shop. Then it fails an experiment, and a corrected release passes the same
     experiment, even though the cluster's leader is killed while the experiment runs.
 
     Everything runs on loopback in a temporary folder, and is stopped at the end. Exit code 0 means that the findings

@@ -151,7 +151,7 @@ class Demonstration:
             if view.verdict != expected
         ]
         if scan is not None and {finding.check for finding in scan.findings} != PLANTED_WEAKNESSES:
-            problems.append("the scan did not find exactly the three weaknesses of the orders service")
+            problems.append("the scan did not find exactly the four weaknesses of the orders service")
         if failover.time_to_revert_seconds is None:
             problems.append(f"the fault of {failover.killed} stayed active after it was killed")
         problems += [f"left behind: {leftover}" for leftover in (*leftover_faults, *leftover_processes)]

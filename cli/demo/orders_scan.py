@@ -12,10 +12,11 @@ from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.experiments.results.scan_report import ScanReport
 from raftchaos.scan.plan import CaptureSkipped, ScanNotice, ScanPlan
 from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.wording.summary import with_result
 from raftchaos.scan.workflow import Scan
 from raftchaos.scan.workloads.http.sources import parse_url_options
 
-PLANTED_WEAKNESSES: Final = frozenset({"timeout", "duplicate_write", "late_write"})
+PLANTED_WEAKNESSES: Final = frozenset({"timeout", "duplicate_write", "late_write", "race_condition"})
 """The checks that the orders service fails."""
 _TIMEOUT_SECONDS: Final = 3.0
 """How long a request may wait for the payments service. The usual 10 s would only make the demo longer."""
@@ -30,7 +31,7 @@ async def scan_orders(peer: str, payments_address: str, on_message: Callable[[st
         on_message: Receives progress messages.
     """
     port = free_port()
-    request = f"POST http://127.0.0.1:{port}/orders"
+    request = f"POST http://127.0.0.1:{port}/orders?cart=${{unique}}"
     plan = ScanPlan(
         requests=tuple(parse_url_options([request], {})),
         command=(sys.executable, *SHOP_COMMAND, "orders", "--port", str(port), "--payments", payments_address),
@@ -48,7 +49,7 @@ async def scan_orders(peer: str, payments_address: str, on_message: Callable[[st
         if scan.log_file is not None:
             scan.log_file.unlink()
     assert result is not None, "this is no dry run"
-    return scan.report()
+    return with_result(scan.report(), result)
 
 
 class _NoCaptureError(Exception):

@@ -3,7 +3,7 @@
 The shop has three services, and the first command-line argument (the *role*) selects which one a process runs. The
 `front` service serves `/checkout`. It calls the `payments` service over HTTP with a timeout, and retries once, using
 the next address given in `--payments`. The payments service looks up prices in a SQLite database. The `orders`
-service serves `POST /orders`, and has three common weaknesses for a scan to find.
+service serves `POST /orders`, and has four common weaknesses for a scan to find.
 
     python -m raftchaos.cli.demo.shop payments --port 9001 --database shop.sqlite
     python -m raftchaos.cli.demo.shop front --port 9000 --payments 127.0.0.1:9101,127.0.0.1:9102
@@ -121,8 +121,10 @@ def orders_app(payments: str) -> web.Application:
     """Return the orders service, whose `POST /orders` charges the customer at the payments service with this address.
 
     It is careless on purpose. It sets no timeout, and it repeats a failed charge without an idempotency key. When it
-    gives up, it makes one more attempt in the background, so a customer pays for an order that has failed.
+    gives up, it makes one more attempt in the background, so a customer pays for an order that has failed. And
+    it marks the `cart` of the query as paid only after the charge, so a double click pays twice.
     """
+    paid_carts: set[str] = set()
     background_charges: set[asyncio.Task[object]] = set()
 
     async def charge(delay_seconds: float) -> int | None:
@@ -137,9 +139,14 @@ def orders_app(payments: str) -> web.Application:
                 return response.status
         return None
 
-    async def place_order(_: web.Request) -> web.Response:
+    async def place_order(request: web.Request) -> web.Response:
+        cart = request.query.get("cart")
+        if cart in paid_carts:
+            return web.json_response({"error": "the cart is already paid"}, status=409)
         status = await charge(0.0) or await charge(RETRY_PAUSE_SECONDS)
         if status == 200:
+            if cart is not None:
+                paid_carts.add(cart)
             return web.json_response({"item": 7, "paid": True}, status=201)
         if status is None:
             last_attempt = asyncio.create_task(charge(RETRY_PAUSE_SECONDS))

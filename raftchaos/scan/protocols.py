@@ -47,6 +47,7 @@ _TRAITS: Final[dict[str, ProtocolTraits]] = {
         call_unit="commands",
         error_reply=FaultTemplate("redis_error", {"error": "loading"}),
         demotion=FaultTemplate("redis_error", {"error": "readonly"}),
+        commit_conflict=FaultTemplate("redis_error", {"error": "watch_conflict"}),
     ),
     CallProtocol.POSTGRESQL: ProtocolTraits(
         call_unit="queries",
@@ -70,6 +71,8 @@ _TRAITS: Final[dict[str, ProtocolTraits]] = {
         is_database=True,
         error_reply=FaultTemplate("mongodb_error", {"error": "max_time_expired"}),
         demotion=FaultTemplate("mongodb_error", {"error": "not_primary"}),
+        write_conflict=FaultTemplate("mongodb_error", {"error": "write_conflict"}),
+        commit_conflict=FaultTemplate("mongodb_error", {"error": "write_conflict"}),
     ),
     CallProtocol.SMTP: ProtocolTraits(call_unit="mails"),
     CallProtocol.TLS: ProtocolTraits(unreadable=Gap.ENCRYPTED),

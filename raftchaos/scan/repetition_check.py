@@ -104,9 +104,8 @@ def repetition_check(
 
 
 def certain(anomalies: Iterable[Anomaly]) -> list[Anomaly]:
-    """Return the anomalies that are not doubtful, with those of messages last."""
-    selected = (anomaly for anomaly in anomalies if not anomaly.is_doubtful)
-    return sorted(selected, key=lambda anomaly: anomaly.quantity.measure is Measure.MESSAGES)
+    """Return the anomalies that are not doubtful."""
+    return [anomaly for anomaly in anomalies if not anomaly.is_doubtful]
 
 
 def doubted(anomalies: Iterable[Anomaly], is_doubtful: Callable[[Quantity], bool]) -> list[Anomaly]:
@@ -126,14 +125,17 @@ def note_on(anomalies: Sequence[Anomaly]) -> NotTested | None:
 
 
 def weakness_of(
-    comparison: Comparison, anomalies: Sequence[Anomaly], severity: Severity | None = None, grace_seconds: float = 0.0
+    comparison: Comparison,
+    anomalies: Sequence[Anomaly],
+    max_severity: Severity = Severity.HIGH,
+    grace_seconds: float = 0.0,
 ) -> Weakness:
-    """Return a weakness at the write of the first anomaly. By default, it is high unless only messages are affected."""
+    """Return a weakness at the write of the most severe anomaly. Without any, it has `max_severity`."""
     history = comparison.history
     profile = comparison.baseline.profile
-    if severity is None:
-        is_only_messages = all(anomaly.quantity.measure is Measure.MESSAGES for anomaly in anomalies)
-        severity = Severity.MEDIUM if is_only_messages else Severity.HIGH
+    rank = list(Severity).index
+    anomalies = sorted(anomalies, key=lambda anomaly: rank(_severity_of(anomaly, comparison)))
+    severity = max([max_severity, *(_severity_of(anomaly, comparison) for anomaly in anomalies[:1])], key=rank)
     evidence = RepetitionAnomalies(
         anomalies=tuple(anomalies),
         outcomes=tuple(copy.outcome for copy in history.copies),
@@ -142,7 +144,13 @@ def weakness_of(
         watched_seconds=grace_seconds,
     )
     call = _usual_write(profile, anomalies[0].quantity) if anomalies else None
-    return Weakness(severity, evidence, profile.name, grace_seconds, call=call)
+    return Weakness(severity, evidence, comparison.baseline.action, grace_seconds, call=call)
+
+
+def _severity_of(anomaly: Anomaly, comparison: Comparison) -> Severity:
+    if comparison.baseline.is_common(anomaly.quantity):
+        return Severity.LOW
+    return Severity.MEDIUM if anomaly.quantity.measure is Measure.MESSAGES else Severity.HIGH
 
 
 def _usual_write(profile: RequestProfile, quantity: Quantity) -> Call | None:
@@ -169,7 +177,9 @@ def judge_retry(comparison: Comparison, settings: ScanSettings) -> Judgment:
             return excuse
         grace_seconds = settings.recovery_seconds if is_temporary_failure(last) else CATCH_UP_SECONDS
         # What blocks the retries may still expire after the scan has stopped waiting.
-        weakness = weakness_of(comparison, certain(missing), Severity.MEDIUM if is_blocked else None, grace_seconds)
+        weakness = weakness_of(
+            comparison, certain(missing), Severity.MEDIUM if is_blocked else Severity.HIGH, grace_seconds
+        )
         return replace(weakness, cause=f"{weakness.cause}:unfinished", symptom_of=("partial_write",))
 
     duplicates = doubted(comparison.duplicates(len(copies)), partial(_is_expected_again, comparison))

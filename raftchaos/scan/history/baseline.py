@@ -7,7 +7,8 @@ agree on is ever compared, which leaves out IDs, times and most background work.
 from __future__ import annotations
 
 import re
-from collections.abc import Hashable, Iterable
+from collections import Counter
+from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, TypeVar
 
@@ -17,11 +18,14 @@ from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
 from raftchaos.scan.history.writes import stored_writes, surely_writes, words_of
-from raftchaos.scan.planning.learning import CallKey, RequestProfile, call_key
+from raftchaos.scan.planning.learning import Background, CallKey, RequestProfile, call_key
 from raftchaos.scan.protocols import traits_of
 
 MIN_SERIAL_RUNS: Final = 2
 """The number of runs that must agree before the first trial. The control of each new weakness adds another."""
+_MIN_COMMON_WRITERS: Final = 4
+"""Two or three requests may well share a table that matters, as deposits, withdrawals and transfers share a ledger."""
+_NAME_NUMBER: Final = re.compile(r" \(\d+\)$")
 _RECORD_OF_ATTEMPTS: Final = re.compile(
     r"(audit|change|event|access|activity|request)?(logs?|logentry|trail)|attempts?|tries|retries|historical\w*"
     r"|events?|requests?|deliver(y|ies)|inbox|webhook\w*|versions?|revisions?|cache|stats|metrics?|rate(limit)?|locks?"
@@ -75,11 +79,31 @@ class Baseline:
     """The serial runs of a request, and what the scan knows about the purpose of its writes."""
 
     profile: RequestProfile
+    action: str
+    """The name of the first request with the same path and the same writes. Such requests share their findings."""
     foreign_writes: frozenset[CallKey] = frozenset()
     """The writes that the idle service or a reading request makes too, and that are therefore never compared."""
+    common_writes: frozenset[CallKey] = frozenset()
+    """The writes that many different requests make. Rows that all of them add are usually a history of changes."""
     runs: list[SerialRun] = field(default_factory=list)
     optional: set[Quantity] = field(default_factory=set)
     """The quantities without which the request has succeeded, such as a welcome mail."""
+
+    @classmethod
+    def of(cls, profile: RequestProfile, profiles: Sequence[RequestProfile], background: Background) -> Baseline:
+        """Return a baseline without runs. `profiles` are those of all requests, in order."""
+        foreign_writes = [write.example for other in profiles if not other.writes for write in other.effect]
+        foreign_writes += stored_writes(background.calls)
+        writers = Counter(key for _, keys in set(map(_action_of, profiles)) for key in keys)
+        return cls(
+            profile=profile,
+            action=next(other.name for other in profiles if _action_of(other) == _action_of(profile)),
+            # The name of a Redis command has no key, so equal names say little.
+            foreign_writes=frozenset(
+                call_key(each) for each in foreign_writes if each.protocol is not CallProtocol.REDIS
+            ),
+            common_writes=frozenset(key for key, count in writers.items() if count >= _MIN_COMMON_WRITERS),
+        )
 
     @property
     def once(self) -> TotalEffect:
@@ -120,6 +144,11 @@ class Baseline:
         is_record = not quantity.is_outside and any(map(_RECORD_OF_ATTEMPTS.fullmatch, words))
         return is_record or is_bookkeeping(self.first_write(quantity), self.profile)
 
+    def is_common(self, quantity: Quantity) -> bool:
+        """Return whether a quantity consists of rows that many different requests add."""
+        writes = self.once.writes.get(quantity) if quantity.measure is Measure.ROWS else None
+        return bool(writes and call_key(writes[0]) in self.common_writes)
+
     def _is_own(self, quantity: Quantity) -> bool:
         """Return whether every run has a quantity as lasting data of this request."""
         if not all(quantity in run.once.writes for run in self.runs):
@@ -148,3 +177,7 @@ class Baseline:
             return False
         begins_with_insert = changes[0].operation in (WriteOperation.INSERT, WriteOperation.UPSERT)
         return begins_with_insert and changes[-1].operation is WriteOperation.DELETE
+
+
+def _action_of(profile: RequestProfile) -> tuple[str, frozenset[CallKey]]:
+    return _NAME_NUMBER.sub("", profile.name), frozenset(write.key for write in profile.effect)

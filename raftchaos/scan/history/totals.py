@@ -120,9 +120,8 @@ class TotalEffect:
                 self._count(column, write, _COUNTER_SIGNS[assignment.kind])
             else:
                 self.writes[column].append(write)
-            self._values[column].append(
-                WrittenValue(assignment.digest, assignment.kind, is_new_row, change.row_digest, write)
-            )
+            digest = assignment.digest or f"unknown-{write.id}"  # A value that the server computes equals no other.
+            self._values[column].append(WrittenValue(digest, assignment.kind, is_new_row, change.row_digest, write))
 
     def _count(self, quantity: Quantity, write: Call, amount: int) -> None:
         # All writes of a MongoDB transaction share its number, which is therefore no key of a single one.

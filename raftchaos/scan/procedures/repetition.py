@@ -75,7 +75,9 @@ class Repetition:
             if grace_seconds and took_effect:
                 remaining_seconds = first.sent_at + first.response().seconds + grace_seconds - now()
                 await self._tracer.wait_until(self._is_as_usual, remaining_seconds)
-        return replace(self._history(), took_effect=took_effect)
+        history = self._history()
+        # A background call may have taken the fault before the first copy was sent.
+        return replace(history, took_effect=took_effect and (bool(history.affected_calls) or not self._trial.faults))
 
     def _start_copy(self) -> Send:
         return self._sends.start(self._request, self._timeout)

@@ -16,7 +16,6 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import stored_writes
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import CallKey, call_key
 from raftchaos.scan.planning.trials import Procedure, Trial
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.send import TrialRunner
@@ -66,8 +65,11 @@ class RepetitionTrials:
 
     async def prepare(self, trial: Trial) -> None:
         """Make the serial runs of a trial's request and, if the trial needs that, learn which writes are optional."""
-        profile = self._knowledge.profiles[trial.request]
-        baseline = self._knowledge.baselines.setdefault(profile.name, Baseline(profile, self._foreign_writes()))
+        knowledge = self._knowledge
+        profile = knowledge.profiles[trial.request]
+        if profile.name not in knowledge.baselines:
+            knowledge.baselines[profile.name] = Baseline.of(profile, knowledge.working_profiles, knowledge.background)
+        baseline = knowledge.baselines[profile.name]
         for _ in range(MIN_SERIAL_RUNS - len(baseline.runs)):
             await self.passes_control(trial)
         if trial.procedure in _INTERRUPTING_PROCEDURES:
@@ -100,14 +102,6 @@ class RepetitionTrials:
         if history.took_effect and trial.has_fault("lose_reply") and _stops_at_fault(history):
             self._points_without_cleanup.add(_point_of(trial))
         return history
-
-    def _foreign_writes(self) -> frozenset[CallKey]:
-        knowledge = self._knowledge
-        readers = (profile for profile in knowledge.working_profiles if not profile.writes)
-        writes = [write.example for reader in readers for write in reader.effect]
-        writes += stored_writes(knowledge.background.calls)
-        # Redis commands and scripts have no key in their names, so equal names say little.
-        return frozenset(call_key(write) for write in writes if " " in write.name)
 
 
 def _point_of(trial: Trial) -> bytes:

@@ -54,7 +54,8 @@ def test_the_demonstration(tmp_path: Path) -> None:
     )  # It takes 42 s when idle. A busy machine starts its processes late.
     assert summary["seconds"] <= elapsed
 
-    assert {finding["check"] for finding in summary["scan"]["findings"]} == {"timeout", "duplicate_write", "late_write"}
+    findings = {finding["check"]: finding for finding in summary["scan"]["findings"]}
+    assert set(findings) == {"timeout", "duplicate_write", "late_write", "race_condition"}
     assert (summary["task"]["status"], summary["task"]["verdict"]) == ("completed", "passed")
     assert [calls["use"] for calls in summary["task"]["service"]["dependencyCalls"]] == ["used"]
     assert summary["firstTask"]["verdict"] == "failed"

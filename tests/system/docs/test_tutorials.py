@@ -130,7 +130,7 @@ def test_scan_fix_and_replay(shell: Shell) -> None:
     shell.run(start_provider)
 
     findings = shell.run(scan, exit_code=1)
-    assert "1 finding" in findings
+    assert "2 findings" in findings
     for line in fenced_block(page, "text").splitlines():
         assert without_timing_and_layout(line) in without_timing_and_layout(findings)
     shell.run(replay, exit_code=1)

@@ -97,7 +97,9 @@ def event_label(event: TimelineEvent) -> str:
 
 
 def _position(source: SourceLine) -> str:
-    return f"{source.file}:{source.line} in {source.function}" if source.function else f"{source.file}:{source.line}"
+    _, is_installed, path = source.file.rpartition("/site-packages/")
+    position = f"…/{path}:{source.line}" if is_installed else f"{path}:{source.line}"
+    return f"{position} in {source.function}" if source.function else position
 
 
 def _timeline_lines(events: Sequence[TimelineEvent]) -> list[str]:
