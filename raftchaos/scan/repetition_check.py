@@ -3,22 +3,21 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
 from typing import Final
-
-from msgspec import structs
 
 from raftchaos.common.records.record import Finite, Text
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.scan.cases import Gap, NotTested
 from raftchaos.scan.check import SERVICE_EXITED, Check, Evidence, Judgment, Weakness
-from raftchaos.scan.history.anomalies import Anomaly, Comparison
+from raftchaos.scan.history.anomalies import Anomaly, Comparison, certain, doubted
 from raftchaos.scan.history.copies import is_accepted, is_temporary_failure
 from raftchaos.scan.history.effects import Effects
+from raftchaos.scan.history.essential_writes import is_bookkeeping
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
@@ -103,16 +102,6 @@ def repetition_check(
     )
 
 
-def certain(anomalies: Iterable[Anomaly]) -> list[Anomaly]:
-    """Return the anomalies that are not doubtful."""
-    return [anomaly for anomaly in anomalies if not anomaly.is_doubtful]
-
-
-def doubted(anomalies: Iterable[Anomaly], is_doubtful: Callable[[Quantity], bool]) -> list[Anomaly]:
-    """Return anomalies, of which those with certain quantities have become doubtful."""
-    return [structs.replace(each, is_doubtful=each.is_doubtful or is_doubtful(each.quantity)) for each in anomalies]
-
-
 def note_on(anomalies: Sequence[Anomaly]) -> NotTested | None:
     """Return the note that doubtful anomalies get in place of a finding, or None if there are none."""
     if not anomalies:
@@ -180,6 +169,8 @@ def judge_retry(comparison: Comparison, settings: ScanSettings) -> Judgment:
         weakness = weakness_of(
             comparison, certain(missing), Severity.MEDIUM if is_blocked else Severity.HIGH, grace_seconds
         )
+        if comparison.history.affected_calls[0].is_message:  # Its error is what the service has to handle.
+            weakness = replace(weakness, call=None)
         return replace(weakness, cause=f"{weakness.cause}:unfinished", symptom_of=("partial_write",))
 
     duplicates = doubted(comparison.duplicates(len(copies)), partial(_is_expected_again, comparison))
@@ -191,8 +182,11 @@ def judge_retry(comparison: Comparison, settings: ScanSettings) -> Judgment:
     else:
         return note_on([*missing, *duplicates, *unbalanced])
     is_outside = all(anomaly.quantity.is_outside for anomaly in certain([*duplicates, *unbalanced]))
-    causes = ("effect_without_commit", "duplicate_write") if is_outside else ("partial_write",)
-    return replace(weakness, cause=f"{weakness.cause}:repeated", symptom_of=causes)
+    if is_outside:
+        return replace(
+            weakness, cause=f"{weakness.cause}:resent", symptom_of=("effect_without_commit", "duplicate_write")
+        )
+    return replace(weakness, cause=f"{weakness.cause}:repeated", symptom_of=("partial_write",))
 
 
 def _excuse_for_refusal(comparison: Comparison) -> NotTested | None:
@@ -209,11 +203,12 @@ def _excuse_for_refusal(comparison: Comparison) -> NotTested | None:
     has_stored_data = _has_stored_data(comparison, TotalEffect(claims))
     if is_usual_refusal and has_stored_data:
         return None
-    if last.outcome.is_rate_limited or any(_may_expire(claim, last_calls) for claim in claims):
-        return MAY_BE_LEASE
-    if last.outcome.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
-        return RETRY_REJECTED
-    return None if has_stored_data or is_temporary_failure(last.outcome) else RETRY_REJECTED
+    if is_temporary_failure(last.outcome):
+        claims = [claim for claim in claims if not is_bookkeeping(claim, comparison.baseline.profile)]
+        may_end = last.outcome.is_rate_limited or any(_may_expire(claim, last_calls) for claim in claims)
+        return MAY_BE_LEASE if may_end else None
+    is_unauthorized = last.outcome.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+    return RETRY_REJECTED if is_unauthorized or not has_stored_data else None
 
 
 def _may_expire(claim: Call, retry_calls: Sequence[Call]) -> bool:

@@ -9,12 +9,11 @@ from raftchaos.experiments.report.text import format_duration
 from raftchaos.proxy.results.calls import CallOutcome
 from raftchaos.scan.cases import NotTested
 from raftchaos.scan.check import Judgment
-from raftchaos.scan.history.anomalies import Comparison
+from raftchaos.scan.history.anomalies import Comparison, certain
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.repetition_check import (
     UNKNOWN_RESULT,
     RepetitionAnomalies,
-    certain,
     note_on,
     repetition_check,
     weakness_of,

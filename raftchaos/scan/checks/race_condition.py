@@ -13,22 +13,22 @@ from typing import Final
 from msgspec import structs
 
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
+from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.scan.cases import Gap, NotTested
 from raftchaos.scan.check import Judgment, Weakness
-from raftchaos.scan.history.anomalies import AnomalyKind, Comparison
+from raftchaos.scan.history.anomalies import AnomalyKind, Comparison, certain, doubted
 from raftchaos.scan.history.copies import SecondCopy, is_server_error
-from raftchaos.scan.history.effects import Effects, count_calls
+from raftchaos.scan.history.effects import count_calls
+from raftchaos.scan.history.essential_writes import essential_writes
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
+from raftchaos.scan.history.transactions import returns_data
 from raftchaos.scan.history.writes import resource_of, stored_writes
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.learning import call_key
 from raftchaos.scan.repetition_check import (
     CATCH_UP_SECONDS,
     RepetitionAnomalies,
-    certain,
-    doubted,
     note_on,
     repetition_check,
     weakness_of,
@@ -82,8 +82,8 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     second_status = comparison.baseline.second_status
     if certain(anomalies):
         weakness = weakness_of(comparison, certain(anomalies))
-    elif second_status in _REFUSALS and _have_both_won(comparison):
-        weakness = weakness_of(comparison, (), _REFUSALS[second_status])
+    elif second_status in _REFUSALS and (write := _write_of_both_winners(comparison)) is not None:
+        weakness = replace(weakness_of(comparison, (), _REFUSALS[second_status]), call=write)
     elif certain(lesser_anomalies):
         weakness = weakness_of(comparison, certain(lesser_anomalies), Severity.MEDIUM, CATCH_UP_SECONDS)
     elif _has_unhandled_error(comparison) and not has_timed_out:
@@ -93,13 +93,15 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     return _with_read(weakness, comparison, held)
 
 
-def _have_both_won(comparison: Comparison) -> bool:
-    """Return whether both copies have succeeded, and have made all usual writes to some table."""
-    stored = count_calls(Effects.of(comparison.history).stored)
-    serial = count_calls({write for writes in comparison.baseline.runs[-1].twice.writes.values() for write in writes})
-    return all(copy.outcome.is_good for copy in comparison.history.copies) and any(
-        serial[write.key] < 2 * write.count <= stored[write.key] for write in comparison.baseline.profile.effect
-    )
+def _write_of_both_winners(comparison: Comparison) -> Call | None:
+    """Return a write that two successful copies have both made, although in sequence only the first does."""
+    if not all(copy.outcome.is_good for copy in comparison.history.copies):
+        return None
+    profile = comparison.baseline.profile
+    stored = count_calls(comparison.total.all_writes)
+    serial = count_calls(comparison.baseline.runs[-1].twice.all_writes)
+    writes = (write for write in essential_writes(profile, ()) if not write.example.is_message)
+    return next((each.example for each in writes if serial[each.key] < 2 * each.count <= stored[each.key]), None)
 
 
 def _has_unhandled_error(comparison: Comparison) -> bool:
@@ -119,11 +121,11 @@ def _with_read(weakness: Weakness, comparison: Comparison, held: Call) -> Weakne
     profile = comparison.baseline.profile
     write = weakness.call or held
     usual = TotalEffect(stored_writes(profile.last_calls))
-    written = {resource_of(each.example) for each in profile.effect}
+    written = {resource_of(each.example) for each in profile.effect if not returns_data(each.example)}
     remaining = count_calls(call for call in comparison.history.trace if call.id < held.id)
     reads = []
     for call in profile.last_calls:
-        if call.kind is CallKind.READ and remaining[call_key(call)] > 0 and resource_of(call) in written:
+        if returns_data(call) and remaining[call_key(call)] > 0 and resource_of(call) in written:
             remaining[call_key(call)] -= 1
             reads.append(call)
     same_table = [read for read in reads if resource_of(read) == resource_of(write)]

@@ -10,13 +10,11 @@ from http import HTTPStatus
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import SMTP_MESSAGE_CALL
 from raftchaos.scan.check import Judgment
-from raftchaos.scan.history.anomalies import Comparison
+from raftchaos.scan.history.anomalies import Comparison, certain, doubted
 from raftchaos.scan.history.totals import Measure, Quantity
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.repetition_check import (
     RepetitionAnomalies,
-    certain,
-    doubted,
     note_on,
     repetition_check,
     weakness_of,

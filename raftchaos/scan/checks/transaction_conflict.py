@@ -12,14 +12,13 @@ from raftchaos.common.records.record import Texts
 from raftchaos.common.text import format_names
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.check import Evidence, Judgment, Weakness
-from raftchaos.scan.history.anomalies import AnomalyKind, Comparison
+from raftchaos.scan.history.anomalies import AnomalyKind, Comparison, certain
 from raftchaos.scan.history.effects import Effects, names_of
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.learning import call_key
 from raftchaos.scan.repetition_check import (
     CATCH_UP_SECONDS,
     RepetitionAnomalies,
-    certain,
     note_on,
     repetition_check,
     weakness_of,
@@ -70,7 +69,9 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         result = f"It sent {format_names(evidence.writes)} again without BEGIN, so that nothing could be rolled back."
     else:
         first = evidence.anomalies[0]
-        harm = "loses a write" if first.kind is AnomalyKind.MISSING else f"duplicates {repeated_action(first.quantity)}"
+        harm = (
+            f"duplicates {repeated_action(first.quantity)}" if first.kind is AnomalyKind.DUPLICATE else "loses a write"
+        )
         result = describe_anomalies(evidence.anomalies)
         if first.kind is AnomalyKind.DUPLICATE and first.quantity.dependency != dependency.name:
             fix = "A rollback does not undo that call, so move it out of the code that is retried."

@@ -12,7 +12,7 @@ from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.evidence.timeline import call_event, response_text, with_counts
 from raftchaos.scan.history.copies import SecondCopy
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.history.transactions import split_transactions
+from raftchaos.scan.history.transactions import returns_data, split_transactions
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.planning.learning import RequestProfile
 from raftchaos.scan.planning.trials import Procedure
@@ -41,14 +41,15 @@ def copies_timeline(history: History, profile: RequestProfile) -> tuple[Timeline
 
 def _shown_calls(history: History, profile: RequestProfile) -> list[Call]:
     """Return the calls that change data and, for each copy, the first read of each table that the request writes."""
-    written = {resource_of(write.example) for write in profile.effect}
+    written = {resource_of(write.example) for write in profile.effect if not returns_data(write.example)}
     shown = {call for call in history.trace if call.fault_ids or call.takes_lock}
     for transaction in split_transactions(history.trace):
         writes = [write for write in transaction.attempted_writes if write.kind is not CallKind.BLOCKING]
+        writes = [write for write in writes if not returns_data(write)]
         if any(resource_of(write) in written for write in writes):
             ends = (call for call in transaction.calls if call.kind in (CallKind.COMMIT, CallKind.ROLLBACK))
             shown.update(writes, ends)
-    reads = (call for call in reversed(history.trace) if call.kind is CallKind.READ and resource_of(call) in written)
+    reads = (call for call in reversed(history.trace) if returns_data(call) and resource_of(call) in written)
     shown.update({(_copy_of(call, history), call.name): call for call in reads}.values())
     return sorted(shown, key=lambda call: call.id)
 

@@ -7,17 +7,22 @@ specification. An *anomaly* is a difference that no serial run explains. Each ch
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import StrEnum
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos.common.records.record import Integer, Record
-from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, ValueKind
+from raftchaos.proxy.results.calls import Call, CallKind, ValueKind
 from raftchaos.scan.history.baseline import Baseline, UsualCounts, agreed
 from raftchaos.scan.history.effects import Effects, normal_transactions
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect, WrittenValue
+from raftchaos.scan.history.writes import is_script
+from raftchaos.scan.planning.later_work import LaterWork
 from raftchaos.scan.planning.learning import call_key
+from raftchaos.scan.planning.trials import Procedure
 
 _DERIVED_KINDS: Final = (ValueKind.NUMBER, ValueKind.DOCUMENT)
 """The kinds of value that services compute from what they have read. Flags and texts are equal for other reasons."""
@@ -53,6 +58,16 @@ class Anomaly(Record, frozen=True, omit_defaults=True):
     expected_count: Integer | None = None
     is_doubtful: bool = False
     """Whether a sound service may cause it too, as with a log of attempts. It then gives only a note."""
+
+
+def certain(anomalies: Iterable[Anomaly]) -> list[Anomaly]:
+    """Return the anomalies that are not doubtful."""
+    return [anomaly for anomaly in anomalies if not anomaly.is_doubtful]
+
+
+def doubted(anomalies: Iterable[Anomaly], is_doubtful: Callable[[Quantity], bool]) -> list[Anomaly]:
+    """Return anomalies, of which those with the selected quantities have become doubtful."""
+    return [replace(each, is_doubtful=each.is_doubtful or is_doubtful(each.quantity)) for each in anomalies]
 
 
 class Comparison:
@@ -100,13 +115,19 @@ class Comparison:
                 yield Anomaly(AnomalyKind.DUPLICATE, rows, self.total.counts[rows], 0)
 
     def missing(self) -> list[Anomaly]:
-        """Return the parts of a single copy's effect that are not there, without the optional ones."""
+        """Return the parts of a single copy's effect that are not there, without the optional ones.
+
+        Later work may be slow or lost for reasons of its own, so it is doubtful unless the trial aims at it.
+        """
         anomalies = [
             Anomaly(AnomalyKind.MISSING, quantity, count, usual.once, self.baseline.is_incidental(quantity))
             for quantity, usual in self._usual_counts.items()
             if _falls_short(quantity, count := self.total.counts[quantity], usual)
         ]
         anomalies += [Anomaly(AnomalyKind.MISSING, column) for column in self._columns if self._lacks_update(column)]
+        anomalies += [Anomaly(AnomalyKind.OVERWRITTEN, column) for column in self._columns if self._is_undone(column)]
+        if self.history.trial.procedure is not Procedure.COMMIT_LATE:
+            anomalies = doubted(anomalies, self._follows_response)
         return [anomaly for anomaly in anomalies if anomaly.quantity not in self.baseline.optional]
 
     def unbalanced(self) -> list[Anomaly]:
@@ -143,12 +164,11 @@ class Comparison:
         return False
 
     def _follows_response(self, quantity: Quantity) -> bool:
-        key = call_key(self.baseline.first_write(quantity))
-        return any(each.key == key and each.seconds_after_response is not None for each in self.baseline.profile.effect)
+        return call_key(self.baseline.once.writes[quantity][-1]) in LaterWork.comparable(self.baseline.profile).writes
 
     def _may_repeat(self, quantity: Quantity) -> bool:
         write = self.baseline.first_write(quantity)
-        if write.protocol is CallProtocol.REDIS and write.name.upper().startswith(("EVAL", "FCALL")):
+        if is_script(write):
             return True  # The script of a queue may drop a job whose ID it knows.
         unusual = (other for other in self.total.writes if other not in self.baseline.runs[-1].twice.writes)
         may_be_undone = quantity.is_outside and any(other.dependency == quantity.dependency for other in unusual)
@@ -195,28 +215,31 @@ class Comparison:
         usual_inserts = sum(value.is_new_row for value in self.baseline.once.values(column))
         return not self.total.updates(column) and len(values) <= usual_inserts
 
+    def _is_undone(self, column: Quantity) -> bool:
+        """Return whether a row has got the state in which all serial runs leave it, and then another one."""
+        effects = (effect for run in self.baseline.runs for effect in (run.once, run.twice))
+        final = agreed(effect.values(column)[-1].digest for effect in effects)
+        updates = self.total.updates(column)
+        return _is_replaced(final, updates) and updates[-1].kind is ValueKind.CONSTANT
+
     def conflicting_values(self, held: Call, released_at: float) -> Iterator[Anomaly]:
         """Yield the columns to which the two copies of a race have written values that do not fit together."""
         for column in self._columns:
             values = _decisive_values(self.total, column)
             serial = [_decisive_values(run.twice, column) for run in self.baseline.runs]
+            if self._is_undone(column):
+                yield Anomaly(AnomalyKind.OVERWRITTEN, column)
             if len(values) <= 1:
                 continue
             final = agreed(run[-1].digest for run in serial)
             last = values[-1]
             if last.digest == final:
                 continue
-            is_overwritten = not last.is_new_row and any(
-                value.digest == final and value.row_digest == last.row_digest for value in values
-            )
-            if last.kind is ValueKind.CONSTANT:
-                if is_overwritten and all(run.once.values(column)[-1].digest == final for run in self.baseline.runs):
-                    yield Anomaly(AnomalyKind.OVERWRITTEN, column)
-            elif last.kind in _DERIVED_KINDS and all(len(run) == len(values) for run in serial):
+            if last.kind in _DERIVED_KINDS and all(len(run) == len(values) for run in serial):
                 # After a fresh read, both copies may rightly have computed the same total.
                 is_stale = final is not None or not self._has_read_since(held, released_at, last.write)
                 is_repeated = is_stale and all(_count_distinct(values) < _count_distinct(run) for run in serial)
-                if not last.is_new_row and (is_repeated or is_overwritten):
+                if not last.is_new_row and (is_repeated or _is_replaced(final, values)):
                     yield Anomaly(AnomalyKind.LOST_UPDATE, column, is_doubtful=self._follows_response(column))
                 elif is_repeated and last.kind is ValueKind.NUMBER:
                     yield Anomaly(AnomalyKind.REPEATED_NUMBER, column, is_doubtful=self._follows_response(column))
@@ -235,6 +258,12 @@ def _falls_short(quantity: Quantity, count: int, usual: UsualCounts) -> bool:
 def _decisive_values(effect: TotalEffect, column: Quantity) -> list[WrittenValue]:
     """Return the updates of a column or, without any, its values in new rows."""
     return effect.updates(column) or effect.values(column)
+
+
+def _is_replaced(digest: str | None, updates: Sequence[WrittenValue]) -> bool:
+    """Return whether the row of the last update has got a value earlier, and now has another."""
+    same_row = [value.digest for value in updates if value.row_digest and value.row_digest == updates[-1].row_digest]
+    return digest in same_row and same_row[-1] != digest
 
 
 def _count_distinct(values: Sequence[WrittenValue]) -> int:

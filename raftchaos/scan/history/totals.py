@@ -69,6 +69,8 @@ class TotalEffect:
     """The sum of some permanent writes."""
 
     def __init__(self, writes: Iterable[Call]) -> None:
+        # A write that waits for a lock takes effect only shortly before its reply.
+        self.all_writes = sorted(writes, key=lambda write: write.ended_at or write.started_at)
         self.counts: Counter[Quantity] = Counter()
         self.writes: defaultdict[Quantity, list[Call]] = defaultdict(list)
         """The writes behind each quantity. Both are in the order in which they took effect."""
@@ -77,8 +79,7 @@ class TotalEffect:
         self.has_unreadable_write = False
         self._values: defaultdict[Quantity, list[WrittenValue]] = defaultdict(list)
         self._idempotency_keys: set[tuple[Quantity, str]] = set()
-        # A write that waits for a lock takes effect only shortly before its reply.
-        for write in sorted(writes, key=lambda write: write.ended_at or write.started_at):
+        for write in self.all_writes:
             if write.kind is CallKind.BLOCKING or is_live_notification(write):
                 continue
             if write.is_message:

@@ -18,6 +18,11 @@ def may_write(call: Call) -> bool:
     )
 
 
+def returns_data(call: Call) -> bool:
+    """Return whether a call reads. That includes a SELECT which may also write, because it calls a function."""
+    return call.kind is CallKind.READ or (call.kind is CallKind.UNKNOWN and call.name.startswith("SELECT "))
+
+
 @dataclass(eq=False)
 class Transaction:
     """Calls that take effect together. A write outside of a transaction forms one of its own."""

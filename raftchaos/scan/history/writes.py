@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested
 from raftchaos.scan.history.transactions import may_write, split_transactions
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
@@ -50,6 +50,11 @@ def is_query(name: str) -> bool:
 def may_be_essential(name: str) -> bool:
     """Return whether the name of a write suggests neither a query nor bookkeeping."""
     return not is_query(name) and BOOKKEEPING_WORDS.isdisjoint(words_of(name))
+
+
+def is_script(call: Call) -> bool:
+    """Return whether a call runs a script or a function in Redis."""
+    return call.protocol is CallProtocol.REDIS and call.name.upper().startswith(("EVAL", "FCALL"))
 
 
 def resource_of(call: Call) -> tuple[str, str]:

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.cases import Exemption, Gap, NotApplicable
 from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.essential_writes import is_live_notification
-from raftchaos.scan.history.transactions import Transaction
+from raftchaos.scan.history.transactions import Transaction, may_write, returns_data
 from raftchaos.scan.history.writes import NOT_A_WRITE, commit_points
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.interruptions import selector_of
 from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.later_work import LaterWork
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Procedure, Stage, Trial
 from raftchaos.scan.protocols import traits_of
@@ -29,62 +30,47 @@ _CHECK_NAMES: Final = {
     Procedure.CONFLICT: "transaction_conflict",
 }
 _NOT_REPEATED: Final = NotApplicable("not_repeated", "only an HTTP request that is meant to write is sent twice")
-_NO_SUCH_POINT: Final = NotApplicable("no_such_point", "the check's trial does not fit this write")
+_NO_SUCH_POINT: Final = NotApplicable("no_such_point", "the check has no trial at this call")
 
 
-class PlannedTrial(NamedTuple):
-    """A trial, and the transaction whose cases it decides."""
-
-    trial: Trial
-    transaction: Transaction
-
-
-Planner = Callable[[RequestProfile], Iterator[PlannedTrial]]
+Planner = Callable[[RequestProfile], Iterator[Trial]]
 
 
 def plan_for(
     planner: Planner, profile: RequestProfile, call: DistinctCall, knowledge: Knowledge
 ) -> list[Trial | Exemption]:
-    """Return those of a planner's trials that decide the case of a call, or the reason why there are none."""
+    """Return those of a planner's trials that have their fault at a call, or the reason why there are none."""
     if profile.is_command or not profile.writes or profile.is_refused:
         return [_NOT_REPEATED]
     if knowledge.is_replay:  # A fix may only have moved the weakness to another call.
-        return [planned.trial for planned in planner(profile)] or [_NO_SUCH_POINT]
-    points = commit_points(profile, call)
-    takes_lock = any(each.takes_lock for each in profile.last_calls if call_key(each) == call.key)
-    if points is NOT_A_WRITE and not takes_lock:
+        return [*planner(profile)] or [_NO_SUCH_POINT]
+    namesakes = [each for each in profile.last_calls if call_key(each) == call.key] or [call.example]
+    if not any(may_write(each) or each.takes_lock or each.kind is CallKind.COMMIT for each in namesakes):
         return [NOT_A_WRITE]
-    if isinstance(points, Gap):
-        return [points]
-    trials = [
-        trial
-        for trial, transaction in planner(profile)
-        if call.key in ((trial.dependency, trial.call), *map(call_key, transaction.writes))
-    ]
-    is_loop = sum(call_key(commit) == call.key for commit, _ in _all_commits(profile)) > sum(
-        call_key(commit) == call.key for commit, _ in _commits(profile)
-    )
-    return [*trials, *([Gap.TOO_MANY_CALLS] if is_loop else [])] if trials else [_NO_SUCH_POINT]
+    if isinstance(gap := commit_points(profile, call), Gap):
+        return [gap] if planner in (races, retries) else [_NO_SUCH_POINT]
+    trials = [trial for trial in planner(profile) if (trial.dependency, trial.call) == call.key]
+    if not trials:
+        return [_NO_SUCH_POINT]
+    return [*trials] if all(_is_sampled(profile, each) for each in namesakes) else [*trials, Gap.TOO_MANY_CALLS]
 
 
 def in_order(profile: RequestProfile) -> list[Trial]:
     """Return all trials of a request in the order in which they should run."""
     planners = (redeliveries, races, retries, late_commits, conflicts, crashes)
-    return [planned.trial for planner in planners for planned in planner(profile)]
+    return [trial for planner in planners for trial in planner(profile)]
 
 
 # ---- The planners
 
 
-def redeliveries(profile: RequestProfile) -> Iterator[PlannedTrial]:
+def redeliveries(profile: RequestProfile) -> Iterator[Trial]:
     """Yield the one trial that sends a request again after its success, if the request has an ID for that case."""
-    transactions = normal_transactions(profile) if profile.has_delivery_id else []
-    for transaction in transactions:
-        first_write = transactions[0].writes[0]
-        yield PlannedTrial(_trial(profile, first_write, Procedure.REDELIVER), transaction)
+    if profile.has_delivery_id and profile.effect:
+        yield _trial(profile, profile.effect[0].example, Procedure.REDELIVER)
 
 
-def races(profile: RequestProfile) -> Iterator[PlannedTrial]:
+def races(profile: RequestProfile) -> Iterator[Trial]:
     """Yield a trial for each call before which a second copy could change the outcome.
 
     Those are the commits, and each write or lock that follows a read or a commit. Between two other writes, the first
@@ -92,54 +78,52 @@ def races(profile: RequestProfile) -> Iterator[PlannedTrial]:
     """
     commits = _commits(profile)
     commit_ids = {commit.id for commit, _ in commits}
-    write_ids = {write.id for _, transaction in commits for write in transaction.writes}
+    write_ids = {write.id for _, transaction in commits for write in transaction.writes if not returns_data(write)}
     has_new_state = True
     for call in profile.last_calls:
-        transaction = next((transaction for commit, transaction in commits if commit.id >= call.id), None)
         is_write_or_lock = call.id in write_ids or call.takes_lock
         is_hold_point = call.id in commit_ids or (is_write_or_lock and has_new_state)
-        if transaction is not None and is_hold_point and _is_sampled(profile, call):
-            yield PlannedTrial(_trial(profile, call, Procedure.RACE, "latency", _HOLD_BEFORE_SERVER), transaction)
-        if call.id in commit_ids or call.kind is CallKind.READ or call.takes_lock:
+        if is_hold_point and call.id <= max(commit_ids, default=-1) and _is_sampled(profile, call):
+            yield _trial(profile, call, Procedure.RACE, "latency", _HOLD_BEFORE_SERVER)
+        if call.id in commit_ids or returns_data(call) or call.takes_lock:
             has_new_state = True
         elif call.id in write_ids:
             has_new_state = False
 
 
-def failed_commits(profile: RequestProfile) -> Iterator[PlannedTrial]:
+def failed_commits(profile: RequestProfile) -> Iterator[Trial]:
     """Yield the trials in which a commit or an outside write is reset, however often the service tries it.
 
     They also show which writes are optional. The last commit comes first, because the failure of an earlier one can
     only be judged with that knowledge.
     """
-    for commit, transaction in reversed(_commits(profile)):
-        yield PlannedTrial(_trial(profile, commit, Procedure.RETRY, "reset_peer", is_lasting=True), transaction)
+    for commit, _ in reversed(_commits(profile)):
+        yield _trial(profile, commit, Procedure.RETRY, "reset_peer", is_lasting=True)
 
 
-def retries(profile: RequestProfile) -> Iterator[PlannedTrial]:
+def retries(profile: RequestProfile) -> Iterator[Trial]:
     """Yield the trials in which a commit or an outside write fails or loses its reply, and the client tries again."""
     yield from failed_commits(profile)
-    for commit, transaction in _commits(profile):
-        yield PlannedTrial(_trial(profile, commit, Procedure.RETRY, "lose_reply"), transaction)
+    for commit, _ in _commits(profile):
+        yield _trial(profile, commit, Procedure.RETRY, "lose_reply")
 
 
-def crashes(profile: RequestProfile) -> Iterator[PlannedTrial]:
+def crashes(profile: RequestProfile) -> Iterator[Trial]:
     """Yield the trials in which the service is killed while it waits for the reply to a commit or an outside write."""
-    for commit, transaction in _commits(profile):
-        yield PlannedTrial(_trial(profile, commit, Procedure.CRASH, "blackhole"), transaction)
+    for commit, _ in _commits(profile):
+        yield _trial(profile, commit, Procedure.CRASH, "blackhole")
 
 
-def late_commits(profile: RequestProfile) -> Iterator[PlannedTrial]:
+def late_commits(profile: RequestProfile) -> Iterator[Trial]:
     """Yield the trials that delay a commit which follows a job, or another message that a program may act on."""
-    for commit, transaction in _commits(profile):
+    for commit, _ in _commits(profile):
         earlier_messages = (call for call in profile.last_calls if call.is_message and call.id < commit.id)
         has_job = any(message.protocol is not CallProtocol.SMTP for message in earlier_messages)
         if has_job and traits_of(commit.protocol).is_database:
-            trial = _trial(profile, commit, Procedure.COMMIT_LATE, "latency", _HOLD_BEFORE_SERVER)
-            yield PlannedTrial(trial, transaction)
+            yield _trial(profile, commit, Procedure.COMMIT_LATE, "latency", _HOLD_BEFORE_SERVER)
 
 
-def conflicts(profile: RequestProfile) -> Iterator[PlannedTrial]:
+def conflicts(profile: RequestProfile) -> Iterator[Trial]:
     """Yield the trials in which the database aborts a transaction near its end, when a retry repeats the most."""
     for commit, transaction in _commits(profile):
         traits = traits_of(commit.protocol)
@@ -147,23 +131,30 @@ def conflicts(profile: RequestProfile) -> Iterator[PlannedTrial]:
             continue
         for call, error in ((transaction.writes[-1], traits.write_conflict), (commit, traits.commit_conflict)):
             if error is not None:
-                yield PlannedTrial(_trial(profile, call, Procedure.CONFLICT, *error), transaction)
+                yield _trial(profile, call, Procedure.CONFLICT, *error)
 
 
-def _all_commits(profile: RequestProfile) -> list[tuple[Call, Transaction]]:
+def _commits(profile: RequestProfile) -> list[tuple[Call, Transaction]]:
     """Return the calls that make a change permanent before the response, in order, each with its transaction."""
+    later_writes = LaterWork.of(profile).writes
     commits = [
         (transaction.commit, transaction)
         for transaction in normal_transactions(profile)
         if transaction.commit is not None
         and transaction.commit.started_at <= profile.last_responded_at
         and any(map(_may_change_data, transaction.writes))
+        # A quick worker may also have made its writes by then.
+        and any(
+            write.is_message or call_key(write) not in later_writes or _precedes_messages(profile, write)
+            for write in transaction.writes
+        )
+        and _is_sampled(profile, transaction.commit)
     ]
     return sorted(commits, key=lambda pair: pair[0].id)
 
 
-def _commits(profile: RequestProfile) -> list[tuple[Call, Transaction]]:
-    return [(commit, transaction) for commit, transaction in _all_commits(profile) if _is_sampled(profile, commit)]
+def _precedes_messages(profile: RequestProfile, write: Call) -> bool:
+    return not any(call.is_message and call.id < write.id for call in profile.last_calls)
 
 
 def _may_change_data(write: Call) -> bool:

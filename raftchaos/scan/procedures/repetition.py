@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
@@ -13,9 +14,10 @@ from raftchaos.scan.history.copies import Hold, SecondCopy, is_accepted, is_temp
 from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.history.writes import stored_writes
+from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, stored_writes
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.later_work import LaterWork
+from raftchaos.scan.planning.learning import CallKey
 from raftchaos.scan.planning.trials import Procedure, Trial
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.in_flight import Send, Sends
@@ -104,7 +106,7 @@ class Repetition:
         if self._trial.procedure is Procedure.RACE:
             second_copy = await self._run_second_copy()
         else:
-            await self._tracer.watch(_COMMIT_DELAY_SECONDS + 2 * LaterWork.of(self._profile).seconds)
+            await self._tracer.watch(_COMMIT_DELAY_SECONDS + 2 * LaterWork.comparable(self._profile).seconds)
         self._hold = Hold(now(), second_copy)
         return True
 
@@ -170,21 +172,22 @@ class Repetition:
 
     async def _wait_for_later_work(self) -> None:
         """Wait for the later work of each copy that has made the usual writes. A recognized duplicate causes none."""
-        tracer = self._tracer
-        work = LaterWork.of(self._profile)
-        await tracer.refresh()
-        await tracer.watch(max(self._profile.trailing_seconds, 2 * work.seconds))
-        tracer.expected_work.clear()
+        work = LaterWork.comparable(self._profile)
+        await self._tracer.watch(max(self._profile.trailing_seconds, 2 * work.seconds))
+        await self._tracer.refresh()
+        self._tracer.expected_work.clear()
         if not work.writes:
             return
         sends = self._sends.started
-        stored = count_calls(stored_writes(tracer.calls_since(sends[0].sent_at)))
-        early_writes = (write for write in self._profile.effect if write.key not in work.writes)
+
+        def stored() -> Counter[CallKey]:
+            return count_calls(stored_writes(self._tracer.calls_since(sends[0].sent_at)))
+
+        early_writes = (write for write in self._profile.effect if write.seconds_after_response is None)
         good_count = sum(send.response().outcome.is_good for send in sends)
-        for _ in range(min([good_count, *(stored[write.key] // write.count for write in early_writes)])):
-            tracer.expected_work.expect(replace(sends[0].response(), outcome=self._profile.outcome))
-        await tracer.wait_until(lambda: not tracer.count_missing_writes(), tracer.expected_work.timeout_seconds)
-        tracer.expected_work.clear()
+        copy_count = min([good_count, *(stored()[write.key] // write.count for write in early_writes)])
+        expected = Counter({key: count * copy_count for key, count in work.writes.items()})
+        await self._tracer.wait_until(lambda: stored() >= expected, BACKGROUND_WORK_SECONDS + work.seconds)
 
     def _is_as_usual(self) -> bool:
         comparison = Comparison(self._history(), self._knowledge.baselines[self._profile.name])

@@ -101,17 +101,17 @@ def describe_retry(finding: Finding, retry: str, interruption: str) -> Descripti
     fix = "Make the writes that belong together in one transaction, so that a failure leaves none of them."
     problem: Problem | None = Problem.SINGLE_TRANSACTION
     dependency = None if first is None else first.quantity.dependency
-    if first is None or first.kind is AnomalyKind.MISSING:
+    if first is None or first.kind in (AnomalyKind.MISSING, AnomalyKind.OVERWRITTEN):
         harm = "does not finish the work"
         if is_temporary_failure(last):
             reaction = f"Its retries still {describe_outcome(last)} after {format_duration(evidence.watched_seconds)}."
         if first is None or (is_temporary_failure(last) and last.status != evidence.serial_outcome.status):
             harm = "stays blocked"
             fix += " If the request first takes a lock or marks its work as begun, let that expire."
-        elif first.quantity.is_outside:
+        elif finding.dependency != first.quantity.dependency or first.quantity.is_outside:
             fix = (
-                "Let a retry make up for the missing call, or write the call to an outbox table in the same "
-                "transaction as the data."
+                "No transaction spans both servers. Let a retry continue where the first attempt has stopped, or write "
+                "the outside call to an outbox table in the same transaction as the data."
             )
             problem = None
     elif first.kind is AnomalyKind.UNBALANCED:

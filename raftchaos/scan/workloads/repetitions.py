@@ -21,7 +21,7 @@ from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.send import TrialRunner
 from raftchaos.scan.tracer import now
 
-_CRASH_BUDGET_SHARE: Final = 0.1
+_CRASH_BUDGET_SHARE: Final = 0.05
 """The share of the scan's time after which the service is not killed again."""
 _INTERRUPTING_PROCEDURES: Final = (Procedure.RETRY, Procedure.CRASH, Procedure.CONFLICT)
 
@@ -36,8 +36,8 @@ class RepetitionTrials:
         self._tried: set[bytes] = set()
         self._sequential_requests: set[str] = set()
         """The requests whose second copy has made no call while the first was held."""
-        self._points_without_cleanup: set[bytes] = set()
-        """The calls after whose lost reply the request has stored nothing more, just as if it had been killed."""
+        self._represented_points: set[bytes] = set()
+        """The calls that are optional, or after whose lost reply the request stores no more than if it was killed."""
         self._findings: set[tuple[str, Procedure]] = set()
         self._crash_seconds = 0.0
 
@@ -54,7 +54,7 @@ class RepetitionTrials:
         if (trial.request, Procedure.RETRY) in self._findings:
             return Gap.SIMILAR_FINDING
         # One crash is always tried, since only a start shows what the service does with unfinished work.
-        is_represented = self._crash_seconds > 0 and _point_of(trial) in self._points_without_cleanup
+        is_represented = self._crash_seconds > 0 and _point_of(trial) in self._represented_points
         is_time_up = self._crash_seconds > _CRASH_BUDGET_SHARE * self._knowledge.settings.budget_seconds
         return Gap.ENOUGH_CRASHES if is_represented or (is_time_up and not self._knowledge.is_replay) else None
 
@@ -73,7 +73,7 @@ class RepetitionTrials:
         for _ in range(MIN_SERIAL_RUNS - len(baseline.runs)):
             await self.passes_control(trial)
         if trial.procedure in _INTERRUPTING_PROCEDURES:
-            failures = (planned.trial for planned in repetitions.failed_commits(profile))
+            failures = repetitions.failed_commits(profile)
             for failure in itertools.takewhile(lambda failure: failure.key != trial.key, failures):
                 if failure.key not in self._tried:
                     await self.run(failure)
@@ -99,13 +99,15 @@ class RepetitionTrials:
             self._sequential_requests.add(trial.request)
         if history.took_effect and trial.has_fault("reset_peer") and is_accepted(history.outcome):
             baseline.optional.update(anomaly.quantity for anomaly in Comparison(history, baseline).missing())
+            self._represented_points.add(_point_of(trial))
         if history.took_effect and trial.has_fault("lose_reply") and _stops_at_fault(history):
-            self._points_without_cleanup.add(_point_of(trial))
+            self._represented_points.add(_point_of(trial))
         return history
 
 
 def _point_of(trial: Trial) -> bytes:
-    return pack((trial.site, trial.faults[0].parameters["call"]))
+    selector = trial.faults[0].parameters["call"]
+    return pack((trial.site, selector.get("after"), selector.get("number")))
 
 
 def _stops_at_fault(history: History) -> bool:

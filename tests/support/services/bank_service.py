@@ -1,0 +1,135 @@
+"""A service on PostgreSQL with one weakness for each way in which a request can come twice, and their repairs.
+
+    python bank_service.py PORT DATABASE_PORT [repaired] [single-threaded]
+
+Each request is `POST /ACTION?NAME`, and works on the rows with that name.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from collections.abc import Callable
+from http.server import BaseHTTPRequestHandler, HTTPServer, ThreadingHTTPServer
+
+import psycopg
+
+SCHEMA = """
+    CREATE TABLE accounts (name text PRIMARY KEY, balance int);
+    CREATE TABLE members (name text);
+    CREATE TABLE payments (name text PRIMARY KEY);
+    CREATE TABLE shipments (name text);
+    CREATE TABLE credits (name text);
+    CREATE TABLE exports (name text PRIMARY KEY, is_done bool);
+    CREATE TABLE attempts (name text);
+    CREATE TABLE notes (name text);
+"""
+IS_REPAIRED = "repaired" in sys.argv
+ACTIONS: dict[str, Callable[[psycopg.Connection, str], int]] = {}
+
+
+def action(handler: Callable[[psycopg.Connection, str], int]) -> None:
+    ACTIONS[f"/{handler.__name__}"] = handler
+
+
+def connect() -> psycopg.Connection:
+    return psycopg.connect(host="127.0.0.1", port=sys.argv[2], user="shop", dbname="postgres", autocommit=True)
+
+
+@action
+def deposit(database: psycopg.Connection, name: str) -> int:
+    """Lose an update in a race."""
+    database.execute("INSERT INTO accounts VALUES (%s, 0) ON CONFLICT DO NOTHING", [name])
+    lock = " FOR UPDATE" if IS_REPAIRED else ""
+    with database.transaction():
+        ((balance,),) = database.execute("SELECT balance FROM accounts WHERE name = %s" + lock, [name])
+        database.execute("UPDATE accounts SET balance = %s WHERE name = %s", [balance + 5, name])
+    return 200
+
+
+@action
+def join(database: psycopg.Connection, name: str) -> int:
+    """Add two members of one name in a race."""
+    with database.transaction():
+        if IS_REPAIRED:
+            database.execute("SELECT pg_advisory_xact_lock(hashtext(%s))", [name])
+        if database.execute("SELECT 1 FROM members WHERE name = %s", [name]).rowcount:
+            return 400
+        database.execute("INSERT INTO members VALUES (%s)", [name])
+    return 201
+
+
+@action
+def pay(database: psycopg.Connection, name: str) -> int:
+    """Skip the shipment in a retry."""
+    with database.transaction() if IS_REPAIRED else contextlib.nullcontext():
+        if database.execute("INSERT INTO payments VALUES (%s) ON CONFLICT DO NOTHING", [name]).rowcount:
+            database.execute("INSERT INTO shipments VALUES (%s)", [name])
+    return 200
+
+
+@action
+def credit(database: psycopg.Connection, name: str) -> int:
+    """Ignore the idempotency key, which the tests set to the name."""
+    with database.transaction():
+        claim = "INSERT INTO payments VALUES (%s) ON CONFLICT DO NOTHING"
+        if not IS_REPAIRED or database.execute(claim, [name]).rowcount:
+            database.execute("INSERT INTO credits VALUES (%s)", [name])
+    return 200
+
+
+@action
+def export(database: psycopg.Connection, name: str) -> int:
+    """Release a claim after any error, but not after a crash."""
+    try:
+        with database.transaction() if IS_REPAIRED else contextlib.nullcontext():
+            if database.execute("INSERT INTO exports VALUES (%s, false) ON CONFLICT DO NOTHING", [name]).rowcount:
+                database.execute("UPDATE exports SET is_done = true WHERE name = %s", [name])
+    except psycopg.Error:
+        with connect() as other:
+            other.execute("DELETE FROM exports WHERE name = %s AND NOT is_done", [name])
+        raise
+    return 200 if database.execute("SELECT 1 FROM exports WHERE name = %s AND is_done", [name]).rowcount else 409
+
+
+@action
+def reward(database: psycopg.Connection, name: str) -> int:
+    """Keep a change in memory when a transaction is retried."""
+    amount = 0
+    for _ in range(2):
+        conflicts = (psycopg.errors.DeadlockDetected, psycopg.errors.SerializationFailure)
+        with contextlib.suppress(*conflicts):
+            with database.transaction():
+                amount = 5 if IS_REPAIRED else amount + 5
+                database.execute("INSERT INTO accounts VALUES (%s, 0) ON CONFLICT DO NOTHING", [name])
+                database.execute("UPDATE accounts SET balance = balance + %s WHERE name = %s", [amount, name])
+            return 200
+    return 503
+
+
+@action
+def note(database: psycopg.Connection, name: str) -> int:
+    """Log each attempt, and rightly add a row for each request."""
+    database.execute("INSERT INTO attempts VALUES (%s)", [name])
+    database.execute("INSERT INTO notes VALUES (%s)", [name])
+    return 201
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self) -> None:
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        path, _, name = self.path.partition("?")
+        try:
+            with connect() as database:
+                status = ACTIONS[path](database, name)
+        except psycopg.Error:
+            status = 503
+        self.send_response(status)
+        self.send_header("Content-Length", "0")
+        self.end_headers()
+
+
+if __name__ == "__main__":
+    server_class = HTTPServer if "single-threaded" in sys.argv else ThreadingHTTPServer
+    server_class.request_queue_size = 64
+    server_class(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()

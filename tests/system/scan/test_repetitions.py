@@ -1,0 +1,108 @@
+"""Scans that send the same request twice, on a service with a real PostgreSQL."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+import psycopg
+import pytest
+
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.scan.cases import Gap
+from raftchaos.scan.history.anomalies import AnomalyKind
+from raftchaos.scan.results import ScanResult
+from tests.support.processes.cluster_driver import PeerProcess
+from tests.support.requirements import require_programs
+from tests.support.services import bank_service
+from tests.support.services.real_servers import postgres
+from tests.support.services.sample_shops.scans import run_scan, running_peer
+
+pytestmark = [pytest.mark.servers, pytest.mark.timeout(900)]
+
+CHECKS = [
+    f"--check={name}"
+    for name in ("race_condition", "unsafe_retry", "crash_retry", "redelivery", "transaction_conflict")
+]
+
+
+@dataclass
+class Bank:
+    peer: PeerProcess
+    database_port: int
+    port: int
+
+    def request(self, action: str) -> list[str]:
+        key = ["--header=Idempotency-Key: ${unique}"] if action == "credit" else []
+        return [f"--url=POST http://127.0.0.1:{self.port}/{action}?${{unique}}", *key]
+
+    def scan(self, *options: str, variant: str = "weak") -> ScanResult:
+        command = [sys.executable, bank_service.__file__, str(self.port), str(self.database_port), variant]
+        return run_scan(self.peer, *options, "--", *command)
+
+    def execute(self, statement: str) -> psycopg.Cursor:
+        with psycopg.connect(host="127.0.0.1", port=self.database_port, user="shop", dbname="postgres") as database:
+            return database.execute(statement)
+
+
+@pytest.fixture(scope="module")
+def bank(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bank]:
+    with postgres() as database_port, running_peer(tmp_path_factory.mktemp("bank")) as peer:
+        bank = Bank(peer, database_port, free_port())
+        bank.execute(bank_service.SCHEMA)
+        yield bank
+
+
+@pytest.mark.parametrize(
+    ("action", "check", "kind", "table"),
+    [
+        ("deposit", "race_condition", AnomalyKind.LOST_UPDATE, "accounts"),
+        ("pay", "unsafe_retry", AnomalyKind.MISSING, "shipments"),
+        ("credit", "redelivery", AnomalyKind.DUPLICATE, "credits"),
+        ("export", "crash_retry", AnomalyKind.MISSING, "exports"),
+        ("reward", "transaction_conflict", AnomalyKind.DUPLICATE, "accounts"),
+    ],
+)
+def test_a_weakness_is_found_with_its_line_and_replays_until_it_is_repaired(
+    bank: Bank, action: str, check: str, kind: AnomalyKind, table: str
+) -> None:
+    request = bank.request(action)
+
+    (finding,) = bank.scan(*request, *CHECKS).findings
+
+    anomaly = finding.evidence["anomalies"][0]
+    assert (finding.check, anomaly["kind"], anomaly["quantity"]["name"]) == (check, kind, table)
+    assert finding.details.location[0].function == action
+    assert bank.scan(*request, f"--replay={finding.replay}").has_replayed_finding
+    assert bank.scan(*request, f"--replay={finding.replay}", variant="repaired").passed
+
+
+def test_a_race_in_a_flow_really_damages_the_data_and_names_the_read_and_the_write(bank: Bank) -> None:
+    require_programs("curl")
+    flow = f"--flow=curl --fail --silent --data {{}} http://127.0.0.1:{bank.port}/join?name=$(date +%s%N)"
+
+    (finding,) = bank.scan(flow, "--check=race_condition").findings
+
+    assert bank.execute("SELECT name FROM members GROUP BY name HAVING count(*) = 2").rowcount
+    details = finding.details
+    assert details.read_location.line == details.location[0].line - 2
+    calls = [(event.copy, event.text) for event in details.timeline if "members" in event.text]
+    assert calls == [(1, "SELECT members"), (2, "SELECT members"), (2, "INSERT members"), (1, "INSERT members")]
+
+
+def test_sound_requests_get_no_finding(bank: Bank) -> None:
+    actions = ("deposit", "join", "pay", "export", "reward", "note")
+
+    result = bank.scan(*(option for action in actions for option in bank.request(action)), *CHECKS, variant="repaired")
+
+    assert not result.findings
+    for check in ("race_condition", "unsafe_retry"):
+        assert len({case.site.request for case in result.passed if case.check == check}) == len(actions)
+
+
+def test_a_service_with_one_thread_is_not_tested_for_races(bank: Bank) -> None:
+    result = bank.scan(*bank.request("join"), *CHECKS, variant="single-threaded")
+
+    assert "race_condition" not in {case.check for case in result.tested}
+    assert {case.reason for case in result.not_tested if case.check == "race_condition"} == {Gap.ONE_AT_A_TIME}
