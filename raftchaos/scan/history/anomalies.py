@@ -164,7 +164,7 @@ class Comparison:
         return False
 
     def _follows_response(self, quantity: Quantity) -> bool:
-        return call_key(self.baseline.once.writes[quantity][-1]) in LaterWork.comparable(self.baseline.profile).writes
+        return call_key(self.baseline.once.writes[quantity][-1]) in LaterWork.of(self.baseline.profile).writes
 
     def _may_repeat(self, quantity: Quantity) -> bool:
         write = self.baseline.first_write(quantity)

@@ -16,7 +16,7 @@ from enum import Enum, auto
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import Transaction, may_write, split_transactions
-from raftchaos.scan.history.writes import stored_writes, surely_writes, transactions
+from raftchaos.scan.history.writes import may_manage_queue, stored_writes, surely_writes, transactions
 from raftchaos.scan.planning.learning import (
     WARM_SENDS,
     Background,
@@ -33,7 +33,7 @@ from raftchaos.scan.protocols import traits_of
 def with_effect(profile: RequestProfile, samples: Sequence[Sample], background: Background) -> RequestProfile:
     """Return a profile with the effect that its last samples agree on, and with all writes that are known."""
     warm_samples = samples[-WARM_SENDS:]
-    writes_per_send = [profile.own_calls(stored_writes(sample.calls), background) for sample in warm_samples]
+    writes_per_send = [profile.own_calls(_writes_of(sample), background) for sample in warm_samples]
     delays_per_send = list(map(seconds_after_response, warm_samples))
     effect = []
     # A worker waits for jobs with a blocking call, which ends regularly even if it has taken nothing from the queue.
@@ -57,6 +57,11 @@ def with_effect(profile: RequestProfile, samples: Sequence[Sample], background: 
     return with_known_writes(replace(profile, effect=tuple(effect)), all_calls)
 
 
+def _writes_of(sample: Sample) -> list[Call]:
+    writes = stored_writes(sample.calls)
+    return [write for write in writes if not may_manage_queue(write) or (write.ended_at or 0.0) <= sample.responded_at]
+
+
 def with_known_writes(profile: RequestProfile, calls: Iterable[Call]) -> RequestProfile:
     """Return a profile that also knows the writes among some calls, which were made without faults."""
     writes = {KnownWrite(call_key(call), call.statement, call.rows_changed != 0) for call in calls if may_write(call)}
@@ -73,7 +78,7 @@ def seconds_after_response(sample: Sample) -> dict[CallKey, float]:
     delays: dict[CallKey, float] = {}
     for final_call, writes in transactions(sample.calls):
         delay = (final_call.ended_at or sample.watched_until) - sample.responded_at
-        for key in map(call_key, writes if delay > 0 else ()):
+        for key in (call_key(write) for write in writes if delay > 0 and not may_manage_queue(write)):
             delays[key] = max(delay, delays.get(key, 0.0))
     return delays
 

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from raftchaos.common.records.record import Record, Text
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, Change, ValueKind, WriteOperation
 from raftchaos.scan.history.essential_writes import is_live_notification
+from raftchaos.scan.history.writes import is_script
 from raftchaos.scan.protocols import traits_of
 
 _ROW_SIGNS: Final = {WriteOperation.INSERT: 1, WriteOperation.DELETE: -1}
@@ -101,7 +102,8 @@ class TotalEffect:
         return [value for value in self.values(column) if not value.is_new_row]
 
     def _add_outside_write(self, write: Call, measure: Measure) -> None:
-        quantity = Quantity(measure, write.proxy, write.name)
+        # A client sends a script by its hash, but on a new connection as a whole.
+        quantity = Quantity(measure, write.proxy, "EVAL" if is_script(write) else write.name)
         if write.is_idempotent:
             self._count(quantity, write, 0 if self.counts[quantity] else 1)
         else:

@@ -57,6 +57,11 @@ def is_script(call: Call) -> bool:
     return call.protocol is CallProtocol.REDIS and call.name.upper().startswith(("EVAL", "FCALL"))
 
 
+def may_manage_queue(call: Call) -> bool:
+    """Return whether a call is a script that adds no job. Workers run those on timers, under the same name as all."""
+    return is_script(call) and not call.is_message
+
+
 def resource_of(call: Call) -> tuple[str, str]:
     """Return the dependency of a call, and its table or path. That is empty if the name has none, as in Redis."""
     return (call.proxy, call.name.partition(" ")[2])

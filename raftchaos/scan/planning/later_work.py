@@ -9,8 +9,8 @@ from typing import Final, NamedTuple
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.requests import Response
-from raftchaos.scan.history.writes import is_script, stored_writes
-from raftchaos.scan.planning.learning import CallKey, RequestProfile, UsualWrite
+from raftchaos.scan.history.writes import stored_writes
+from raftchaos.scan.planning.learning import CallKey, RequestProfile
 
 _RETRY_SECONDS: Final = 2.0
 """Normal runs do not reveal the pause before a retry. This covers the common first backoff of one second."""
@@ -31,16 +31,7 @@ class LaterWork(NamedTuple):
     @classmethod
     def of(cls, profile: RequestProfile) -> LaterWork:
         """Return the part of a request's usual effect that follows its response."""
-        return cls._among(profile.effect)
-
-    @classmethod
-    def comparable(cls, profile: RequestProfile) -> LaterWork:
-        """Return the same without Redis's scripts, most of which only serve a worker to manage its queue."""
-        return cls._among(write for write in profile.effect if not is_script(write.example))
-
-    @classmethod
-    def _among(cls, effect: Iterable[UsualWrite]) -> LaterWork:
-        writes = [write for write in effect if write.seconds_after_response is not None]
+        writes = [write for write in profile.effect if write.seconds_after_response is not None]
         seconds = max((write.seconds_after_response or 0.0 for write in writes), default=0.0)
         return cls(Counter({write.key: write.count for write in writes}), seconds)
 

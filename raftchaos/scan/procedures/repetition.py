@@ -106,7 +106,7 @@ class Repetition:
         if self._trial.procedure is Procedure.RACE:
             second_copy = await self._run_second_copy()
         else:
-            await self._tracer.watch(_COMMIT_DELAY_SECONDS + 2 * LaterWork.comparable(self._profile).seconds)
+            await self._tracer.watch(_COMMIT_DELAY_SECONDS + 2 * LaterWork.of(self._profile).seconds)
         self._hold = Hold(now(), second_copy)
         return True
 
@@ -172,7 +172,7 @@ class Repetition:
 
     async def _wait_for_later_work(self) -> None:
         """Wait for the later work of each copy that has made the usual writes. A recognized duplicate causes none."""
-        work = LaterWork.comparable(self._profile)
+        work = LaterWork.of(self._profile)
         await self._tracer.watch(max(self._profile.trailing_seconds, 2 * work.seconds))
         await self._tracer.refresh()
         self._tracer.expected_work.clear()

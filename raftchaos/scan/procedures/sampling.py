@@ -11,7 +11,7 @@ from typing import Final
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.history.effects import count_calls, seconds_after_response
 from raftchaos.scan.history.essential_writes import is_live_notification
-from raftchaos.scan.history.writes import stored_writes
+from raftchaos.scan.history.writes import may_manage_queue, stored_writes
 from raftchaos.scan.planning.later_work import LaterWork
 from raftchaos.scan.planning.learning import CallKey, RequestKind, Sample, call_key
 from raftchaos.scan.procedures.in_flight import Sends, set_up_fixtures
@@ -83,13 +83,14 @@ class Sampler:
         return sample.until(responded_at + self._learn_later_work(request.name, sample).seconds + LINGER_SECONDS)
 
     def _own_calls(self, calls: Sequence[Call]) -> list[Call]:
-        """Return the calls that show work in progress. Waiting for a job and publishing a heartbeat do not."""
+        """Return the calls that show work in progress. A worker's waits, heartbeats and scripts do not."""
         return [
             call
             for call in calls
             if call_key(call) not in self._idle_keys
             and call.kind is not CallKind.BLOCKING
             and not is_live_notification(call)
+            and not may_manage_queue(call)
         ]
 
     async def _wait_until_quiet(
