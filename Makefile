@@ -17,7 +17,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Tests already run in parallel, so extra threads for linear algebra would not help.
 export OPENBLAS_NUM_THREADS := 1
 
-.PHONY: demo docs test coverage test-simulations test-documents test-wheel test-system test-system-parallel test-system-timing applications applications-scan verdicts scans data-scans advice job-queues test-compose test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
+.PHONY: demo docs test coverage test-simulations test-documents test-wheel test-system test-system-parallel test-system-timing applications applications-scan repetition-scans verdicts scans data-scans advice job-queues test-compose test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
 
 help:
 	@echo "make demo         run the demo: a shop fails an experiment, is repaired, and passes although the leader is killed (a minute)"
@@ -30,6 +30,7 @@ help:
 	@echo "make test-wheel   build the wheel, and run the demo from it in an empty environment"
 	@echo "make applications check verdicts on six third-party applications: WORDS=gitea JOBS=2 BUSY=8 (about ten minutes)"
 	@echo "make applications-scan scan those applications and five more, and replay the findings: WORDS=gitea JOBS=2"
+	@echo "make repetition-scans scan real applications for races and unsafe retries, and replay the findings: WORDS=kinto JOBS=2"
 	@echo "make verdicts     check verdicts against real services with known behavior (as root)"
 	@echo "make scans        scan three sample shops with planted weaknesses, replay the findings, and scan their repaired versions ten times each"
 	@echo "make data-scans   scan services on real libraries that damage data, and their repaired versions: WORDS=pony RUNS=5"
@@ -119,6 +120,10 @@ applications: $(READY)
 # The same applications and five more, each started and scanned by `raftchaos scan`.
 applications-scan: $(READY)
 	$(BIN)/python -m tests.applications.scan --jobs $(or $(JOBS),2) $(WORDS)
+
+# Seven applications, scanned only for what happens when a request arrives twice.
+repetition-scans: $(READY)
+	$(BIN)/python -m tests.applications.repetition_scans --jobs $(or $(JOBS),2) $(WORDS)
 
 # tests/support/services/sample_shops describes the shops. A scan of a repaired shop must report nothing.
 scans: $(READY)

@@ -6,7 +6,7 @@ raftchaos should have given. `docs/explanations/applications.md` describes the m
 
 - `catalog` has one module for each application, and `application` defines what such a module provides.
 - `faults` lists the faults, and `experiments` writes the documents that raftchaos runs.
-- `flows` has the programs with which `scan` uses some of the applications.
+- `flows` has the programs with which `scan` and `repetition_scans` use some of the applications.
 - `client` is the independent client. It uses only the standard library.
 - `truth` derives the truth from the client's observations, and grades a verdict against it.
 - `runner` runs the experiments of one application, and `summary` adds up the results.

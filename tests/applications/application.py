@@ -9,12 +9,17 @@ from pathlib import Path
 
 from tests.applications.client import PASSWORD, USER, Client, Page
 from tests.applications.experiments import Check, Experiment, Json, Ledger, document, sequence_name
-from tests.applications.processes import ProcessGroup, ServerCommand
+from tests.applications.processes import ProcessGroup, ServerCommand, is_listening
 
 PASSWORD_SECRET = {"valueFrom": "password"}
 """How documents refer to `PASSWORD`."""
 BASIC_AUTHORIZATION = "Basic " + base64.b64encode(f"{USER}:{PASSWORD}".encode()).decode()
 SECRETS_FOLDER = "secrets"
+
+RACE_CHECKS = ("race_condition",)
+RETRY_CHECKS = ("unsafe_retry", "crash_retry")
+"""A lost connection and a crash can leave the same state behind, so either check may report a weakness of a retry."""
+REPETITION_CHECKS = (*RACE_CHECKS, *RETRY_CHECKS, "redelivery", "late_commit", "transaction_conflict")
 
 
 @dataclass(frozen=True)
@@ -31,6 +36,11 @@ class Deployment:
     @property
     def base_url(self) -> str:
         return f"http://127.0.0.1:{self.port}"
+
+    def wait_for_client(self) -> Client:
+        """Wait until the application listens, and return a new client for it."""
+        self.processes.wait_until(lambda: is_listening(self.port), "the application listens")
+        return Client(self.port)
 
     def add_secret(self, name: str, value: str) -> None:
         """Store a secret on the peer, so that documents can refer to it with `valueFrom`."""
@@ -67,11 +77,16 @@ class KnownWeakness:
     """A weakness that was confirmed without raftchaos, and that a scan must therefore report."""
 
     description: str
-    check: str
+    checks: Sequence[str]
+    """The checks of which one must report it."""
+    step: str | None = None
+    """A shell pattern for a step that the finding must name."""
+    dependency: str | None = None
+    """The dependency that must have had the fault."""
     call: str | None = None
     """A call that the finding must name."""
-    source_folder: str | None = None
-    """A folder in which the finding's source line must lie."""
+    source_files: Sequence[str] = ()
+    """Shell patterns for the end of a path. If there are any, the finding's source line must lie in such a file."""
 
 
 @dataclass(frozen=True)
@@ -86,6 +101,8 @@ class FlowApplication:
     flows: Sequence[str]
     """The names of modules in `flows`."""
     known_weaknesses: Sequence[KnownWeakness] = ()
+    must_pass: bool = False
+    """Whether the application is known to be correct, so that any finding is a false one."""
 
 
 def application_document(application: Application, base_url: str) -> Json:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
@@ -21,6 +22,7 @@ POSTGRESQL = "postgresql"
 REDIS = "redis"
 S3 = "s3"
 SMTP = "smtp"
+STRIPE = "stripe"
 
 DATABASE_USER = "application"
 DATABASE_NAME = "postgres"
@@ -95,6 +97,13 @@ def _start_smtp(processes: ProcessGroup) -> int:
     return port
 
 
+def _start_stripe(processes: ProcessGroup) -> int:
+    port = free_port()
+    processes.start(STRIPE, [sys.executable, Path(__file__).with_name("stripe_api.py"), str(port)])
+    processes.wait_until(lambda: is_listening(port), "the stand-in for Stripe listens")
+    return port
+
+
 def _start_mysql(processes: ProcessGroup) -> int:
     programs = install_server(MYSQL)
     port = processes.enter_context(real_servers.mysql(processes.folder, programs))
@@ -159,5 +168,6 @@ STARTERS: dict[str, Callable[[ProcessGroup], int]] = {
     REDIS: _start_redis,
     S3: _start_seaweedfs,
     SMTP: _start_smtp,
+    STRIPE: _start_stripe,
 }
 """For each dependency, the function that starts its server and returns its port."""

@@ -14,6 +14,8 @@ import sys
 import tempfile
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from pathlib import Path
 
 import msgspec
@@ -31,7 +33,7 @@ from tests.applications.application import (
     application_document,
 )
 from tests.applications.catalog import FLOW_APPLICATIONS, SCANNED_APPLICATIONS
-from tests.applications.client import PASSWORD, Client, UnexpectedResponse
+from tests.applications.client import PASSWORD, UnexpectedResponse
 from tests.applications.experiments import LEDGER_RECORD, Json
 from tests.applications.processes import (
     START_TIMEOUT_SECONDS,
@@ -40,7 +42,6 @@ from tests.applications.processes import (
     ServerCommand,
     SuiteError,
     interrupted,
-    is_listening,
 )
 from tests.support.paths import REPOSITORY_ROOT
 
@@ -49,6 +50,26 @@ _FLOWS = Path(__file__).with_name("flows")
 _PASSED = 0
 _FAILED = 1
 _SCAN_TIMEOUT_SECONDS = 900.0
+
+
+@dataclass(frozen=True)
+class Suite:
+    """A program of this package that scans some applications."""
+
+    module: str
+    description: str
+    applications: Sequence[Application | FlowApplication]
+    report_folder: str
+    checks: Sequence[str] = ()
+    """The checks to which the scans are limited, if any."""
+
+
+SUITE = Suite(
+    module="scan",
+    description=__doc__,
+    applications=(*FLOW_APPLICATIONS, *SCANNED_APPLICATIONS),
+    report_folder="build/applications",
+)
 
 
 def scanned_document(application: Application, base_url: str) -> Json:
@@ -66,12 +87,31 @@ def scanned_document(application: Application, base_url: str) -> Json:
 
 def is_reported(weakness: KnownWeakness, finding: Finding) -> bool:
     """Return whether a finding is that of a known weakness."""
-    folders = Path(finding.details.location[0].file).parts if finding.details.location else ()
-    return (
-        finding.check == weakness.check
-        and weakness.call in (None, *finding.calls)
-        and weakness.source_folder in (None, *folders)
+    is_in_source_file = any(
+        fnmatchcase(f"/{line.file}", f"*/{pattern}")
+        for line in finding.details.location[:1]
+        for pattern in weakness.source_files
     )
+    return (
+        finding.check in weakness.checks
+        and (weakness.step is None or any(fnmatchcase(step, weakness.step) for step in finding.requests))
+        and weakness.dependency in (None, finding.dependency)
+        and weakness.call in (None, *finding.calls)
+        and (is_in_source_file or not weakness.source_files)
+    )
+
+
+def check_findings(application: FlowApplication, findings: Sequence[Finding]) -> None:
+    """Raise `SuiteError` if a known weakness has no finding, or if a correct application has one."""
+    if application.must_pass and findings:
+        raise SuiteError(f"These findings are false: {', '.join(finding.fingerprint for finding in findings)}.")
+    missed = [
+        str(weakness)
+        for weakness in application.known_weaknesses
+        if not any(is_reported(weakness, finding) for finding in findings)
+    ]
+    if missed:
+        raise SuiteError("The scan has missed these weaknesses:\n" + "\n".join(missed))
 
 
 def _prepare_flows(application: FlowApplication, deployment: Deployment) -> tuple[ServerCommand, list[str]]:
@@ -87,8 +127,7 @@ def _prepare_pages(application: Application, deployment: Deployment) -> tuple[Se
     processes = deployment.processes
     deployment.add_secret("password", PASSWORD)
     application.start(deployment)
-    processes.wait_until(lambda: is_listening(deployment.port), f"{application.name} listens")
-    application.prepare(Client(deployment.port))
+    application.prepare(deployment.wait_for_client())
     server = processes.stop(application.name)
     if application.finish_migrations:
         application.finish_migrations(deployment)
@@ -103,17 +142,15 @@ def scan(
     """Prepare an application's data, scan it with further options, print the result, and replay each finding.
 
     Raises:
-        SuiteError: The scan has no verdict or has missed a known weakness, or a finding did not occur in its replay.
+        SuiteError: The scan has no verdict or not the expected findings, or a finding did not occur in its replay.
     """
     server_ports = {name: dependencies.STARTERS[name](processes) for name in application.dependencies}
     deployment = Deployment(processes, application.install(), free_port(), server_ports)
     (processes.folder / SECRETS_FOLDER).mkdir()
     if isinstance(application, FlowApplication):
         server, request_options = _prepare_flows(application, deployment)
-        known_weaknesses = application.known_weaknesses
     else:
         server, request_options = _prepare_pages(application, deployment)
-        known_weaknesses = ()
 
     peer_address = f"127.0.0.1:{free_port()}"
     peer_settings = {
@@ -142,9 +179,8 @@ def scan(
     output = run_scan(f"--report={report_file}", (_PASSED, _FAILED))
     print(f"==== {application.name}\n{output}", flush=True)
     findings = msgspec.json.decode(report_file.read_bytes(), type=ReportWithResult).result.findings
-    for weakness in known_weaknesses:
-        if not any(is_reported(weakness, finding) for finding in findings):
-            raise SuiteError(f"The scan has missed {weakness}.")
+    if isinstance(application, FlowApplication):
+        check_findings(application, findings)
     for finding in findings:
         run_scan(f"--replay={finding.replay}", (_FAILED,))
 
@@ -166,13 +202,12 @@ def _try_scan(application: Application | FlowApplication, output_folder: Path, o
     return True
 
 
-def main() -> int:
+def main(suite: Suite) -> int:
     """Scan the selected applications, and return the exit code."""
-    applications: list[Application | FlowApplication] = [*FLOW_APPLICATIONS, *SCANNED_APPLICATIONS]
-    names = [application.name for application in applications]
-    parser = argparse.ArgumentParser(prog="python -m tests.applications.scan", description=__doc__)
+    names = [application.name for application in suite.applications]
+    parser = argparse.ArgumentParser(prog=f"python -m tests.applications.{suite.module}", description=suite.description)
     parser.add_argument("names", nargs="*", help=f"scan only these of {', '.join(names)}")
-    parser.add_argument("--output", type=Path, default=Path("build/applications"), help="folder for the reports")
+    parser.add_argument("--output", type=Path, default=suite.report_folder, help="folder for the reports")
     parser.add_argument("--jobs", type=int, default=1, help="number of applications that are scanned at the same time")
     parser.add_argument(
         "--options", type=shlex.split, default=[], help="further scan options, as in --options='--check timeout'"
@@ -183,14 +218,12 @@ def main() -> int:
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: interrupted.set())
     arguments.output.mkdir(parents=True, exist_ok=True)
-    selected = [application for application in applications if application.name in (arguments.names or names)]
+    selected = [application for application in suite.applications if application.name in (arguments.names or names)]
+    options = [*(f"--check={name}" for name in suite.checks), *arguments.options]
     with ThreadPoolExecutor(arguments.jobs) as pool:
-        scans = [
-            pool.submit(_try_scan, application, arguments.output.resolve(), arguments.options)
-            for application in selected
-        ]
+        scans = [pool.submit(_try_scan, application, arguments.output.resolve(), options) for application in selected]
     return 0 if all(finished.result() for finished in scans) else 2
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(SUITE))

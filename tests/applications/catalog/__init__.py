@@ -1,6 +1,7 @@
-"""The applications of the suite. Each module defines one `APPLICATION`."""
+"""The applications of the suites, with one module for each."""
 
 from tests.applications.catalog import (
+    djstripe,
     gitea,
     ihatemoney,
     kinto,
@@ -19,3 +20,15 @@ APPLICATIONS = tuple(module.APPLICATION for module in (gitea, mlflow, parse_serv
 SCANNED_APPLICATIONS = (*APPLICATIONS, ihatemoney.APPLICATION, kinto.APPLICATION)
 FLOW_APPLICATIONS = (pretix.APPLICATION, oscar.APPLICATION, roundcube.APPLICATION)
 """The applications that are scanned with flows, the slowest first."""
+REPETITION_APPLICATIONS = (
+    pretix.REPETITIONS,
+    gitea.REPETITIONS,
+    pretix.REPETITIONS_WITH_WORKER,
+    synapse.REPETITIONS,
+    kinto.REPETITIONS,
+    ihatemoney.REPETITIONS,
+    oscar.REPETITIONS,
+    djstripe.BEFORE_FIX,
+    djstripe.AFTER_FIX,
+)
+"""The applications and flows of `make repetition-scans`."""

@@ -7,11 +7,22 @@ import re
 from pathlib import Path
 
 from tests.applications import faults
-from tests.applications.application import BASIC_AUTHORIZATION, PASSWORD_SECRET, Application, Deployment
+from tests.applications.application import (
+    BASIC_AUTHORIZATION,
+    PASSWORD_SECRET,
+    RACE_CHECKS,
+    RETRY_CHECKS,
+    Application,
+    Deployment,
+    FlowApplication,
+    KnownWeakness,
+)
 from tests.applications.client import PASSWORD, USER, Client, Page
 from tests.applications.dependencies import DATABASE_NAME, DATABASE_USER, POSTGRESQL, REDIS
 from tests.applications.experiments import LEDGER_RECORD, Check, Ledger, experiments
+from tests.applications.flows.gitea_issue import AUTHORIZATION_FILE
 from tests.applications.installation import install_from_conda_forge
+from tests.applications.processes import ServerCommand
 from tests.support.requirements import find_program
 
 VERSION = "1.25.5"
@@ -23,9 +34,23 @@ def _install() -> Path:
     return install_from_conda_forge("gitea", VERSION)
 
 
+def _redis_settings(port: int) -> str:
+    redis_url = f"redis://127.0.0.1:{port}/0"
+    return f"""
+        [session]
+        PROVIDER = redis
+        PROVIDER_CONFIG = {redis_url}
+        [cache]
+        ADAPTER = redis
+        HOST = {redis_url}
+        [queue]
+        TYPE = redis
+        CONN_STR = {redis_url}
+    """
+
+
 def _start(deployment: Deployment) -> None:
     folder = deployment.processes.folder
-    redis_url = f"redis://127.0.0.1:{deployment.proxy_ports[REDIS]}/0"
     (folder / "app.ini").write_text(f"""
         RUN_USER = {getpass.getuser()}
         I_AM_BEING_UNSAFE_RUNNING_AS_ROOT = true
@@ -40,15 +65,7 @@ def _start(deployment: Deployment) -> None:
         HOST = 127.0.0.1:{deployment.proxy_ports[POSTGRESQL]}
         NAME = {DATABASE_NAME}
         USER = {DATABASE_USER}
-        [session]
-        PROVIDER = redis
-        PROVIDER_CONFIG = {redis_url}
-        [cache]
-        ADAPTER = redis
-        HOST = {redis_url}
-        [queue]
-        TYPE = redis
-        CONN_STR = {redis_url}
+        {_redis_settings(deployment.proxy_ports[REDIS]) if REDIS in deployment.proxy_ports else ""}
         [security]
         INSTALL_LOCK = true
         [api]
@@ -76,6 +93,16 @@ def _prepare(client: Client) -> None:
     client.headers["Authorization"] = f"token {token.json()['sha1']}"
     client.send("POST", "/api/v1/user/repos", {"name": "notes", "private": True})
     client.send("POST", f"{_REPOSITORY}/issues", {"title": "The first issue"})
+
+
+def _configure_for_flow(deployment: Deployment) -> ServerCommand:
+    _start(deployment)
+    client = deployment.wait_for_client()
+    _prepare(client)
+    client.send("POST", f"{_REPOSITORY}/labels", {"name": "bug", "color": "#ff0000"})
+    client.send("POST", f"{_REPOSITORY}/milestones", {"title": "The first release"})
+    (deployment.processes.folder / AUTHORIZATION_FILE).write_text(client.headers["Authorization"])
+    return deployment.processes.stop("gitea")
 
 
 APPLICATION = Application(
@@ -117,4 +144,17 @@ APPLICATION = Application(
         # The queues poll Redis all the time, which must not count as use by this page.
         *experiments(REDIS, [faults.HANGS], "issue"),
     ],
+)
+REPETITIONS = FlowApplication(
+    name="gitea",
+    dependencies=(POSTGRESQL,),
+    install=_install,
+    configure=_configure_for_flow,
+    flows=("gitea_issue",),
+    known_weaknesses=(
+        KnownWeakness("an issue gets two stopwatches", RACE_CHECKS, step="POST */stopwatch/start"),
+        KnownWeakness("two requests at once book the time twice", RACE_CHECKS, step="POST */stopwatch/stop"),
+        KnownWeakness("a retry books the time twice", RETRY_CHECKS, step="POST */stopwatch/stop"),
+        KnownWeakness("the counters of stars fall by two", RACE_CHECKS, step="DELETE */starred/*"),
+    ),
 )

@@ -1,35 +1,57 @@
-"""I Hate Money, a manager of shared budgets on Flask. It stores a bill, its debtors and its history in MySQL."""
+"""I Hate Money, a manager of shared budgets on Flask. It runs on MySQL, and for its flow on PostgreSQL."""
 
 from __future__ import annotations
 
 import base64
 import functools
 
-from tests.applications.application import Application, Deployment
+from tests.applications.application import (
+    RACE_CHECKS,
+    Application,
+    Deployment,
+    FlowApplication,
+    KnownWeakness,
+)
 from tests.applications.client import PASSWORD, USER, Client, Page
-from tests.applications.dependencies import MYSQL, MYSQL_DATABASE_NAME
-from tests.applications.installation import install_from_pypi
+from tests.applications.dependencies import MYSQL, MYSQL_DATABASE_NAME, POSTGRESQL, SMTP, database_url
+from tests.applications.installation import CACHE_BYTECODE, install_from_pypi
+from tests.applications.processes import ServerCommand
 
 _PROJECT = "/api/projects/holiday"
 _AUTHORIZATION = "Basic " + base64.b64encode(f"holiday:{PASSWORD}".encode()).decode()
 
 
-def _start(deployment: Deployment) -> None:
-    address = f"127.0.0.1:{deployment.proxy_ports[MYSQL]}"
+def _server_command(deployment: Deployment, dependency_settings: dict[str, object]) -> ServerCommand:
     settings = {
-        "SQLALCHEMY_DATABASE_URI": f"mysql+pymysql://root@{address}/{MYSQL_DATABASE_NAME}",
+        **dependency_settings,
         "SECRET_KEY": PASSWORD,
         "PASSWORD_HASH_METHOD": "pbkdf2:sha256:1000",  # Each request checks the password.
     }
     settings_file = deployment.processes.folder / "ihatemoney.cfg"
     settings_file.write_text("".join(f"{name} = {value!r}\n" for name, value in settings.items()))
-    deployment.add_secret("basic", _AUTHORIZATION)
     gunicorn = [deployment.installation / "gunicorn", "--bind", f"127.0.0.1:{deployment.port}", "--threads", "16"]
-    deployment.processes.start(
-        "ihatemoney",
+    return ServerCommand(
         [*gunicorn, "--no-control-socket", "ihatemoney.wsgi:application"],
-        {"IHATEMONEY_SETTINGS_FILE_PATH": str(settings_file)},
+        {"IHATEMONEY_SETTINGS_FILE_PATH": str(settings_file)} | CACHE_BYTECODE,
     )
+
+
+def _start(deployment: Deployment) -> None:
+    url = f"mysql+pymysql://root@127.0.0.1:{deployment.proxy_ports[MYSQL]}/{MYSQL_DATABASE_NAME}"
+    deployment.add_secret("basic", _AUTHORIZATION)
+    deployment.processes.start("ihatemoney", *_server_command(deployment, {"SQLALCHEMY_DATABASE_URI": url}))
+
+
+def _configure_for_flow(deployment: Deployment) -> ServerCommand:
+    ports = deployment.proxy_ports
+    settings = {
+        "SQLALCHEMY_DATABASE_URI": database_url(ports[POSTGRESQL]),
+        "MAIL_SERVER": "127.0.0.1",
+        "MAIL_PORT": ports[SMTP],
+    }
+    deployment.processes.start("ihatemoney", *_server_command(deployment, settings))
+    deployment.wait_for_client().send("GET", "/healthcheck")  # It responds once it has migrated its database.
+    return deployment.processes.stop("ihatemoney")
 
 
 def _prepare(client: Client) -> None:
@@ -52,4 +74,19 @@ APPLICATION = Application(
         "method": "POST",
         "body": {"date": "2026-08-01", "what": "${unique}", "payer": 1, "payed_for": [1], "amount": "20"},
     },
+)
+REPETITIONS = FlowApplication(
+    name="ihatemoney",
+    dependencies=(POSTGRESQL, SMTP),
+    install=APPLICATION.install,
+    configure=_configure_for_flow,
+    flows=("ihatemoney_bill",),
+    known_weaknesses=(
+        KnownWeakness(
+            "two members get the same name",
+            RACE_CHECKS,
+            step="POST */members*",
+            source_files=("ihatemoney/api/common.py", "ihatemoney/forms.py"),
+        ),
+    ),
 )

@@ -5,16 +5,24 @@ from __future__ import annotations
 import functools
 import textwrap
 
-from tests.applications.application import BASIC_AUTHORIZATION, Application, Deployment
+from tests.applications.application import (
+    BASIC_AUTHORIZATION,
+    RACE_CHECKS,
+    Application,
+    Deployment,
+    FlowApplication,
+    KnownWeakness,
+)
 from tests.applications.client import PASSWORD, Client, Page
 from tests.applications.dependencies import POSTGRESQL, database_url
-from tests.applications.installation import install_from_pypi
+from tests.applications.installation import CACHE_BYTECODE, install_from_pypi
+from tests.applications.processes import ServerCommand
 
 _BUCKET = "/v1/buckets/home"
 _COLLECTION = f"{_BUCKET}/collections/notes"
 
 
-def _start(deployment: Deployment) -> None:
+def _configure(deployment: Deployment) -> ServerCommand:
     url = database_url(deployment.proxy_ports[POSTGRESQL]).replace("postgresql:", "postgresql+psycopg2:")
     configuration = f"""
         [server:main]
@@ -30,10 +38,14 @@ def _start(deployment: Deployment) -> None:
         multiauth.policies = basicauth
     """
     (deployment.processes.folder / "kinto.ini").write_text(textwrap.dedent(configuration))
-    deployment.add_secret("basic", BASIC_AUTHORIZATION)
     kinto = deployment.installation / "kinto"
-    deployment.processes.run([kinto, "migrate", "--ini", "kinto.ini"])
-    deployment.processes.start("kinto", [kinto, "start", "--ini", "kinto.ini"])
+    deployment.processes.run([kinto, "migrate", "--ini", "kinto.ini"], CACHE_BYTECODE)
+    return ServerCommand([kinto, "start", "--ini", "kinto.ini"], CACHE_BYTECODE)
+
+
+def _start(deployment: Deployment) -> None:
+    deployment.add_secret("basic", BASIC_AUTHORIZATION)
+    deployment.processes.start("kinto", *_configure(deployment))
 
 
 def _prepare(client: Client) -> None:
@@ -52,4 +64,19 @@ APPLICATION = Application(
     session={"headers": {"Authorization": {"valueFrom": "basic"}}},
     pages={"note": Page(f"{_COLLECTION}/records/first", "The first note")},
     scanned_write={"path": f"{_COLLECTION}/records", "method": "POST", "body": {"data": {"text": "${unique}"}}},
+)
+REPETITIONS = FlowApplication(
+    name="kinto",
+    dependencies=(POSTGRESQL,),
+    install=APPLICATION.install,
+    configure=_configure,
+    flows=("kinto_record",),
+    known_weaknesses=(
+        KnownWeakness(
+            "two changes with the same If-Match both succeed",
+            RACE_CHECKS,
+            step="PATCH */records/first",
+            source_files=("kinto/core/storage/postgresql/__init__.py", "kinto/core/resource/*"),
+        ),
+    ),
 )

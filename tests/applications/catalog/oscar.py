@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 
-from tests.applications.application import Deployment, FlowApplication, KnownWeakness
+from tests.applications.application import RACE_CHECKS, RETRY_CHECKS, Deployment, FlowApplication, KnownWeakness
 from tests.applications.client import PASSWORD
 from tests.applications.dependencies import DATABASE_NAME, DATABASE_USER, POSTGRESQL, REDIS, SMTP, fill_database
 from tests.applications.installation import CACHE_BYTECODE, install_from_pypi
@@ -111,5 +112,33 @@ APPLICATION = FlowApplication(
     install=functools.partial(install_from_pypi, "oscar"),
     configure=_configure,
     flows=("oscar_checkout", "oscar_sign_up"),
-    known_weaknesses=(KnownWeakness("a mail is sent before COMMIT", "effect_without_commit", source_folder="oscar"),),
+    known_weaknesses=(
+        KnownWeakness("a mail is sent before COMMIT", ("effect_without_commit",), source_files=("oscar/*",)),
+    ),
+)
+REPETITIONS = dataclasses.replace(
+    APPLICATION,
+    flows=("oscar_two_items",),
+    known_weaknesses=(
+        KnownWeakness(
+            "an ordered basket is open again",
+            RACE_CHECKS,
+            step="POST /checkout/preview/",
+            source_files=("oscar/apps/basket/abstract_models.py", "oscar/apps/checkout/*"),
+        ),
+        KnownWeakness(
+            "the confirmation precedes COMMIT, so a retry sends it again",
+            RETRY_CHECKS,
+            step="POST /checkout/preview/",
+            dependency=POSTGRESQL,
+            source_files=("oscar/apps/communication/utils.py",),
+        ),
+        KnownWeakness(
+            "without the mail server, the order is stored, but every attempt shows an error",
+            RETRY_CHECKS,
+            step="POST /checkout/preview/",
+            dependency=SMTP,
+            source_files=("oscar/apps/communication/utils.py",),
+        ),
+    ),
 )

@@ -1,16 +1,18 @@
-"""pretix, a ticket shop on Django. One command starts its web server and its Celery worker."""
+"""pretix, a ticket shop on Django. One command starts its web server and, if it has Redis, its Celery worker."""
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 import shlex
 
-from tests.applications.application import Deployment, FlowApplication
+from tests.applications.application import RACE_CHECKS, RETRY_CHECKS, Deployment, FlowApplication, KnownWeakness
 from tests.applications.client import PASSWORD
 from tests.applications.dependencies import DATABASE_NAME, DATABASE_USER, POSTGRESQL, REDIS, SMTP, fill_database
 from tests.applications.installation import CACHE_BYTECODE, install_from_pypi
 from tests.applications.processes import ServerCommand
 
+_PAYMENT_FILES = ("pretix/api/views/order.py", "pretix/base/models/orders.py", "pretix/base/models/base.py")
 _SEED = f"""
 from django_scopes import scopes_disabled
 from pretix.base.models import Organizer
@@ -21,15 +23,14 @@ with scopes_disabled():
     concert = club.events.create(name="Concert", slug="concert", currency="EUR", date_from="2099-06-01T20:00Z")
     ticket = concert.items.create(name="Ticket", default_price=20, admission=True)
     concert.quotas.create(name="Seats", size=10**6).items.add(ticket)
-    team = club.teams.create(name="API", all_events=True, all_event_permissions=True)
+    team = club.teams.create(name="API", all_events=True, all_event_permissions=True, all_organizer_permissions=True)
     team.tokens.create(name="Flow", token={PASSWORD!r})
 """
 
 
 def _settings(deployment: Deployment) -> dict[str, str]:
     ports = deployment.proxy_ports
-    redis = f"redis://127.0.0.1:{ports[REDIS]}"
-    return {
+    settings = {
         "PRETIX_PRETIX_URL": deployment.base_url,
         "PRETIX_PRETIX_DATADIR": str(deployment.processes.folder / "data"),
         "PRETIX_DATABASE_BACKEND": "postgresql",
@@ -40,11 +41,16 @@ def _settings(deployment: Deployment) -> dict[str, str]:
         "PRETIX_MAIL_HOST": "127.0.0.1",
         "PRETIX_MAIL_PORT": str(ports[SMTP]),
         "PRETIX_MAIL_FROM": "tickets@example.com",
-        "PRETIX_REDIS_LOCATION": f"{redis}/0",
-        "PRETIX_CELERY_BACKEND": f"{redis}/1",
-        "PRETIX_CELERY_BROKER": f"{redis}/2",
         "PRETIX_DJANGO_SECRET": PASSWORD,
     }
+    if REDIS in ports:
+        redis = f"redis://127.0.0.1:{ports[REDIS]}"
+        settings |= {
+            "PRETIX_REDIS_LOCATION": f"{redis}/0",
+            "PRETIX_CELERY_BACKEND": f"{redis}/1",
+            "PRETIX_CELERY_BROKER": f"{redis}/2",
+        }
+    return settings
 
 
 def _configure(deployment: Deployment) -> ServerCommand:
@@ -55,9 +61,11 @@ def _configure(deployment: Deployment) -> ServerCommand:
     pretix = [programs / "python", "-m", "pretix"]
     commands = [[*pretix, "migrate"], [*pretix, "shell", "--command", _SEED]]
     fill_database("pretix", processes, deployment.proxy_ports[POSTGRESQL], commands, environment)
-    worker = [f"{programs}/celery", "--app", "pretix.celery_app", "worker", "--concurrency", "1"]
     server = [f"{programs}/gunicorn", "--bind", f"127.0.0.1:{deployment.port}", "--threads", "16"]
     server += ["--preload", "--timeout", "120", "--no-control-socket", "pretix.wsgi"]
+    if REDIS not in deployment.proxy_ports:  # Without a broker, pretix runs its jobs within the request.
+        return ServerCommand(server, environment)
+    worker = [f"{programs}/celery", "--app", "pretix.celery_app", "worker", "--concurrency", "1"]
     return ServerCommand(["sh", "-c", f"{shlex.join(worker)} & {shlex.join(server)} & wait"], environment)
 
 
@@ -67,4 +75,36 @@ APPLICATION = FlowApplication(
     install=functools.partial(install_from_pypi, "pretix"),
     configure=_configure,
     flows=("pretix_payment",),
+)
+REPETITIONS = dataclasses.replace(
+    APPLICATION,
+    dependencies=(POSTGRESQL, SMTP),
+    flows=("pretix_cancellation",),
+    known_weaknesses=(
+        KnownWeakness(
+            "an order is logged as paid twice, with a second payment of 0.00",
+            RACE_CHECKS,
+            step="POST */mark_paid/",
+            source_files=_PAYMENT_FILES,
+        ),
+        KnownWeakness(
+            "an idempotency key stays locked",
+            RETRY_CHECKS,
+            step="POST */giftcards/",
+            source_files=("pretix/api/middleware.py",),
+        ),
+    ),
+)
+REPETITIONS_WITH_WORKER = dataclasses.replace(
+    APPLICATION,
+    name="pretix-confirm",
+    flows=("pretix_confirmation",),
+    known_weaknesses=(
+        KnownWeakness(
+            "a payment is confirmed, but its order stays pending, and a retry gets 400",
+            RETRY_CHECKS,
+            step="POST */confirm/",
+            source_files=_PAYMENT_FILES,
+        ),
+    ),
 )

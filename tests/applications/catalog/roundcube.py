@@ -58,6 +58,6 @@ APPLICATION = FlowApplication(
     configure=_configure,
     flows=("roundcube_settings",),
     known_weaknesses=(
-        KnownWeakness("settings that were not stored are reported as saved", "swallowed_error", call="UPDATE users"),
+        KnownWeakness("settings that were not stored are reported as saved", ("swallowed_error",), call="UPDATE users"),
     ),
 )

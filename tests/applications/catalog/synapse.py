@@ -6,11 +6,18 @@ import functools
 import json
 
 from tests.applications import faults
-from tests.applications.application import PASSWORD_SECRET, Application, Deployment
+from tests.applications.application import (
+    PASSWORD_SECRET,
+    Application,
+    Deployment,
+    FlowApplication,
+)
 from tests.applications.client import PASSWORD, USER, Client, Page
 from tests.applications.dependencies import DATABASE_NAME, DATABASE_USER, POSTGRESQL
 from tests.applications.experiments import LEDGER_RECORD, Check, Ledger, experiments
-from tests.applications.installation import install_from_pypi
+from tests.applications.flows.synapse_message import SESSION_FILE
+from tests.applications.installation import CACHE_BYTECODE, install_from_pypi
+from tests.applications.processes import ServerCommand
 
 _API = "/_matrix/client/v3"
 _ACCOUNT_DATA = f"{_API}/user/@{USER}:localhost/account_data"
@@ -40,12 +47,13 @@ def _start(deployment: Deployment) -> None:
         "database": {"name": "psycopg2", "args": connection},
         "enable_registration": True,
         "enable_registration_without_verification": True,
+        "rc_message": _NO_RATE_LIMIT,
         "rc_login": {"address": _NO_RATE_LIMIT, "account": _NO_RATE_LIMIT},
     }
     (deployment.processes.folder / "homeserver.yaml").write_text(json.dumps(configuration))
     synapse = [deployment.installation / "synapse_homeserver", "--config-path", "homeserver.yaml"]
-    deployment.processes.run([*synapse, "--generate-keys"])
-    deployment.processes.start("synapse", synapse)
+    deployment.processes.run([*synapse, "--generate-keys"], CACHE_BYTECODE)
+    deployment.processes.start("synapse", synapse, CACHE_BYTECODE)
 
 
 def _finish_migrations(deployment: Deployment) -> None:
@@ -57,6 +65,17 @@ def _prepare(client: Client) -> None:
     account = {"username": USER, "password": PASSWORD, "device_id": "INDEPENDENT", "auth": {"type": "m.login.dummy"}}
     registration = client.send("POST", f"{_API}/register", account)
     client.headers["Authorization"] = f"Bearer {registration.json()['access_token']}"
+
+
+def _configure_for_flow(deployment: Deployment) -> ServerCommand:
+    _start(deployment)
+    client = deployment.wait_for_client()
+    _prepare(client)
+    room = client.send("POST", f"{_API}/createRoom", {}).json()["room_id"]
+    (deployment.processes.folder / SESSION_FILE).write_text(json.dumps({"headers": client.headers, "room": room}))
+    server = deployment.processes.stop("synapse")
+    _finish_migrations(deployment)
+    return server
 
 
 APPLICATION = Application(
@@ -98,4 +117,11 @@ APPLICATION = Application(
         # This page comes from a cache, while background jobs keep using the database.
         *experiments(POSTGRESQL, [faults.SLOWER], "whoami"),
     ],
+)
+REPETITIONS = FlowApplication(
+    name="synapse",
+    dependencies=(POSTGRESQL,),
+    install=APPLICATION.install,
+    configure=_configure_for_flow,
+    flows=("synapse_message",),
 )

@@ -16,11 +16,12 @@ from raftchaos.scan.cases import Site
 from raftchaos.scan.results import Finding
 from tests.applications import client
 from tests.applications.application import Application, application_document
-from tests.applications.catalog import APPLICATIONS, SCANNED_APPLICATIONS, oscar
+from tests.applications.catalog import APPLICATIONS, SCANNED_APPLICATIONS, djstripe, oscar
 from tests.applications.client import INTERVAL_SECONDS, Observation
 from tests.applications.experiments import experiment_document
+from tests.applications.processes import SuiteError
 from tests.applications.runner import Result
-from tests.applications.scan import is_reported, scanned_document
+from tests.applications.scan import check_findings, is_reported, scanned_document
 from tests.applications.summary import summarize
 from tests.applications.truth import FaultPeriod, Grade, Usage, Verdict, acceptable_verdicts, grade, page_evidence
 
@@ -142,7 +143,7 @@ def test_a_known_weakness_needs_its_source_line(file: str | None, expected: bool
     (weakness,) = oscar.APPLICATION.known_weaknesses
     finding = Finding(
         fingerprint="mail",
-        check=weakness.check,
+        check=weakness.checks[0],
         cause="",
         severity=Severity.HIGH,
         sites=(Site("POST /checkout/preview/", "postgresql", "COMMIT"),),
@@ -151,3 +152,34 @@ def test_a_known_weakness_needs_its_source_line(file: str | None, expected: bool
         details=FindingDetails(location=() if file is None else (SourceLine(file, 1),)),
     )
     assert is_reported(weakness, finding) is expected
+
+
+def webhook_finding(
+    check: str = "race_condition", step: str = "POST /stripe/webhook/*/", file: str = "djstripe/models/core.py"
+) -> Finding:
+    return Finding(
+        fingerprint="webhook",
+        check=check,
+        cause="",
+        severity=Severity.LOW,
+        sites=(Site(step, "postgresql", "INSERT djstripe_event"),),
+        evidence=None,
+        replay="",
+        details=FindingDetails(location=(SourceLine(file, 1),)),
+    )
+
+
+@pytest.mark.parametrize(
+    "difference", [{"check": "redelivery"}, {"step": "POST /orders"}, {"file": "djstripe/views.py"}]
+)
+def test_a_known_weakness_needs_its_check_step_and_file(difference: dict[str, str]) -> None:
+    other_finding = webhook_finding(**difference)
+    check_findings(djstripe.BEFORE_FIX, [other_finding, webhook_finding()])
+    with pytest.raises(SuiteError, match="missed"):
+        check_findings(djstripe.BEFORE_FIX, [other_finding])
+
+
+def test_a_fixed_release_must_have_no_finding() -> None:
+    check_findings(djstripe.AFTER_FIX, [])
+    with pytest.raises(SuiteError, match="false"):
+        check_findings(djstripe.AFTER_FIX, [webhook_finding()])
