@@ -17,9 +17,10 @@ from raftchaos.common.records.record import Integer, Record
 from raftchaos.proxy.results.calls import Call, CallKind, ValueKind
 from raftchaos.scan.history.baseline import Baseline, UsualCounts, agreed
 from raftchaos.scan.history.effects import Effects, normal_transactions
+from raftchaos.scan.history.essential_writes import is_bookkeeping
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect, WrittenValue
-from raftchaos.scan.history.writes import is_script
+from raftchaos.scan.history.writes import is_script, resource_of
 from raftchaos.scan.planning.later_work import LaterWork
 from raftchaos.scan.planning.learning import call_key
 from raftchaos.scan.planning.trials import Procedure
@@ -126,9 +127,35 @@ class Comparison:
         ]
         anomalies += [Anomaly(AnomalyKind.MISSING, column) for column in self._columns if self._lacks_update(column)]
         anomalies += [Anomaly(AnomalyKind.OVERWRITTEN, column) for column in self._columns if self._is_undone(column)]
-        if self.history.trial.procedure is not Procedure.COMMIT_LATE:
-            anomalies = doubted(anomalies, self._follows_response)
+        if self.history.trial.procedure is Procedure.COMMIT_LATE:
+            return anomalies or self._missing_job_writes()
+        anomalies = doubted(anomalies, self._follows_response)
         return [anomaly for anomaly in anomalies if anomaly.quantity not in self.baseline.optional]
+
+    def _missing_job_writes(self) -> list[Anomaly]:
+        """Return what has followed the job in only some serial runs, if a worker has looked for its data too early.
+
+        A worker that sometimes overtakes the commit without any fault has no work on which all runs agree.
+        """
+        hold = self.history.hold
+        if hold is None or not self.history.affected_calls:
+            return []
+        held = self.history.affected_calls[0]
+        trace = self.history.trace
+        tables = {resource_of(call) for call in trace if call.id <= held.id and call.kind is CallKind.WRITE}
+        early_calls = (
+            call for call in trace if call.connection != held.connection and call.started_at < hold.released_at
+        )
+        if not any(call.proxy == held.proxy and resource_of(call) in tables for call in early_calls):
+            return []
+        known_keys = self.baseline.foreign_writes.union(map(call_key, self.total.all_writes))
+        absent = TotalEffect(
+            write
+            for run in self.baseline.runs
+            for write in run.writes_after_jobs()
+            if call_key(write) not in known_keys and not is_bookkeeping(write, self.baseline.profile)
+        )
+        return [Anomaly(AnomalyKind.MISSING, quantity, 0, 1) for quantity in absent.writes]
 
     def unbalanced(self) -> list[Anomaly]:
         """Return a quantity that was doubled and one that was not, if two copies in sequence double both."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, TypeVar
 
@@ -17,7 +17,7 @@ from raftchaos.scan.history.essential_writes import is_bookkeeping
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
-from raftchaos.scan.history.writes import stored_writes, surely_writes, words_of
+from raftchaos.scan.history.writes import is_job, stored_writes, surely_writes, words_of
 from raftchaos.scan.planning.learning import Background, CallKey, RequestProfile, call_key
 from raftchaos.scan.protocols import traits_of
 
@@ -61,6 +61,13 @@ class SerialRun(NamedTuple):
         writes = stored_writes(history.trace)
         first_writes = (write for write in writes if write.started_at < second.sent_at)
         return cls(TotalEffect(first_writes), TotalEffect(writes), second.outcome)
+
+    def writes_after_jobs(self) -> Iterator[Call]:
+        """Yield the writes that have followed a job of the same copy, other than those to its queue."""
+        second_writes = [write for write in self.twice.all_writes if write not in self.once.all_writes]
+        for writes in (self.once.all_writes, second_writes):
+            if (job := next(filter(is_job, writes), None)) is not None:
+                yield from (write for write in writes if write.id > job.id and write.proxy != job.proxy)
 
 
 class UsualCounts(NamedTuple):

@@ -57,6 +57,11 @@ def is_script(call: Call) -> bool:
     return call.protocol is CallProtocol.REDIS and call.name.upper().startswith(("EVAL", "FCALL"))
 
 
+def is_job(call: Call) -> bool:
+    """Return whether a call hands a message to a program, rather than a mail to a person."""
+    return call.is_message and call.protocol is not CallProtocol.SMTP
+
+
 def may_manage_queue(call: Call) -> bool:
     """Return whether a call is a script that adds no job. Workers run those on timers, under the same name as all."""
     return is_script(call) and not call.is_message

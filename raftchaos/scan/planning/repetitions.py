@@ -10,7 +10,7 @@ from raftchaos.scan.cases import Exemption, Gap, NotApplicable
 from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.transactions import Transaction, may_write, returns_data
-from raftchaos.scan.history.writes import NOT_A_WRITE, commit_points
+from raftchaos.scan.history.writes import NOT_A_WRITE, commit_points, is_job, may_manage_queue
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.interruptions import selector_of
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -117,9 +117,7 @@ def crashes(profile: RequestProfile) -> Iterator[Trial]:
 def late_commits(profile: RequestProfile) -> Iterator[Trial]:
     """Yield the trials that delay a commit which follows a job, or another message that a program may act on."""
     for commit, _ in _commits(profile):
-        earlier_messages = (call for call in profile.last_calls if call.is_message and call.id < commit.id)
-        has_job = any(message.protocol is not CallProtocol.SMTP for message in earlier_messages)
-        if has_job and traits_of(commit.protocol).is_database:
+        if _follows_job(profile, commit) and traits_of(commit.protocol).is_database:
             yield _trial(profile, commit, Procedure.COMMIT_LATE, "latency", _HOLD_BEFORE_SERVER)
 
 
@@ -136,25 +134,26 @@ def conflicts(profile: RequestProfile) -> Iterator[Trial]:
 
 def _commits(profile: RequestProfile) -> list[tuple[Call, Transaction]]:
     """Return the calls that make a change permanent before the response, in order, each with its transaction."""
-    later_writes = LaterWork.of(profile).writes
     commits = [
         (transaction.commit, transaction)
         for transaction in normal_transactions(profile)
         if transaction.commit is not None
         and transaction.commit.started_at <= profile.last_responded_at
         and any(map(_may_change_data, transaction.writes))
-        # A quick worker may also have made its writes by then.
-        and any(
-            write.is_message or call_key(write) not in later_writes or _precedes_messages(profile, write)
-            for write in transaction.writes
-        )
+        and not all(_may_come_from_worker(profile, write) for write in transaction.writes)
         and _is_sampled(profile, transaction.commit)
     ]
     return sorted(commits, key=lambda pair: pair[0].id)
 
 
-def _precedes_messages(profile: RequestProfile, write: Call) -> bool:
-    return not any(call.is_message and call.id < write.id for call in profile.last_calls)
+def _follows_job(profile: RequestProfile, call: Call) -> bool:
+    return any(is_job(other) and other.id < call.id for other in profile.last_calls)
+
+
+def _may_come_from_worker(profile: RequestProfile, write: Call) -> bool:
+    """Return whether a write may be later work, which a quick worker has done before the response."""
+    is_later_work = may_manage_queue(write) or call_key(write) in LaterWork.of(profile).writes
+    return is_later_work and not write.is_message and _follows_job(profile, write)
 
 
 def _may_change_data(write: Call) -> bool:

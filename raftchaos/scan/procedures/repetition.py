@@ -14,7 +14,7 @@ from raftchaos.scan.history.copies import Hold, SecondCopy, is_accepted, is_temp
 from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, stored_writes
+from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, is_job, stored_writes
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.later_work import LaterWork
 from raftchaos.scan.planning.learning import CallKey
@@ -34,6 +34,8 @@ _REPLAY_WAIT_FACTOR: Final = 2.0
 """A replay waits longer for both, because it would take a slow copy for the sign of a fix."""
 _COMMIT_DELAY_SECONDS: Final = 0.4
 """The time, in addition to twice the usual one, that a worker gets to act on a job whose data is not committed."""
+_JOB_SECONDS: Final = 0.15
+"""The least time that a worker gets for a job, even if no later work was learned."""
 _EXECUTION_SECONDS: Final = 0.1
 """The time that a server gets to carry out a call before the service is killed."""
 
@@ -173,7 +175,8 @@ class Repetition:
     async def _wait_for_later_work(self) -> None:
         """Wait for the later work of each copy that has made the usual writes. A recognized duplicate causes none."""
         work = LaterWork.of(self._profile)
-        await self._tracer.watch(max(self._profile.trailing_seconds, 2 * work.seconds))
+        job_seconds = _JOB_SECONDS if any(map(is_job, self._profile.last_calls)) else 0.0
+        await self._tracer.watch(max(self._profile.trailing_seconds, 2 * work.seconds, job_seconds))
         await self._tracer.refresh()
         self._tracer.expected_work.clear()
         if not work.writes:
