@@ -20,7 +20,8 @@ as well. psycopg2 is recognized only on Linux, and not in a container.
 
 `make advice` tests each fix on the version that is named here. It scans a sample in
 `tests/support/services/data_services/samples`, expects the findings, and pastes in the code from the report. A second
-full scan must report neither those findings nor a new one. The samples for MySQL run on MariaDB.
+full scan must report neither those findings nor a new one. The fixes for races and retries are mostly examples on the
+models of a shop, and their samples are scanned only with the check concerned. The samples for MySQL run on MariaDB.
 [Job queues](../guides/job-queues.md) have a page of their own.
 
 <!-- fmt:off -->"""

@@ -66,7 +66,7 @@ def _find_mistakes(service: DataService, before: ScanResult, after: ScanResult) 
 
 def _check_advice(folder: Path, service: DataService, locations: list[tuple[str, Location]]) -> str:
     """Assert that the advice is printed and helps, add to `locations`, and return a summary."""
-    with data_dependencies(folder, with_mysql=service.needs_mysql) as ports, running_peer(folder) as peer:
+    with data_dependencies(folder, service.needed_protocol) as ports, running_peer(folder) as peer:
         scan = partial(run_scan, peer, timeout_seconds=_SCAN_TIMEOUT_SECONDS)
         reports = ("--report=before.md", "--report=before.json")
         before = scan(*reports, *service.scan_arguments(folder, ports, repaired=False))

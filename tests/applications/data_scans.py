@@ -20,7 +20,9 @@ from tests.support.services.sample_shops.scans import run_scan, running_peer
 
 def _check_service(folder: Path, service: DataService, runs: int, options: list[str]) -> str:
     """Assert that only the weak version has findings, and return a summary of its last scan."""
-    with data_dependencies(folder) as ports, running_peer(folder) as peer:
+    if service.only_check:
+        options = []
+    with data_dependencies(folder, service.needed_protocol) as ports, running_peer(folder) as peer:
 
         def scan(*replay: str, repaired: bool) -> ScanResult:
             return run_scan(peer, *options, *replay, *service.scan_arguments(folder, ports, repaired=repaired))

@@ -17,6 +17,7 @@ from raftchaos.scan.results import Dependency, Finding, Problem
 ADVICE_BY_LANGUAGE: Final = {"Python": python.ADVICE, "JavaScript": node.ADVICE, "Java": java.ADVICE}
 CATALOG: Final = {advice.name: advice for pieces in ADVICE_BY_LANGUAGE.values() for advice in pieces}
 _HOW_TO_APPLY: Final = "Keep your other settings, and replace names in capitals by your values."
+_HOW_TO_APPLY_EXAMPLE: Final = "The code is an example to adapt to your own data."
 _HOW_TO_CHOOSE_TIMEOUT: Final = "Choose a timeout above your slowest call, and below a third of the scan's `--timeout`."
 """A request may wait for a ping and for a new connection before it waits for its call."""
 _SQL_PROTOCOLS: Final = (CallProtocol.POSTGRESQL, CallProtocol.MYSQL)
@@ -49,7 +50,7 @@ def _add_advice(finding: Finding, advice: Advice, *, has_stack: bool) -> Finding
     # A handshake does not tell a blocking Python client from its asynchronous version, which needs other code.
     code = advice.code if has_stack or advice not in python.ADVICE else ""
     if code:
-        fix += f" {_HOW_TO_APPLY}"
+        fix += f" {_HOW_TO_APPLY_EXAMPLE if advice.is_example else _HOW_TO_APPLY}"
     if Problem.TIMEOUT in advice.problems:
         fix += f" {_HOW_TO_CHOOSE_TIMEOUT}"
     description = replace(finding.description, fix=fix)
@@ -60,7 +61,8 @@ def _select_advice(finding: Finding, witnesses: Sequence[Finding], dependency: D
     libraries = _identify_libraries(witnesses, dependency)
     wrappers = {library for library in libraries if library.hides_driver}
     for advice in CATALOG.values():
-        is_relevant = advice.protocol == dependency.protocol and finding.description.problem in advice.problems
+        protocols = (advice.protocol, *advice.other_protocols)
+        is_relevant = dependency.protocol in protocols and finding.description.problem in advice.problems
         if is_relevant and wrappers <= set(advice.libraries) <= libraries:
             return advice
     return None

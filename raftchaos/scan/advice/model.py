@@ -38,11 +38,15 @@ class Advice:
     libraries: tuple[Library, ...]
     """The libraries that must all take part in the call, the outermost first."""
     protocol: CallProtocol
+    other_protocols: tuple[CallProtocol, ...] = ()
+    """The protocols with which the same code works, because the library writes the SQL."""
     problems: tuple[Problem, ...]
     text: str
     """Full sentences that make sense without the code, which a peer does not store."""
     code: str
     """Names in capitals, such as `TIMEOUT_MS`, stand for the user's own values."""
+    is_example: bool = False
+    """Whether the code shows a pattern on the models of a shop, and so cannot be pasted as it is."""
 
     @property
     def tested_with(self) -> str:

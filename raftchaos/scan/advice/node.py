@@ -14,6 +14,10 @@ KNEX: Final = Library("Knex", "knex", "3.3.0", ("knex",), hides_driver=True)
 TYPEORM: Final = Library("TypeORM", "typeorm", "1.1.4", ("typeorm",), hides_driver=True)
 PG_PROMISE: Final = Library("pg-promise", "pg-promise", "12.7.1", ("pg-promise",), hides_driver=True)
 SEQUELIZE: Final = Library("Sequelize", "sequelize", "6.37.8", ("sequelize",), hides_driver=True)
+MIKRO_ORM: Final = Library(
+    "MikroORM", "@mikro-orm/core", "7.2.16", ("@mikro-orm/core", "@mikro-orm/sql"), hides_driver=True
+)
+MONGOOSE: Final = Library("Mongoose", "mongoose", "9.14.1", ("mongoose",), r".*\bmongoose", hides_driver=True)
 MYSQL2: Final = Library("mysql2", "mysql2", "3.27.0", ("mysql2",), "node-mysql-2")
 IOREDIS: Final = Library("ioredis", "ioredis", "6.2.0", ("ioredis",), "ioredis")
 NODE_REDIS: Final = Library("node-redis", "redis", "6.4.0", ("@redis/client",), "node-redis")
@@ -392,6 +396,130 @@ ADVICE: Final = (
             """
             const client = axios.create({ timeout: TIMEOUT_MS });
             """,
+        ),
+    ),
+    Advice(
+        name="sequelize-row-lock",
+        libraries=(SEQUELIZE,),
+        protocol=CallProtocol.POSTGRESQL,
+        other_protocols=(CallProtocol.MYSQL,),
+        problems=(Problem.ROW_LOCK,),
+        text="In Sequelize, read the row with the options `transaction` and `lock`, and check it after that. Pass "
+        "the transaction to every write.",
+        code=snippet(
+            """
+            async function checkOut(cartId) {
+              await sequelize.transaction(async (transaction) => {
+                const cart = await Cart.findByPk(cartId, { transaction, lock: transaction.LOCK.UPDATE });
+                if (cart.state !== "open") throw new AlreadyDoneError();
+                await Order.create({ cartId }, { transaction });
+                await cart.update({ state: "ordered" }, { transaction });
+              });
+            }
+            """
+        ),
+        is_example=True,
+    ),
+    Advice(
+        name="sequelize-unique",
+        libraries=(SEQUELIZE,),
+        protocol=CallProtocol.POSTGRESQL,
+        other_protocols=(CallProtocol.MYSQL,),
+        problems=(Problem.UNIQUE_CONSTRAINT,),
+        text="In Sequelize, add `unique: true` with a migration, and catch `UniqueConstraintError`.",
+        code=snippet(
+            """
+            const { DataTypes, UniqueConstraintError } = require("sequelize");
+
+            const Member = sequelize.define("member", { name: { type: DataTypes.STRING, unique: true } });
+
+            async function addMember(name) {
+              try {
+                await Member.create({ name });
+              } catch (error) {
+                throw error instanceof UniqueConstraintError ? new AlreadyDoneError() : error;
+              }
+            }
+            """
+        ),
+        is_example=True,
+    ),
+    Advice(
+        name="sequelize-atomic-update",
+        libraries=(SEQUELIZE,),
+        protocol=CallProtocol.POSTGRESQL,
+        other_protocols=(CallProtocol.MYSQL,),
+        problems=(Problem.ATOMIC_UPDATE,),
+        text="In Sequelize, call `increment()` or `decrement()` instead of saving a value that you have calculated.",
+        code=snippet(
+            """
+            async function addItem(cartId) {
+              await Cart.increment({ quantity: 1 }, { where: { id: cartId } });
+            }
+            """
+        ),
+        is_example=True,
+    ),
+    Advice(
+        name="mongoose-atomic-update",
+        libraries=(MONGOOSE,),
+        protocol=CallProtocol.MONGODB,
+        problems=(Problem.ATOMIC_UPDATE,),
+        text="In Mongoose, update with `$inc`. By default, the version key protects only arrays, so `save()` "
+        "overwrites a number that has changed meanwhile.",
+        code=snippet(
+            """
+            async function addItem(cartId) {
+              await Cart.updateOne({ _id: cartId }, { $inc: { quantity: 1 } });
+            }
+            """
+        ),
+        is_example=True,
+    ),
+    Advice(
+        name="mongoose-transaction",
+        libraries=(MONGOOSE,),
+        protocol=CallProtocol.MONGODB,
+        problems=(Problem.TRANSACTION_RETRY,),
+        text="In Mongoose, `transaction()` and `withTransaction()` themselves repeat their callback after a "
+        "conflict. A change to a document that was loaded earlier is then saved twice or not at all, so load it "
+        "inside the callback.",
+        code=snippet(
+            """
+            async function addItem(cartId) {
+              await mongoose.connection.transaction(async (session) => {
+                const cart = await Cart.findById(cartId).session(session);
+                cart.$inc("quantity", 1);
+                await cart.save({ session });
+                await Item.create([{ cartId }], { session });
+              });
+            }
+            """
+        ),
+        is_example=True,
+    ),
+    Advice(
+        name="mikro-orm",
+        libraries=(MIKRO_ORM,),
+        protocol=CallProtocol.POSTGRESQL,
+        problems=(Problem.TRANSACTION_RETRY,),
+        text="In MikroORM, a second `flush()` after a failed one can resolve without writing anything. Repeat the "
+        "whole work on a new `em.fork()`.",
+        code=snippet(
+            """
+            async function saveWithRetries(orm, work) {
+              for (let attempt = 1; ; attempt++) {
+                const em = orm.em.fork();
+                try {
+                  await work(em);
+                  return await em.flush();
+                } catch (error) {
+                  const isConflict = ["40001", "40P01"].includes(error.code);
+                  if (!isConflict || attempt === ATTEMPTS) throw error;
+                }
+              }
+            }
+            """
         ),
     ),
 )

@@ -17,6 +17,8 @@ SQLALCHEMY: Final = Library("SQLAlchemy", "SQLAlchemy", "2.1.10", ("sqlalchemy",
 DJANGO: Final = Library("Django", "Django", "5.2.20", ("django.db",), hides_driver=True)
 PONY: Final = Library("Pony", "pony", "0.7.20", ("pony",), hides_driver=True)
 DBUTILS: Final = Library("DBUtils", "DBUtils", "3.2.0", ("dbutils",), hides_driver=True)
+PICCOLO: Final = Library("Piccolo", "piccolo", "1.40.0", ("piccolo",), hides_driver=True)
+DBOS: Final = Library("DBOS", "dbos", "3.9.0", ("dbos",))
 REDIS_PY: Final = Library("redis-py", "redis", "8.2.1", ("redis",), "redis-py")
 ASYNC_REDIS_PY: Final = Library("redis-py", "redis", "8.2.1", ("redis.asyncio",), hides_driver=True)
 REQUESTS: Final = Library("requests", "requests", "2.34.2", ("requests",), "python-requests")
@@ -472,5 +474,284 @@ ADVICE: Final = (
                 return aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=TIMEOUT_SECONDS))
             """
         ),
+    ),
+    Advice(
+        name="django-row-lock",
+        libraries=(DJANGO,),
+        protocol=CallProtocol.POSTGRESQL,
+        other_protocols=(CallProtocol.MYSQL,),
+        problems=(Problem.ROW_LOCK,),
+        text="In Django, read the row with `select_for_update()` inside `transaction.atomic()`, and check it after "
+        "that. `atomic()` alone does not lock what it reads.",
+        code=snippet(
+            """
+            from django.db import transaction
+
+            def check_out(cart_id):
+                with transaction.atomic():
+                    cart = Cart.objects.select_for_update().get(pk=cart_id)
+                    if cart.state != "open":
+                        raise AlreadyDoneError
+                    Order.objects.create(cart_id=cart_id)
+                    cart.state = "ordered"
+                    cart.save()
+            """
+        ),
+        is_example=True,
+    ),
+    Advice(
+        name="django-unique",
+        libraries=(DJANGO,),
+        protocol=CallProtocol.POSTGRESQL,
+        other_protocols=(CallProtocol.MYSQL,),
+        problems=(Problem.UNIQUE_CONSTRAINT,),
+        text="In Django, add a `UniqueConstraint` with a migration, and call `get_or_create()` with exactly its "
+        "fields. That handles the `IntegrityError`, but prevents no duplicate without the constraint.",
+        code=snippet(
+            """
+            from django.db import models
+
+            class Member(models.Model):
+                name = models.CharField(max_length=64)
+
+                class Meta:
+                    constraints = [models.UniqueConstraint(fields=["name"], name="unique_member_name")]
+
+            def add_member(name):
+                return Member.objects.get_or_create(name=name)
+            """
+        ),
+        is_example=True,
+    ),
+    Advice(
+        name="django-atomic-update",
+        libraries=(DJANGO,),
+        protocol=CallProtocol.POSTGRESQL,
+        other_protocols=(CallProtocol.MYSQL,),
+        problems=(Problem.ATOMIC_UPDATE,),
+        text="In Django, call `update()` with an `F()` expression. A later `save()` of an object that was read "
+        "earlier writes the old value back, unless it has `update_fields`.",
+        code=snippet(
+            """
+            from django.db.models import F
+
+            def add_item(cart_id):
+                Cart.objects.filter(pk=cart_id).update(quantity=F("quantity") + 1)
+            """
+        ),
+        is_example=True,
+    ),
+    Advice(
+        name="django-redelivery",
+        libraries=(DJANGO,),
+        protocol=CallProtocol.POSTGRESQL,
+        other_protocols=(CallProtocol.MYSQL,),
+        problems=(Problem.REDELIVERY,),
+        text="In Django, make the ID the primary key of a model, and call `get_or_create()` in the "
+        "`transaction.atomic()` block that does the work.",
+        code=snippet(
+            """
+            from django.db import models, transaction
+
+            class HandledEvent(models.Model):
+                id = models.CharField(primary_key=True, max_length=255)
+
+            def handle_once(event_id, work):
+                with transaction.atomic():
+                    _, is_new = HandledEvent.objects.get_or_create(pk=event_id)
+                    if is_new:
+                        work()
+            """
+        ),
+        is_example=True,
+    ),
+    Advice(
+        name="django-single-transaction",
+        libraries=(DJANGO,),
+        protocol=CallProtocol.POSTGRESQL,
+        other_protocols=(CallProtocol.MYSQL,),
+        problems=(Problem.SINGLE_TRANSACTION,),
+        text="Django commits each write by itself, unless `transaction.atomic` encloses them. Let errors leave that "
+        "block, so that it rolls back.",
+        code=snippet(
+            """
+            from django.db import transaction
+
+            @transaction.atomic
+            def check_out(cart_id):
+                open_cart = Cart.objects.filter(pk=cart_id, state="open")
+                if not open_cart.update(state="ordered"):
+                    raise AlreadyDoneError
+                Order.objects.create(cart_id=cart_id)
+            """
+        ),
+        is_example=True,
+    ),
+    Advice(
+        name="django-on-commit",
+        libraries=(DJANGO,),
+        protocol=CallProtocol.POSTGRESQL,
+        other_protocols=(CallProtocol.MYSQL,),
+        problems=(Problem.EFFECT_AFTER_COMMIT,),
+        text="In Django, pass the call to `transaction.on_commit()`. It is lost if the process ends right after "
+        "COMMIT, so store a job that must not be lost in the same transaction instead.",
+        code=snippet(
+            """
+            from django.db import transaction
+
+            def place_order(cart_id):
+                with transaction.atomic():
+                    order = Order.objects.create(cart_id=cart_id)
+                    transaction.on_commit(lambda: enqueue_confirmation(order.pk))
+            """
+        ),
+        is_example=True,
+    ),
+    Advice(
+        name="requests-idempotency-key",
+        libraries=(REQUESTS,),
+        protocol=CallProtocol.HTTP,
+        problems=(Problem.IDEMPOTENCY_KEY,),
+        text="In requests, pass the key in `headers`, under the name that the provider documents. Derive it from an "
+        "ID that is the same in every attempt, and not from `uuid4()` or a row that may be rolled back.",
+        code=snippet(
+            """
+            import requests
+
+            def charge(cart_id, amount):
+                body = {"cart": cart_id, "amount": amount}
+                headers = {"Idempotency-Key": f"charge-{cart_id}"}
+                requests.post(CHARGES_URL, json=body, headers=headers, timeout=TIMEOUT_SECONDS).raise_for_status()
+            """
+        ),
+        is_example=True,
+    ),
+    Advice(
+        name="sqlalchemy-row-lock",
+        libraries=(SQLALCHEMY,),
+        protocol=CallProtocol.POSTGRESQL,
+        other_protocols=(CallProtocol.MYSQL,),
+        problems=(Problem.ROW_LOCK,),
+        text="In SQLAlchemy, read the row with `with_for_update`, and check it after that. Add `populate_existing`, "
+        "in case the session has already loaded it.",
+        code=snippet(
+            """
+            def check_out(cart_id):
+                with Session() as session:
+                    cart = session.get(Cart, cart_id, with_for_update=True, populate_existing=True)
+                    if cart.state != "open":
+                        raise AlreadyDoneError
+                    session.add(Order(cart_id=cart_id))
+                    cart.state = "ordered"
+                    session.commit()
+            """
+        ),
+        is_example=True,
+    ),
+    Advice(
+        name="sqlalchemy-unique",
+        libraries=(SQLALCHEMY,),
+        protocol=CallProtocol.POSTGRESQL,
+        other_protocols=(CallProtocol.MYSQL,),
+        problems=(Problem.UNIQUE_CONSTRAINT,),
+        text="In SQLAlchemy, add `unique=True` or a `UniqueConstraint` with a migration, and catch `IntegrityError` "
+        "around the commit, which is where the row is inserted.",
+        code=snippet(
+            """
+            from sqlalchemy import String
+            from sqlalchemy.exc import IntegrityError
+            from sqlalchemy.orm import Mapped, mapped_column
+
+            class Member(Base):
+                __tablename__ = "members"
+                id: Mapped[int] = mapped_column(primary_key=True)
+                name: Mapped[str] = mapped_column(String(64), unique=True)
+
+            def add_member(name):
+                try:
+                    with Session.begin() as session:
+                        session.add(Member(name=name))
+                except IntegrityError as error:
+                    raise AlreadyDoneError from error
+            """
+        ),
+        is_example=True,
+    ),
+    Advice(
+        name="sqlalchemy-atomic-update",
+        libraries=(SQLALCHEMY,),
+        protocol=CallProtocol.POSTGRESQL,
+        other_protocols=(CallProtocol.MYSQL,),
+        problems=(Problem.ATOMIC_UPDATE,),
+        text="In SQLAlchemy, assign an expression on the column of the class, and not on the value of the object, so "
+        "that the database calculates the result.",
+        code=snippet(
+            """
+            def add_item(cart_id):
+                with Session() as session:
+                    cart = session.get(Cart, cart_id)
+                    cart.quantity = Cart.quantity + 1
+                    session.commit()
+            """
+        ),
+        is_example=True,
+    ),
+    Advice(
+        name="redis-py-atomic-update",
+        libraries=(REDIS_PY,),
+        protocol=CallProtocol.REDIS,
+        problems=(Problem.ATOMIC_UPDATE,),
+        text="In redis-py, call `incrby()` or `hincrby()`. Use a client with `retry=Retry(NoBackoff(), 0)`, since a "
+        "retry after a lost reply would count twice.",
+        code=snippet(
+            """
+            def count_visit(client):
+                return client.incrby("visits", 1)
+            """
+        ),
+        is_example=True,
+    ),
+    Advice(
+        name="piccolo",
+        libraries=(PICCOLO,),
+        protocol=CallProtocol.POSTGRESQL,
+        problems=(Problem.TRANSACTION_RETRY,),
+        text="After a failed COMMIT, Piccolo keeps the connection, and later `transaction()` blocks of the same task "
+        "send no BEGIN. Run each attempt in a task of its own, and return the connection to the pool yourself.",
+        code=snippet(
+            """
+            import asyncio
+
+            async def run_transaction(engine, work):
+                async def attempt():
+                    transaction = engine.transaction(allow_nested=False)
+                    try:
+                        async with transaction:
+                            return await work()
+                    finally:
+                        if engine.transaction_exists():
+                            await engine.pool.release(transaction.connection)
+
+                return await asyncio.create_task(attempt())
+            """
+        ),
+    ),
+    Advice(
+        name="dbos",
+        libraries=(DBOS, SQLALCHEMY),
+        protocol=CallProtocol.POSTGRESQL,
+        problems=(Problem.DUPLICATE_WRITE,),
+        text="DBOS itself repeats a `@datasource.transaction` after a connection error. It recognizes one that was "
+        "committed only if a workflow has called it directly, so do not call it from a step or from plain code.",
+        code=snippet(
+            """
+            from dbos import DBOS
+
+            @DBOS.workflow()
+            def transfer():
+                add_entries()  # This is the function with @datasource.transaction.
+            """
+        ),
+        is_example=True,
     ),
 )

@@ -1,4 +1,4 @@
-"""Real nginx, Redis, PostgreSQL and MariaDB servers for tests, and clients with persistent connections.
+"""Real nginx, Redis, PostgreSQL, MariaDB and MongoDB servers for tests, and clients with persistent connections.
 
 Each server has its own port and directory. A test is skipped if its server is not installed.
 """
@@ -16,6 +16,8 @@ import tempfile
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+
+import pymongo
 
 from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import wait_until
@@ -165,6 +167,21 @@ def mysql(folder: Path, programs: Path) -> Iterator[int]:
     subprocess.run([*command, "--initialize-insecure"], check=True, capture_output=True)
     options = [f"--port={port}", "--bind-address=127.0.0.1", f"--socket={folder}/mysql.sock", "--mysqlx=0"]
     with running_server(folder, port, *command, *options, "--performance-schema=0"):
+        yield port
+
+
+@contextlib.contextmanager
+def mongodb(folder: Path, programs: Path) -> Iterator[int]:
+    """Run MongoDB from the folder `programs`, and yield its port. It forms a replica set, which transactions need."""
+    port = free_port()
+    data = folder / "mongodb"
+    data.mkdir()
+    options = [f"--port={port}", f"--dbpath={data}", "--replSet=rs", "--nounixsocket", "--wiredTigerCacheSizeGB=0.25"]
+    options.append("--setParameter=shutdownTimeoutMillisForSignaledShutdown=0")
+    with running_server(folder, port, str(programs / "mongod"), *options) as address:
+        with pymongo.MongoClient(address, directConnection=True) as client:
+            client.admin.command("replSetInitiate", {"_id": "rs", "members": [{"_id": 0, "host": address}]})
+            wait_until(lambda: client.admin.command("hello")["isWritablePrimary"], 60, "MongoDB is the primary")
         yield port
 
 

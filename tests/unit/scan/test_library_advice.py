@@ -61,6 +61,8 @@ def test_the_named_versions_are_the_pinned_ones() -> None:
 def test_python_code_imports_what_it_uses(tmp_path: Path) -> None:
     for advice in ADVICE_BY_LANGUAGE["Python"]:
         own_names = ["pool", *re.findall(r"\b[A-Z_]+\b", advice.code)]
+        if advice.is_example:
+            own_names += ["Base", "Session", "Cart", "Order", "AlreadyDoneError", "add_entries", "enqueue_confirmation"]
         (tmp_path / f"{advice.name}.py").write_text(f"{' = '.join(own_names)} = None\n{advice.code}")
     find_undefined_names = [sys.executable, "-m", "ruff", "check", "--isolated", "--no-cache", "--select=F821"]
     subprocess.run([*find_undefined_names, tmp_path], check=True, timeout=60)
@@ -102,6 +104,24 @@ def test_the_library_selects_the_advice(
     protocol: str, handshake: str, details: FindingDetails, name: str | None
 ) -> None:
     assert advised_code(protocol, handshake, details) == (CATALOG[name].code if name else "")
+
+
+@pytest.mark.parametrize(
+    ("protocol", "problem", "details", "name"),
+    [
+        ("postgresql", Problem.ROW_LOCK, stack("Python", "django.db.models", "psycopg.cursor"), "django-row-lock"),
+        ("mysql", Problem.ROW_LOCK, stack("Python", "django.db.models", "MySQLdb.cursors"), "django-row-lock"),
+        ("postgresql", Problem.DUPLICATE_WRITE, stack("Python", "dbos._datasource", "sqlalchemy.orm"), "dbos"),
+        ("mongodb", Problem.TRANSACTION_RETRY, stack("JavaScript", "mongoose", "mongodb"), "mongoose-transaction"),
+    ],
+)
+def test_an_example_is_selected_whatever_the_driver(
+    protocol: str, problem: Problem, details: FindingDetails, name: str
+) -> None:
+    found = replace(TIMEOUT, description=replace(TIMEOUT.description, problem=problem), details=details)
+    (advised,) = with_advice([found], [Dependency(found.dependency, protocol)])
+    assert advised.details.fix_code == CATALOG[name].code
+    assert "an example to adapt" in advised.description.fix
 
 
 def test_a_finding_without_a_stack_takes_the_library_on_which_the_others_agree() -> None:

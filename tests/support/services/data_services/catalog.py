@@ -5,10 +5,13 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import shlex
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from enum import Enum, auto
 from pathlib import Path
 
 import psycopg
@@ -18,9 +21,9 @@ from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.advice.catalog import CATALOG
 from raftchaos.scan.results import Problem
-from tests.applications.installation import install_from_npm, install_from_pypi
+from tests.applications.installation import install_from_npm, install_from_pypi, install_server
 from tests.support.requirements import find_program
-from tests.support.services.real_servers import mariadb
+from tests.support.services.real_servers import mariadb, mongodb
 from tests.support.services.sample_shops.catalog import PAYMENTS, POSTGRESQL, REDIS
 from tests.support.services.sample_shops.deployment import JARS, running_dependencies
 
@@ -34,12 +37,25 @@ SOURCES = Path(__file__).with_name("samples")
 RUNTIMES = {".py": "python", ".js": "node", ".java": "java"}
 WEAK_CODE = re.compile(r"^ *(?:#|//) begin weak$.*end weak$", re.MULTILINE | re.DOTALL)
 _MYSQL = "mysql"
+_MONGODB = "mongodb"
 _COMPILE_SECONDS = 120
 _SCHEMA = """
     CREATE TABLE entries (amount integer);
     CREATE TABLE purchases (id text PRIMARY KEY, state text);
     CREATE TABLE outbox (id text);
 """
+
+
+class Workload(Enum):
+    """What a scan sends to the path `/data` of a service."""
+
+    NO_BODY = auto()
+    UNIQUE_ID = auto()
+    """A body with a new ID."""
+    IDEMPOTENCY_KEY = auto()
+    """A body with a new ID, and an idempotency key."""
+    CART_FLOW = auto()
+    """A body with the ID of a cart that the previous request has created."""
 
 
 @dataclass(frozen=True)
@@ -60,6 +76,11 @@ class DataService:
     """The problems that it shows, if those are not all that its advice solves."""
     unfixed: tuple[str, ...] = ()
     """The checks that it fails both before and after the advice, which does not claim to help with them."""
+    only_check: str | None = None
+    """The check to which its scans are limited, because it is not written to pass the others."""
+    workload: Workload = Workload.NO_BODY
+    protocol: CallProtocol | None = None
+    """The protocol of its database, if that is among the `other_protocols` of its advice."""
 
     @property
     def runtime(self) -> str:
@@ -70,8 +91,8 @@ class DataService:
         return set(self.problems or CATALOG[self.advice].problems)
 
     @property
-    def needs_mysql(self) -> bool:
-        return bool(self.advice) and CATALOG[self.advice].protocol is CallProtocol.MYSQL
+    def needed_protocol(self) -> CallProtocol | None:
+        return self.protocol or (CATALOG[self.advice].protocol if self.advice else None)
 
     def scan_arguments(
         self, folder: Path, ports: Mapping[str, int], *, repaired: bool, port: int | None = None
@@ -85,10 +106,20 @@ class DataService:
         port = port or free_port()
         command = ["env", f"PORT={port}", f"POSTGRES_PORT={ports[POSTGRESQL]}", f"MYSQL_PORT={ports.get(_MYSQL, 0)}"]
         command += [f"REDIS_PORT={ports[REDIS]}", f"PAYMENTS_PORT={ports[PAYMENTS]}"]
+        command.append(f"MONGODB_PORT={ports.get(_MONGODB, 0)}")
         if not self.advice:
             command.append(f"REPAIRED={int(repaired)}")
-        urls = [f"--url={method} http://127.0.0.1:{port}/data" for method in self.methods]
-        return [*urls, "--", *command, *self._build(program), self.name]
+        checks = [f"--check={self.only_check}"] if self.only_check else []
+        return [*checks, *self._request_options(port), "--", *command, *self._build(program), self.name]
+
+    def _request_options(self, port: int) -> list[str]:
+        if self.workload is Workload.CART_FLOW:
+            return [f"--flow={shlex.join([sys.executable, str(SOURCES / 'cart_flow.py'), str(port)])}"]
+        body = "" if self.workload is Workload.NO_BODY else ' {"id": "${unique}"}'
+        options = [f"--url={method} http://127.0.0.1:{port}/data{body}" for method in self.methods]
+        if self.workload is Workload.IDEMPOTENCY_KEY:
+            options.append("--header=Idempotency-Key: ${unique}")
+        return options
 
     def _build(self, program: Path) -> list[str]:
         """Install or compile what a program needs, and return its command."""
@@ -182,6 +213,210 @@ SERVICES = (
     DataService("outbox", None),
     DataService("compensation", None),
     DataService("whole-retry", None),
+    DataService(
+        "django-row-lock",
+        None,
+        "django_unlocked_read.py",
+        advice="django-row-lock",
+        only_check="race_condition",
+        workload=Workload.CART_FLOW,
+    ),
+    DataService(
+        "django-unique",
+        None,
+        "django_get_or_create.py",
+        advice="django-unique",
+        only_check="race_condition",
+        workload=Workload.UNIQUE_ID,
+    ),
+    DataService(
+        "django-atomic-update",
+        None,
+        "django_lost_update.py",
+        advice="django-atomic-update",
+        only_check="race_condition",
+        workload=Workload.CART_FLOW,
+    ),
+    DataService(
+        "sqlalchemy-row-lock",
+        None,
+        "sqlalchemy_unlocked_read.py",
+        advice="sqlalchemy-row-lock",
+        only_check="race_condition",
+        workload=Workload.CART_FLOW,
+    ),
+    DataService(
+        "sqlalchemy-unique",
+        None,
+        "sqlalchemy_check_then_insert.py",
+        advice="sqlalchemy-unique",
+        only_check="race_condition",
+        workload=Workload.UNIQUE_ID,
+    ),
+    DataService(
+        "sqlalchemy-atomic-update",
+        None,
+        "sqlalchemy_lost_update.py",
+        advice="sqlalchemy-atomic-update",
+        only_check="race_condition",
+        workload=Workload.CART_FLOW,
+    ),
+    DataService(
+        "sequelize-row-lock",
+        None,
+        "sequelize_unlocked_read.js",
+        advice="sequelize-row-lock",
+        only_check="race_condition",
+        workload=Workload.CART_FLOW,
+    ),
+    DataService(
+        "sequelize-unique",
+        None,
+        "sequelize_check_then_insert.js",
+        advice="sequelize-unique",
+        only_check="race_condition",
+        workload=Workload.UNIQUE_ID,
+    ),
+    DataService(
+        "sequelize-atomic-update",
+        None,
+        "sequelize_lost_update.js",
+        advice="sequelize-atomic-update",
+        only_check="race_condition",
+        workload=Workload.CART_FLOW,
+    ),
+    DataService(
+        "django-row-lock-mysql",
+        None,
+        "django_unlocked_read.py",
+        advice="django-row-lock",
+        only_check="race_condition",
+        workload=Workload.CART_FLOW,
+        protocol=CallProtocol.MYSQL,
+    ),
+    DataService(
+        "sqlalchemy-unique-mysql",
+        None,
+        "sqlalchemy_check_then_insert.py",
+        advice="sqlalchemy-unique",
+        only_check="race_condition",
+        workload=Workload.UNIQUE_ID,
+        protocol=CallProtocol.MYSQL,
+    ),
+    DataService(
+        "sequelize-atomic-update-mysql",
+        None,
+        "sequelize_lost_update.js",
+        advice="sequelize-atomic-update",
+        only_check="race_condition",
+        workload=Workload.CART_FLOW,
+        protocol=CallProtocol.MYSQL,
+    ),
+    DataService(
+        "redis-py-atomic-update",
+        None,
+        "redis_lost_update.py",
+        advice="redis-py-atomic-update",
+        only_check="race_condition",
+    ),
+    DataService(
+        "mongoose-atomic-update",
+        None,
+        "mongoose_lost_update.js",
+        advice="mongoose-atomic-update",
+        only_check="race_condition",
+        workload=Workload.CART_FLOW,
+    ),
+    DataService(
+        "django-redelivery",
+        None,
+        "django_webhook.py",
+        advice="django-redelivery",
+        only_check="redelivery",
+        workload=Workload.IDEMPOTENCY_KEY,
+    ),
+    DataService(
+        "django-single-transaction",
+        None,
+        "django_autocommit.py",
+        advice="django-single-transaction",
+        only_check="unsafe_retry",
+        workload=Workload.CART_FLOW,
+    ),
+    DataService(
+        "django-on-commit",
+        None,
+        "django_early_job.py",
+        advice="django-on-commit",
+        only_check="late_commit",
+        workload=Workload.UNIQUE_ID,
+    ),
+    DataService(
+        "requests-idempotency-key",
+        None,
+        "requests_repeated_charge.py",
+        advice="requests-idempotency-key",
+        only_check="unsafe_retry",
+        workload=Workload.CART_FLOW,
+    ),
+    DataService(
+        "mongoose-doubled",
+        "transaction_conflict",
+        "mongoose_doubled_change.js",
+        advice="mongoose-transaction",
+        only_check="transaction_conflict",
+        workload=Workload.CART_FLOW,
+    ),
+    DataService(
+        "mongoose-dropped",
+        "transaction_conflict",
+        "mongoose_dropped_change.js",
+        advice="mongoose-transaction",
+        only_check="transaction_conflict",
+        workload=Workload.CART_FLOW,
+    ),
+    DataService(
+        "mikro-orm",
+        "transaction_conflict",
+        "mikro_orm_second_flush.js",
+        advice="mikro-orm",
+        only_check="transaction_conflict",
+    ),
+    DataService(
+        "piccolo", "transaction_conflict", "piccolo_retry.py", advice="piccolo", only_check="transaction_conflict"
+    ),
+    DataService("dbos", "duplicate_write", "dbos_outside_workflow.py", advice="dbos", only_check="duplicate_write"),
+    DataService(
+        "sqlalchemy-dlock", "transaction_conflict", "sqlalchemy_dlock_session.py", only_check="transaction_conflict"
+    ),
+    DataService(
+        "asgi-idempotency-error",
+        "unsafe_retry",
+        "asgi_idempotency.py",
+        only_check="unsafe_retry",
+        workload=Workload.IDEMPOTENCY_KEY,
+    ),
+    DataService(
+        "asgi-idempotency-204",
+        "redelivery",
+        "asgi_idempotency.py",
+        only_check="redelivery",
+        workload=Workload.IDEMPOTENCY_KEY,
+    ),
+    DataService(
+        "django-idempotency-overlap",
+        "race_condition",
+        "django_idempotency_overlap.py",
+        only_check="race_condition",
+        workload=Workload.IDEMPOTENCY_KEY,
+    ),
+    DataService(
+        "django-idempotency-lock",
+        "unsafe_retry",
+        "django_idempotency_lock.py",
+        only_check="unsafe_retry",
+        workload=Workload.IDEMPOTENCY_KEY,
+    ),
 )
 
 
@@ -192,11 +427,13 @@ def run_sql(ports: Mapping[str, int], statements: str) -> None:
 
 
 @contextlib.contextmanager
-def data_dependencies(folder: Path, *, with_mysql: bool = False) -> Iterator[dict[str, int]]:
-    """Run the dependencies of the services, and yield their ports by name."""
+def data_dependencies(folder: Path, protocol: CallProtocol | None = None) -> Iterator[dict[str, int]]:
+    """Run the dependencies of the services, and yield their ports by name. MySQL and MongoDB run on request."""
     with running_dependencies(folder) as ports, contextlib.ExitStack() as servers:
         run_sql(ports, _SCHEMA)
-        if with_mysql:
+        if protocol is CallProtocol.MONGODB:
+            ports[_MONGODB] = servers.enter_context(mongodb(folder, install_server("mongodb")))
+        if protocol is CallProtocol.MYSQL:
             ports[_MYSQL] = servers.enter_context(mariadb(folder))
             with pymysql.connect(host="127.0.0.1", port=ports[_MYSQL], user="root") as database:
                 database.query("CREATE DATABASE shop")

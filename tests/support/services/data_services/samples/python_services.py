@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import sys
 import threading
 from collections.abc import Callable
 from typing import Any
 
-from serving import REDIS_PORT, REDIS_SETTINGS, TIMEOUT_SECONDS, redis_client, serve
+from serving import REDIS_PORT, REDIS_SETTINGS, REPAIRED, TIMEOUT_SECONDS, redis_client, serve
 
-REPAIRED = os.environ.get("REPAIRED") == "1"
 QUEUE_LENGTH = 2000
 """More items than a scan takes."""
 

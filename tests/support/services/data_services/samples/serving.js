@@ -3,6 +3,7 @@
 
 const { once } = require("node:events");
 const http = require("node:http");
+const { text } = require("node:stream/consumers");
 const pg = require("pg");
 
 const TIMEOUT_MS = 500;
@@ -12,6 +13,7 @@ const DATABASE = { host: "127.0.0.1", port: Number(process.env.POSTGRES_PORT), u
 const DATABASE_URL = `postgresql://shop@127.0.0.1:${DATABASE.port}/postgres`;
 const REDIS_URL = `redis://127.0.0.1:${process.env.REDIS_PORT}`;
 const MYSQL_SETTINGS = { host: "127.0.0.1", port: Number(process.env.MYSQL_PORT), user: "root", database: "shop" };
+const MONGODB_URL = `mongodb://127.0.0.1:${process.env.MONGODB_PORT}/shop?directConnection=true`;
 const CHARGES_URL = `http://127.0.0.1:${process.env.PAYMENTS_PORT}/charges`;
 const TRANSFER = ["INSERT INTO entries VALUES (-1)", "INSERT INTO entries VALUES (1)"];
 
@@ -48,16 +50,21 @@ function redisClient(options, library = "ioredis") {
   return new Redis(REDIS_URL, { ...timeouts, reconnectOnError, ...options }).on("error", log);
 }
 
+// An earlier request has done the work, so this one gets 400.
+class AlreadyDoneError extends Error {}
+
 async function serve(service) {
   const server = http.createServer(async (request, response) => {
     response.setHeader("Content-Type", "application/json");
     try {
+      if (request.method === "GET" && !service.read) return response.writeHead(404).end("{}");
       if (request.method === "GET") return response.end(JSON.stringify({ value: await service.read() }));
-      await service.write();
+      const fields = Object.values(JSON.parse((await text(request)) || "{}"));
+      await (request.url === "/carts" ? service.createCart(...fields) : service.write(...fields));
       response.writeHead(201).end("{}");
     } catch (error) {
       log(error);
-      response.writeHead(503).end("{}");
+      response.writeHead(error instanceof AlreadyDoneError ? 400 : 503).end("{}");
     }
   });
   await once(server.listen(Number(process.env.PORT), "127.0.0.1"), "listening");
@@ -65,6 +72,6 @@ async function serve(service) {
 }
 
 module.exports = {
-  BACKOFF_MS, CHARGES_URL, DATABASE, DATABASE_URL, MYSQL_SETTINGS, REDIS_URL, TIMEOUT_MS, TIMEOUTS, TRANSFER,
-  log, pool, post, readName, redisClient, rename, serve, withClient,
+  BACKOFF_MS, CHARGES_URL, DATABASE, DATABASE_URL, MONGODB_URL, MYSQL_SETTINGS, REDIS_URL, TIMEOUT_MS, TIMEOUTS, TRANSFER,
+  AlreadyDoneError, log, pool, post, readName, redisClient, rename, serve, withClient,
 };

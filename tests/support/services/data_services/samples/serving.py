@@ -3,6 +3,7 @@
 Libraries are imported where they are needed, so that each sample loads only its own.
 """
 
+import json
 import logging
 import os
 import select
@@ -21,6 +22,9 @@ REDIS_PORT = int(os.environ["REDIS_PORT"])
 TIMEOUT_SECONDS = 0.5
 TRANSFER = ("INSERT INTO entries VALUES (-1)", "INSERT INTO entries VALUES (1)")
 REDIS_SETTINGS = {"host": "127.0.0.1", "port": REDIS_PORT}
+REDIS_URL = f"redis://127.0.0.1:{REDIS_PORT}"
+PORT = int(os.environ["PORT"])
+REPAIRED = os.environ.get("REPAIRED") == "1"
 DATABASE_URL = f"postgresql://shop@127.0.0.1:{DATABASE['port']}/postgres"
 MYSQL_SETTINGS = {"host": "127.0.0.1", "port": int(os.environ["MYSQL_PORT"]), "user": "root", "database": "shop"}
 CHARGES_URL = f"http://127.0.0.1:{os.environ['PAYMENTS_PORT']}/charges"
@@ -52,19 +56,27 @@ def redis_client():
     return Redis(**REDIS_SETTINGS, socket_timeout=TIMEOUT_SECONDS, retry=Retry(NoBackoff(), 0))
 
 
+class AlreadyDoneError(Exception):
+    """An earlier request has done the work, so this one gets 400."""
+
+
 class Server(ThreadingHTTPServer):
     daemon_threads = False
     request_queue_size = 256
 
 
-def serve(write):
-    """Call a function for each request, in a thread of its own."""
+def serve(write, create_cart=None):
+    """Call a function for each request, in a thread of its own. Its arguments are the fields of the JSON body."""
 
     class RequestHandler(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            handle = create_cart if self.path == "/carts" else write
             try:
-                write()
+                handle(*json.loads(body or "{}").values())
                 self.send_response(201)
+            except AlreadyDoneError:
+                self.send_response(400)
             except Exception:  # Each library has errors of its own.
                 logging.exception("The request failed.")
                 self.send_response(503)
@@ -72,7 +84,7 @@ def serve(write):
             self.end_headers()
 
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-    with Server(("127.0.0.1", int(os.environ["PORT"])), RequestHandler) as server:
+    with Server(("127.0.0.1", PORT), RequestHandler) as server:
         server.serve_forever()
 
 
@@ -95,4 +107,4 @@ def serve_async(write, *client_factories):
         application.router.add_post("/data", handle)
         return application
 
-    web.run_app(create_application(), host="127.0.0.1", port=int(os.environ["PORT"]))
+    web.run_app(create_application(), host="127.0.0.1", port=PORT)
