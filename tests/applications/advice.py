@@ -15,7 +15,7 @@ from pathlib import Path
 
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.advice.catalog import CATALOG
-from raftchaos.scan.results import Finding, ScanResult
+from raftchaos.scan.results import Finding, Problem, ScanResult
 from tests.applications.data_scans import check_services
 from tests.support.services.data_services.catalog import RUNTIMES, SERVICES, SOURCES, DataService, data_dependencies
 from tests.support.services.sample_shops.scans import run_scan, running_peer
@@ -45,6 +45,8 @@ def _judge_location(finding: Finding, result: ScanResult) -> Location | None:
     is_right = call in marked_calls.split(", ")
     if finding.check == "failover":
         is_right = any(learned.kind is CallKind.WRITE and learned.name in marked_calls for learned in learned_calls)
+    elif finding.description.problem is Problem.IDEMPOTENCY_KEY:
+        is_right = marked_calls.startswith("POST ")  # The repeated call is shown, and not the one that has failed.
     elif all(call != learned.name for learned in learned_calls):
         is_right = bool(marked_calls)  # An outage or a pool's handshake affects any line that uses the dependency.
     return Location.RIGHT if is_right else Location.WRONG
