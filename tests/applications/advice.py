@@ -47,6 +47,8 @@ def _judge_location(finding: Finding, result: ScanResult) -> Location | None:
         is_right = any(learned.kind is CallKind.WRITE and learned.name in marked_calls for learned in learned_calls)
     elif finding.description.problem is Problem.IDEMPOTENCY_KEY:
         is_right = marked_calls.startswith("POST ")  # The repeated call is shown, and not the one that has failed.
+    elif finding.description.problem is Problem.TRANSACTION_RETRY and not is_right:
+        is_right = marked_calls.startswith("update ")  # The damaged update precedes the call that has failed.
     elif all(call != learned.name for learned in learned_calls):
         is_right = bool(marked_calls)  # An outage or a pool's handshake affects any line that uses the dependency.
     return Location.RIGHT if is_right else Location.WRONG
