@@ -76,6 +76,7 @@ class ActiveCall:
         "description",
         "ended_at",
         "has_failed",
+        "has_matched_rows",
         "has_rolled_back",
         "id",
         "is_reply_complete",
@@ -114,6 +115,7 @@ class ActiveCall:
         """Whether the reply is an error."""
         self.status: int | None = None
         self.rows_changed: int | None = None
+        self.has_matched_rows = False
         self.write: Write | None = None
         self.takes_lock = False
         self.has_rolled_back = False

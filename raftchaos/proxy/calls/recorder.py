@@ -151,6 +151,7 @@ class CallRecorder(TrafficFault):
             rows_changed=call.rows_changed,
             change=None if call.write is None else self._change(call.write),
             takes_lock=call.takes_lock,
+            has_matched_rows=call.has_matched_rows,
             is_message=description.is_message,
             has_request_data=call.value_search is not None and call.value_search.has_found,
             fault_ids=tuple(fault.trial_id for fault in call.affected_by if fault.trial_id),

@@ -181,6 +181,8 @@ class Call(Record, frozen=True, kw_only=True, omit_defaults=True):
 
     It is None for a WITH that writes, and for an SQL upsert that may have updated a row.
     """
+    has_matched_rows: bool = False
+    """Whether an update has found rows. MySQL and MongoDB do not count one as changed if it had the values already."""
     change: Change | None = None
     """What a write changes, or None if the proxy cannot tell, as for a script or a WITH that writes."""
     takes_lock: bool = False

@@ -10,6 +10,7 @@ from raftchaos.proxy.results.calls import CallOutcome
 from raftchaos.scan.cases import NotTested
 from raftchaos.scan.check import Judgment
 from raftchaos.scan.history.anomalies import Comparison, certain
+from raftchaos.scan.history.writes import is_job
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.repetition_check import (
     UNKNOWN_RESULT,
@@ -36,6 +37,9 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     history = comparison.history
     if not history.outcome.is_good or history.affected_calls[0].outcome is not CallOutcome.ANSWERED:
         return UNKNOWN_RESULT
+    assert history.hold is not None, "the trial has taken effect"
+    if not any(is_job(call) and call.started_at < history.hold.released_at for call in history.trace):
+        return None
     missing = comparison.missing()
     if certain(missing):
         return replace(weakness_of(comparison, certain(missing), grace_seconds=settings.recovery_seconds), call=None)

@@ -78,7 +78,7 @@ class Comparison:
         self.history = history
         self.baseline = baseline
         effects = Effects.of(history)
-        self.total = TotalEffect(effects.stored)
+        self.total = TotalEffect(write for transaction in effects.committed for write in transaction.writes)
         unknown = TotalEffect(write for transaction in effects.unknown for write in transaction.writes)
         self._usual_counts = {
             quantity: usual for quantity, usual in baseline.counts().items() if quantity not in self.total.uncountable

@@ -17,7 +17,7 @@ from raftchaos.scan.history.essential_writes import is_bookkeeping
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
-from raftchaos.scan.history.writes import is_job, stored_writes, surely_writes, words_of
+from raftchaos.scan.history.writes import confirmed_writes, is_job, stored_writes, surely_writes, words_of
 from raftchaos.scan.planning.learning import Background, CallKey, RequestProfile, call_key
 from raftchaos.scan.protocols import traits_of
 
@@ -58,7 +58,7 @@ class SerialRun(NamedTuple):
     def of(cls, history: History) -> SerialRun:
         """Return the result of a trial with two copies and without faults."""
         _, second = history.copies
-        writes = stored_writes(history.trace)
+        writes = confirmed_writes(history.trace)
         first_writes = (write for write in writes if write.started_at < second.sent_at)
         return cls(TotalEffect(first_writes), TotalEffect(writes), second.outcome)
 

@@ -6,6 +6,7 @@ which is enough to tell whether two writes store the same.
 
 from __future__ import annotations
 
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from enum import StrEnum
@@ -17,6 +18,7 @@ from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.writes import is_script
 from raftchaos.scan.protocols import traits_of
 
+_PLAIN_INSERT: Final = re.compile(r"INSERT INTO (?!.* (ON CONFLICT|SELECT) )", re.IGNORECASE)
 _ROW_SIGNS: Final = {WriteOperation.INSERT: 1, WriteOperation.DELETE: -1}
 _COUNTER_SIGNS: Final = {ValueKind.INCREMENT: 1, ValueKind.DECREMENT: -1}
 
@@ -70,6 +72,8 @@ class TotalEffect:
     """The sum of some permanent writes."""
 
     def __init__(self, writes: Iterable[Call]) -> None:
+        # The second write of a lost update sets the value that is already there.
+        writes = (write for write in writes if write.rows_changed != 0 or write.has_matched_rows)
         # A write that waits for a lock takes effect only shortly before its reply.
         self.all_writes = sorted(writes, key=lambda write: write.ended_at or write.started_at)
         self.counts: Counter[Quantity] = Counter()
@@ -111,14 +115,19 @@ class TotalEffect:
 
     def _add_change(self, write: Call, change: Change) -> None:
         rows = Quantity(Measure.ROWS, write.proxy, change.table)
-        if change.operation in _ROW_SIGNS and write.rows_changed is not None:
-            self._count(rows, write, _ROW_SIGNS[change.operation] * write.rows_changed)
+        row_count = write.rows_changed
+        if row_count is None and traits_of(write.protocol).is_sql and _PLAIN_INSERT.match(write.statement):
+            row_count = 1  # MariaDB reports no count after RETURNING. Statements then stand in for rows.
+        if change.operation in _ROW_SIGNS and row_count is not None:
+            self._count(rows, write, _ROW_SIGNS[change.operation] * row_count)
         elif change.operation is not WriteOperation.UPDATE and write.protocol is not CallProtocol.REDIS:
             self.uncountable.add(rows)
         is_new_row = change.operation is WriteOperation.INSERT
         for assignment in change.assignments:
             measure = Measure.COUNTER if assignment.kind in _COUNTER_SIGNS else Measure.VALUE
             column = Quantity(measure, write.proxy, change.table, assignment.column)
+            if measure is Measure.COUNTER and write.rows_changed == 0:
+                continue
             if measure is Measure.COUNTER:
                 self._count(column, write, _COUNTER_SIGNS[assignment.kind])
             else:

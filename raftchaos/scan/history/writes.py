@@ -94,12 +94,16 @@ def transactions(calls: Iterable[Call]) -> list[tuple[Call, list[Call]]]:
 
 def stored_writes(calls: Iterable[Call]) -> list[Call]:
     """Return the writes (see `may_write`) that are confirmed as permanent, and that changed something."""
+    return [write for write in confirmed_writes(calls) if write.rows_changed != 0]
+
+
+def confirmed_writes(calls: Iterable[Call]) -> list[Call]:
+    """Return the writes (see `may_write`) that are confirmed as permanent, even if they changed nothing."""
     return [
         write
         for final_call, writes in transactions(calls)
         if final_call.outcome is CallOutcome.ANSWERED
         for write in writes
-        if write.rows_changed != 0
     ]
 
 

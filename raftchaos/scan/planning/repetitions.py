@@ -115,9 +115,10 @@ def crashes(profile: RequestProfile) -> Iterator[Trial]:
 
 
 def late_commits(profile: RequestProfile) -> Iterator[Trial]:
-    """Yield the trials that delay a commit which follows a job, or another message that a program may act on."""
-    for commit, _ in _commits(profile):
-        if _follows_job(profile, commit) and traits_of(commit.protocol).is_database:
+    """Yield the trials that delay a commit of a request with a job: all after the job, or else the last one."""
+    commits = [commit for commit, _ in _commits(profile) if traits_of(commit.protocol).is_database]
+    if any(map(is_job, profile.last_calls)):
+        for commit in [commit for commit in commits if _follows_job(profile, commit)] or commits[-1:]:
             yield _trial(profile, commit, Procedure.COMMIT_LATE, "latency", _HOLD_BEFORE_SERVER)
 
 

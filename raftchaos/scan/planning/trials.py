@@ -63,7 +63,7 @@ class Procedure(Enum):
     COMMIT_LATE = auto()
     """Hold a commit for as long as the workers need for the request's jobs."""
     CONFLICT = auto()
-    """Send the request once, and leave it to the service to repeat an aborted transaction."""
+    """Do the same as `RETRY`, with a fault that invites the service to repeat its transaction by itself."""
 
 
 _REPEATING_PROCEDURES: Final = frozenset(

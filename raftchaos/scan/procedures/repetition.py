@@ -72,7 +72,7 @@ class Repetition:
                 took_effect = bool(self._tracer.affected_calls())
             await self._tracer.revert_all()
             await self._sends.wait(self._sends.started, math.inf)
-            is_retried = took_effect and bool(self._trial.faults) and procedure in (Procedure.RETRY, Procedure.CRASH)
+            is_retried = took_effect and bool(self._trial.faults) and self._hold is None
             if is_retried and not is_accepted(first.response().outcome):
                 await self._retry(grace_seconds)
             await self._wait_for_later_work()

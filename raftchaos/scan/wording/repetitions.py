@@ -28,8 +28,9 @@ def subject_of(quantity: Quantity) -> str:
     """Return the name of a table, a column or a call for a title."""
     if quantity.measure is Measure.MESSAGES:
         return "a mail" if quantity.name == SMTP_MESSAGE_CALL else f"a message to {quantity.dependency}"
-    table = f"a key of {quantity.dependency}" if quantity.name == "*" else quantity.name
-    return without_backticks(table if quantity.column is None else f"{table}.{quantity.column}")
+    if quantity.name == "*":
+        return f"a key of {quantity.dependency}"
+    return without_backticks(quantity.name if quantity.column is None else f"{quantity.name}.{quantity.column}")
 
 
 def repeated_action(quantity: Quantity) -> str:
@@ -107,7 +108,8 @@ def describe_retry(finding: Finding, retry: str, interruption: str) -> Descripti
             reaction = f"Its retries still {describe_outcome(last)} after {format_duration(evidence.watched_seconds)}."
         if first is None or (is_temporary_failure(last) and last.status != evidence.serial_outcome.status):
             harm = "stays blocked"
-            fix += " If the request first takes a lock or marks its work as begun, let that expire."
+            fix += " If the request first takes a lock, or claims its idempotency key, let that expire soon."
+            problem = None
         elif finding.dependency != first.quantity.dependency or first.quantity.is_outside:
             fix = (
                 "No transaction spans both servers. Let a retry continue where the first attempt has stopped, or write "

@@ -310,6 +310,7 @@ class MongoDbFilter(RequestResponseFilter):
         if call is not None:
             call.has_failed = call.has_failed or has_failed
             call.rows_changed = changed_documents(reply) if is_write_call and reply is not None else None
+            call.has_matched_rows = reply is not None and "nModified" in reply and bool(reply.get("n"))
         if not pending.is_continuation:
             self.command_timer.on_response(failed=has_failed)
         return None if changed_reply is None else self._encode_reply(message, changed_reply)

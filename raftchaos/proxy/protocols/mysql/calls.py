@@ -24,6 +24,8 @@ _CLIENT_ATTRIBUTES: Final = (
     re.compile(rb"\x0f_client_version(.)", re.DOTALL),
 )
 """The connection attributes that name the client library. The group is the length of the value that follows."""
+_MATCHED_ROWS: Final = re.compile(rb".{0,32}Rows matched: [1-9]", re.DOTALL)
+"""The message that follows the fixed fields of the OK packet for an UPDATE."""
 
 
 def client_library(handshake_response: bytes) -> bytes:
@@ -36,6 +38,11 @@ def changed_rows(call: CallDescription, ok_payload: bytes) -> int | None:
     """Return the number of affected rows in an OK packet, or None if that says nothing about the call's writes."""
     rows, _ = read_integer(ok_payload, 1)
     return call.row_count.rows_changed(min(rows, _MAX_ROWS)) if call.kind is CallKind.WRITE else None
+
+
+def has_matched_rows(ok_packet: bytes) -> bool:
+    """Return whether an OK packet says that its UPDATE has found any row."""
+    return _MATCHED_ROWS.match(ok_packet) is not None
 
 
 def is_in_transaction(ok_payload: bytes) -> bool:

@@ -230,6 +230,7 @@ class MySqlFilter(RequestResponseFilter):
             return
         if response[4:5] == OK and not call.is_reply_complete:
             call.rows_changed = mysql_calls.changed_rows(call.description, response[HEADER_BYTES:MAX_OK_PREFIX_BYTES])
+            call.has_matched_rows = mysql_calls.has_matched_rows(response)
         if response.startswith(codec.DEADLOCK, HEADER_BYTES) and not call.is_reply_complete:
             call.has_rolled_back = True
         self.calls.complete(call, now, failed=response[4:5] == ERR)
