@@ -127,6 +127,7 @@ class Comparison:
         ]
         anomalies += [Anomaly(AnomalyKind.MISSING, column) for column in self._columns if self._lacks_update(column)]
         anomalies += [Anomaly(AnomalyKind.OVERWRITTEN, column) for column in self._columns if self._is_undone(column)]
+        anomalies.sort(key=lambda anomaly: self.baseline.once.writes[anomaly.quantity][-1].id)
         if self.history.trial.procedure is Procedure.COMMIT_LATE:
             return anomalies or self._missing_job_writes()
         anomalies = doubted(anomalies, self._follows_response)

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
+from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, ValueKind
 from raftchaos.scan.cases import Exemption, Gap, NotApplicable
 from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.essential_writes import is_live_notification
+from raftchaos.scan.history.totals import TotalEffect
 from raftchaos.scan.history.transactions import Transaction, may_write, returns_data
 from raftchaos.scan.history.writes import NOT_A_WRITE, commit_points, is_job, may_manage_queue
 from raftchaos.scan.planning import faults
@@ -140,7 +141,7 @@ def _commits(profile: RequestProfile) -> list[tuple[Call, Transaction]]:
         for transaction in normal_transactions(profile)
         if transaction.commit is not None
         and transaction.commit.started_at <= profile.last_responded_at
-        and any(map(_may_change_data, transaction.writes))
+        and any(_may_change_data(write) and not _may_fill_cache(profile, write) for write in transaction.writes)
         and not all(_may_come_from_worker(profile, write) for write in transaction.writes)
         and _is_sampled(profile, transaction.commit)
     ]
@@ -161,6 +162,18 @@ def _may_change_data(write: Call) -> bool:
     is_unreadable = write.kind is CallKind.UNKNOWN and traits_of(write.protocol).unreadable is not None
     is_lasting = write.kind is not CallKind.BLOCKING and not is_live_notification(write)
     return is_lasting and write.rows_changed != 0 and not is_unreadable
+
+
+def _may_fill_cache(profile: RequestProfile, write: Call) -> bool:
+    """Return whether a write to Redis neither adds nor counts anything, and is too late to guard a database's data."""
+    if write.protocol is not CallProtocol.REDIS or write.is_message or TotalEffect([write]).counts.total() > 0:
+        return False
+    if write.change is not None and any(each.kind is ValueKind.DECREMENT for each in write.change.assignments):
+        return False
+    return any(
+        call.id < write.id and call.kind is CallKind.WRITE and traits_of(call.protocol).is_database
+        for call in profile.last_calls
+    )
 
 
 def _is_sampled(profile: RequestProfile, call: Call) -> bool:
