@@ -107,6 +107,8 @@ class ReplayAgenda(Agenda):
         ]
         if replayed:
             self._has_found_trial = True
+            if self._check.spans_dependencies:  # Each of its trials can show the same finding.
+                replayed += own_trials
             if self._check.compares_trials:
                 self._add(own_trials)
             self._open_case(self._check, replayed[0].site, replayed)
@@ -118,6 +120,13 @@ class ReplayAgenda(Agenda):
             if not _trials_among(own_plan) and Gap.COLD_CALL not in own_plan:  # An outage may bring such a call about.
                 return
         self._add([*nearby, *exploratory])
+
+    def finish(self, trial: AnyTrial) -> None:
+        super().finish(trial)
+        findings = self._coverage.findings(()) if self._check.spans_dependencies else ()
+        if any(self._replay.selects_cause(finding.cause) for finding in findings):
+            for needless in list(self.pending.values()):
+                super().finish(needless)
 
     def judges_of(self, trial: AnyTrial) -> Sequence[BaseCheck]:
         return [self._check] if self.planners_of(trial) else []

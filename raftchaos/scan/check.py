@@ -51,7 +51,7 @@ class Weakness:
     read: Call | None = None
     """The read on which that call has relied, whose line the report shows too."""
     symptom_of: tuple[str, ...] = ()
-    """The checks whose finding for the same request has the same root cause, and so takes this one in."""
+    """The checks whose finding for the same request and dependency has the same root cause, and so takes this one in."""
 
 
 Plan = Iterable[Trial | Exemption]
@@ -117,6 +117,11 @@ class DeploymentCheck(BaseCheck):
     judge: Callable[[Any, ScanSettings], Judgment]
     """Judges the trials of the event, each of which has that event's kind of `DeploymentHistory`."""
     compares_requests: bool = True
+
+
+def severity_rank(severity: Severity) -> int:
+    """Return the position of a severity, which is 0 for the highest."""
+    return list(Severity).index(severity)
 
 
 def on_development_server(name: str) -> NotTested:

@@ -18,7 +18,7 @@ from raftchaos.experiments.results.finding_details import FindingDetails
 from raftchaos.experiments.results.scan_report import CaseStatus, Severity
 from raftchaos.scan.advice.catalog import with_advice
 from raftchaos.scan.cases import AnyTrial, Case, Exemption, Gap, NotApplicable, Site
-from raftchaos.scan.check import BaseCheck, CheckErrors, Judgment, Weakness
+from raftchaos.scan.check import BaseCheck, CheckErrors, Judgment, Weakness, severity_rank
 from raftchaos.scan.replay import Replay
 from raftchaos.scan.results import Dependency, Description, Finding
 
@@ -27,11 +27,6 @@ def fingerprint(check: BaseCheck, trial: AnyTrial, weakness: Weakness) -> str:
     """Return the identifier that all weaknesses with one root cause share."""
     dependency = None if check.spans_dependencies else trial.site.dependency
     return ":".join(filter(None, (check.name, dependency, weakness.cause)))
-
-
-def severity_rank(severity: Severity) -> int:
-    """Return the position of a severity, which is 0 for the highest."""
-    return list(Severity).index(severity)
 
 
 @dataclass
@@ -165,10 +160,16 @@ class Coverage:
 
 def _explains(cause: Sequence[_Sighting], symptom: Sequence[_Sighting]) -> bool:
     if all(cause[0].check.name in sighting.weakness.symptom_of for sighting in symptom):
-        return any(sighting.trial.site.request == symptom[0].trial.site.request for sighting in cause)
+        return _blamed_site(symptom[0]) in map(_blamed_site, cause)
     if symptom[0].check.name not in cause[0].check.explains:
         return False
     return {sighting.trial.key for sighting in symptom} <= {sighting.trial.key for sighting in cause}
+
+
+def _blamed_site(sighting: _Sighting) -> Site:
+    site = sighting.trial.site
+    call = sighting.weakness.call
+    return Site(site.request, site.dependency if call is None else call.proxy)
 
 
 def _with_symptom(cause: Finding, symptom: Finding) -> Finding:

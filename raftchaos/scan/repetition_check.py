@@ -13,7 +13,7 @@ from raftchaos.common.records.record import Finite, Text
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.scan.cases import Gap, NotTested
-from raftchaos.scan.check import SERVICE_EXITED, Check, Evidence, Judgment, Weakness
+from raftchaos.scan.check import SERVICE_EXITED, Check, Evidence, Judgment, Weakness, severity_rank
 from raftchaos.scan.history.anomalies import Anomaly, Comparison, certain, doubted
 from raftchaos.scan.history.copies import is_accepted, is_temporary_failure
 from raftchaos.scan.history.effects import Effects
@@ -122,9 +122,8 @@ def weakness_of(
     """Return a weakness at the write of the most severe anomaly. Without any, it has `max_severity`."""
     history = comparison.history
     profile = comparison.baseline.profile
-    rank = list(Severity).index
-    anomalies = sorted(anomalies, key=lambda anomaly: rank(_severity_of(anomaly, comparison)))
-    severity = max([max_severity, *(_severity_of(anomaly, comparison) for anomaly in anomalies[:1])], key=rank)
+    anomalies = sorted(anomalies, key=lambda anomaly: severity_rank(_severity_of(anomaly, comparison)))
+    severity = max([max_severity, *(_severity_of(anomaly, comparison) for anomaly in anomalies[:1])], key=severity_rank)
     evidence = RepetitionAnomalies(
         anomalies=tuple(anomalies),
         outcomes=tuple(copy.outcome for copy in history.copies),
@@ -200,7 +199,7 @@ def _excuse_for_refusal(comparison: Comparison) -> NotTested | None:
         return NOT_RECOVERED
     claims = [write for write in Effects.of(history).stored if write.started_at < history.copies[1].sent_at]
     is_usual_refusal = last.outcome.status == comparison.baseline.second_status
-    has_stored_data = _has_stored_data(comparison, TotalEffect(claims))
+    has_stored_data = comparison.has_stored_data(TotalEffect(claims))
     if is_usual_refusal and has_stored_data:
         return None
     if is_temporary_failure(last.outcome):
@@ -220,12 +219,6 @@ def _may_expire(claim: Call, retry_calls: Sequence[Call]) -> bool:
     )
 
 
-def _has_stored_data(comparison: Comparison, effect: TotalEffect) -> bool:
-    baseline = comparison.baseline
-    own = (each for each in (*baseline.counts(), *baseline.columns()) if not baseline.is_incidental(each))
-    return any(quantity in effect.writes and not quantity.is_outside for quantity in own)
-
-
 def _is_expected_again(comparison: Comparison, quantity: Quantity) -> bool:
     """Return whether even a careful service repeats a write when its request is retried."""
     if quantity.measure is not Measure.MESSAGES:
@@ -235,4 +228,4 @@ def _is_expected_again(comparison: Comparison, quantity: Quantity) -> bool:
     message = comparison.total.writes[quantity][0]
     earlier_calls = (call for call in comparison.history.trace if call.id < message.id)
     is_unconfirmed = message.proxy == comparison.history.trial.dependency
-    return is_unconfirmed or _has_stored_data(comparison, TotalEffect(stored_writes(earlier_calls)))
+    return is_unconfirmed or comparison.has_stored_data(TotalEffect(stored_writes(earlier_calls)))

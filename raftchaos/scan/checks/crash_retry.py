@@ -8,8 +8,9 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.scan.cases import NotTested
-from raftchaos.scan.check import Judgment
+from raftchaos.scan.check import Judgment, Weakness
 from raftchaos.scan.history.anomalies import Comparison
+from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.repetition_check import (
     judge_retry,
@@ -22,7 +23,7 @@ from raftchaos.scan.wording.repetitions import (
 )
 
 RESETS_DATA: Final = NotTested(
-    "resets_data", "the service erases data when it starts. Prepare the data before the scan"
+    "resets_data", "the service erases or adds data when it starts. Prepare the data before the scan"
 )
 _ERASING_COMMANDS: Final = ("DROP", "TRUNCATE", "FLUSH")
 
@@ -30,7 +31,14 @@ _ERASING_COMMANDS: Final = ("DROP", "TRUNCATE", "FLUSH")
 def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     if any(call.name.upper().startswith(_ERASING_COMMANDS) for call in comparison.history.trace):
         return RESETS_DATA
-    return judge_retry(comparison, settings)
+    judgment = judge_retry(comparison, settings)
+    if isinstance(judgment, Weakness) and judgment.call is not None and judgment.call.change is not None:
+        history = comparison.history
+        writes = comparison.total.all_writes
+        startup_writes = (each for each in writes if history.responded_at < each.started_at < history.copies[1].sent_at)
+        if resource_of(judgment.call) in map(resource_of, startup_writes):
+            return RESETS_DATA
+    return judgment
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

@@ -47,7 +47,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if verification.after.is_good or verification.gap:
         return verification.gap
     has_lost_reply = history.trial.has_fault("lose_reply", "blackhole")
-    evidence = InvariantBroken(verification.after, history.outcome, has_lost_reply, len(history.copies) > 1)
+    evidence = InvariantBroken(verification.after, history.outcome, has_lost_reply, history.trial.is_repetition)
     return Weakness(Severity.HIGH, evidence, profile.name)
 
 

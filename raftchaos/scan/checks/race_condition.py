@@ -58,7 +58,7 @@ _FIXES: Final = {
     "as you answer a duplicate.",
     Problem.ATOMIC_UPDATE: "Let the database compute the new value, as in `SET n = n + 1`, or lock the row when you "
     "read it.",
-    Problem.IDEMPOTENCY_KEY: f"Let only one copy at a time get from the check to the write. {IDEMPOTENCY_KEY_FIX}",
+    Problem.IDEMPOTENCY_KEY: f"{IDEMPOTENCY_KEY_FIX} Or hold a lock in the database from the check to the write.",
 }
 
 

@@ -6,11 +6,14 @@ Providers deliver a webhook at least once, and a client sends a key because it m
 from __future__ import annotations
 
 from http import HTTPStatus
+from typing import Final
 
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import SMTP_MESSAGE_CALL
+from raftchaos.scan.cases import NotTested
 from raftchaos.scan.check import Judgment
 from raftchaos.scan.history.anomalies import Comparison, certain, doubted
+from raftchaos.scan.history.copies import is_server_error
 from raftchaos.scan.history.totals import Measure, Quantity
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.repetition_check import (
@@ -27,6 +30,10 @@ from raftchaos.scan.wording.repetitions import (
 )
 from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
 
+SECOND_DELIVERY_FAILED: Final = NotTested(
+    "second_delivery_failed", "a second delivery got a server error or no response. Look at the service's log"
+)
+
 
 def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     baseline = comparison.baseline
@@ -41,9 +48,10 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     anomalies = doubted(comparison.duplicates(1), may_be_intended)
     if certain(anomalies):
         return weakness_of(comparison, certain(anomalies))
-    if baseline.second_status == comparison.history.copies[-1].outcome.status == HTTPStatus.INTERNAL_SERVER_ERROR:
+    second = comparison.history.copies[-1].outcome
+    if baseline.second_status == second.status == HTTPStatus.INTERNAL_SERVER_ERROR:
         return weakness_of(comparison, (), Severity.LOW)
-    return note_on(anomalies)
+    return SECOND_DELIVERY_FAILED if is_server_error(second) else note_on(anomalies)
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

@@ -7,10 +7,12 @@ objects in memory. A request that simply fails is correct here; `unsafe_retry` t
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Final
 
 from raftchaos.common.records.record import Texts
 from raftchaos.common.text import format_names
 from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.scan.cases import NotTested
 from raftchaos.scan.check import Evidence, Judgment, Weakness
 from raftchaos.scan.history.anomalies import AnomalyKind, Comparison, certain
 from raftchaos.scan.history.effects import Effects, names_of
@@ -30,6 +32,10 @@ from raftchaos.scan.wording.repetitions import (
     repeated_action,
 )
 from raftchaos.scan.wording.sentences import request_label, without_backticks
+
+NOTHING_STORED: Final = NotTested(
+    "nothing_stored", "the request succeeded without its aborted transaction. Make sure that those writes are optional"
+)
 
 
 class RetriedWithoutTransaction(Evidence, frozen=True, tag="retried_without_transaction"):
@@ -56,7 +62,7 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     ]
     if len(unprotected) > 1:
         return Weakness(Severity.MEDIUM, RetriedWithoutTransaction(names_of(unprotected)), profile.name)
-    return note_on(anomalies)
+    return note_on(anomalies) if comparison.has_stored_data(comparison.total) else NOTHING_STORED
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

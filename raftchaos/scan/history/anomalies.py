@@ -87,7 +87,9 @@ class Comparison:
         tables = {quantity.table for quantity in (*self._usual_counts, *self._columns)}
         self.is_uncertain = any(quantity.table in tables for quantity in (*unknown.writes, *unknown.uncountable))
         """Whether the trace does not show what became of a write that counts."""
-        self.is_complete = bool(tables) and not baseline.once.has_unreadable_write
+        own_data = (write.key for write in baseline.profile.effect if write.has_request_data)
+        is_partly_hidden = baseline.once.has_unreadable_write or not baseline.foreign_writes.isdisjoint(own_data)
+        self.is_complete = bool(tables) and not is_partly_hidden
         """Whether the request has writes that can be compared, and no statement that cannot."""
 
     # ---- Quantities that add up
@@ -114,6 +116,11 @@ class Comparison:
             is_usual = any(rows in run.twice.writes or rows in run.twice.uncountable for run in self.baseline.runs)
             if self.total.counts[rows] > 0 and not is_usual:
                 yield Anomaly(AnomalyKind.DUPLICATE, rows, self.total.counts[rows], 0)
+
+    def has_stored_data(self, effect: TotalEffect) -> bool:
+        """Return whether some writes include any of the request's own data in a database."""
+        own = (each for each in (*self._usual_counts, *self._columns) if not self.baseline.is_incidental(each))
+        return any(quantity in effect.writes and not quantity.is_outside for quantity in own)
 
     def missing(self) -> list[Anomaly]:
         """Return the parts of a single copy's effect that are not there, without the optional ones.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
@@ -16,7 +17,7 @@ from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.interruptions import selector_of
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.later_work import LaterWork
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.planning.learning import CallKey, DistinctCall, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Procedure, Stage, Trial
 from raftchaos.scan.protocols import traits_of
 
@@ -53,7 +54,7 @@ def plan_for(
     trials = [trial for trial in planner(profile) if (trial.dependency, trial.call) == call.key]
     if not trials:
         return [_NO_SUCH_POINT]
-    return [*trials] if all(_is_sampled(profile, each) for each in namesakes) else [*trials, Gap.TOO_MANY_CALLS]
+    return [*trials] if _sampled_ids(profile) >= {each.id for each in namesakes} else [*trials, Gap.TOO_MANY_CALLS]
 
 
 def in_order(profile: RequestProfile) -> list[Trial]:
@@ -80,11 +81,12 @@ def races(profile: RequestProfile) -> Iterator[Trial]:
     commits = _commits(profile)
     commit_ids = {commit.id for commit, _ in commits}
     write_ids = {write.id for _, transaction in commits for write in transaction.writes if not returns_data(write)}
+    sampled_ids = _sampled_ids(profile)
     has_new_state = True
     for call in profile.last_calls:
         is_write_or_lock = call.id in write_ids or call.takes_lock
         is_hold_point = call.id in commit_ids or (is_write_or_lock and has_new_state)
-        if is_hold_point and call.id <= max(commit_ids, default=-1) and _is_sampled(profile, call):
+        if is_hold_point and call.id <= max(commit_ids, default=-1) and call.id in sampled_ids:
             yield _trial(profile, call, Procedure.RACE, "latency", _HOLD_BEFORE_SERVER)
         if call.id in commit_ids or returns_data(call) or call.takes_lock:
             has_new_state = True
@@ -136,14 +138,15 @@ def conflicts(profile: RequestProfile) -> Iterator[Trial]:
 
 def _commits(profile: RequestProfile) -> list[tuple[Call, Transaction]]:
     """Return the calls that make a change permanent before the response, in order, each with its transaction."""
+    sampled_ids = _sampled_ids(profile)
     commits = [
         (transaction.commit, transaction)
         for transaction in normal_transactions(profile)
         if transaction.commit is not None
+        and transaction.commit.id in sampled_ids
         and transaction.commit.started_at <= profile.last_responded_at
         and any(_may_change_data(write) and not _may_fill_cache(profile, write) for write in transaction.writes)
         and not all(_may_come_from_worker(profile, write) for write in transaction.writes)
-        and _is_sampled(profile, transaction.commit)
     ]
     return sorted(commits, key=lambda pair: pair[0].id)
 
@@ -176,9 +179,12 @@ def _may_fill_cache(profile: RequestProfile, write: Call) -> bool:
     )
 
 
-def _is_sampled(profile: RequestProfile, call: Call) -> bool:
-    """Return whether a call is among the first of its name. The later ones usually come from a loop."""
-    return int(selector_of(profile, call).get("number", 1)) <= faults.MAX_CALLS_PER_NAME
+def _sampled_ids(profile: RequestProfile) -> set[int]:
+    """Return the IDs of the first calls of each name. The later ones usually come from a loop."""
+    namesakes: defaultdict[tuple[CallKey, str | None], list[int]] = defaultdict(list)
+    for call in profile.last_calls:
+        namesakes[call_key(call), call.previous_name if call.kind is CallKind.COMMIT else None].append(call.id)
+    return {call_id for ids in namesakes.values() for call_id in ids[: faults.MAX_CALLS_PER_NAME]}
 
 
 def _trial(

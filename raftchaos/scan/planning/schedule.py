@@ -28,7 +28,7 @@ class _Priority(IntEnum):
 
     QUICK_FAILURE = auto()
     REPETITION = auto()
-    CRASH_OF_STEP = auto()
+    CRASH = auto()
     COMMIT_OF_STEP = auto()
     OTHER = auto()
 
@@ -105,12 +105,14 @@ class Schedule:
         is_fatal = (trial.request, trial.dependency) in self._fatal_targets
         is_step = profile.kind is RequestKind.STEP
         needs_restart = trial.preparation is Preparation.RESTART or (trial.procedure is Procedure.CRASH and not is_step)
+        # A mere duplicate may break the user's invariant, which ends the scan.
+        is_last = needs_restart or (trial.is_repetition and self._knowledge.has_invariant)
         position = self._positions.get(trial.key, int(is_housekeeping))
-        return (needs_restart, is_deferred or is_fatal, self._priority(trial, is_step=is_step), trial.stage, position)
+        return (is_last, is_deferred or is_fatal, self._priority(trial, is_step=is_step), trial.stage, position)
 
     def _priority(self, trial: Trial, *, is_step: bool) -> _Priority:
         if trial.is_repetition:
-            return _Priority.CRASH_OF_STEP if trial.procedure is Procedure.CRASH else _Priority.REPETITION
+            return _Priority.CRASH if trial.procedure is Procedure.CRASH else _Priority.REPETITION
         if not is_step and trial.stage is Stage.SINGLE_FAILURE:
             return _Priority.QUICK_FAILURE
         return _Priority.COMMIT_OF_STEP if trial.key in self._commit_trials else _Priority.OTHER

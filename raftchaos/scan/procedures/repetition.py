@@ -99,7 +99,7 @@ class Repetition:
     async def _reach_fault(self, first: Send) -> bool:
         """Wait until the fault holds a call, and return whether the first copy is then still in progress."""
         await self._tracer.wait_until(lambda: first.has_ended or bool(self._tracer.affected_calls()), self._timeout)
-        return not first.has_ended
+        return not first.has_ended and bool(self._tracer.affected_calls())
 
     async def _hold_and_release(self, first: Send) -> bool:
         if not await self._reach_fault(first):

@@ -75,15 +75,16 @@ _GAPS: Final = {
     "to try all of its calls",
     Gap.ENOUGH_LOAD: "other calls have used up the time for repeated failures. If you scan many requests, try fewer",
     Gap.ONE_AT_A_TIME: "the service handled one such request at a time, so two could not race. Start it with several "
-    "threads or processes, as in production",
+    "processes, as in production. A lock within one process does not protect against the others",
     Gap.CANNOT_KILL: "the scan kills only a service that it has started. Put the service's command after `--`",
-    Gap.ENOUGH_CRASHES: "each crash costs a start, so only some are tried. Try more with `--check crash_retry`",
+    Gap.ENOUGH_CRASHES: "each crash costs a start, so only some are tried. Try more with `--check crash_retry` "
+    "and a longer `--max-duration`",
     Gap.SERVICE_DOWN: "the service was down, and could not be restarted",
     Gap.SERVICE_EXITED: "the service exited instead of responding. Fix that first",
     Gap.STORED_DAMAGE: "a request no longer worked as before, even after a restart. Remove what the scan has left in "
     "your data, such as a lock",
     Gap.REQUEST_REJECTED: "the service began to reject a request with a 4xx status. Check whether its token has "
-    "expired, the scan has used up a quota or a stock, or a failed flow has left data behind",
+    "expired, the scan has used up a quota or a stock, or a failed or repeated step has left data behind",
     Gap.UNEXPLAINED_DAMAGE: "the service broke, but not again in the same trial. Scan the requests one at a time",
     Gap.TESTS_FAIL: "the tests no longer passed without faults. Remove the data that they have left behind",
     Gap.IRREGULAR_STEP: "the flow does not send it in every run, or it takes longer than `--timeout`",

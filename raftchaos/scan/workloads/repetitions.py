@@ -56,7 +56,7 @@ class RepetitionTrials:
         # One crash is always tried, since only a start shows what the service does with unfinished work.
         is_represented = self._crash_seconds > 0 and _point_of(trial) in self._represented_points
         is_time_up = self._crash_seconds > _CRASH_BUDGET_SHARE * self._knowledge.settings.budget_seconds
-        return Gap.ENOUGH_CRASHES if is_represented or (is_time_up and not self._knowledge.is_replay) else None
+        return Gap.ENOUGH_CRASHES if (is_represented or is_time_up) and not self._knowledge.is_replay else None
 
     def note_finding(self, trial: Trial, severity: Severity) -> None:
         """Take into account that a trial has a finding. Another race of its request may still show a worse one."""
@@ -75,7 +75,8 @@ class RepetitionTrials:
         if trial.procedure in _INTERRUPTING_PROCEDURES:
             failures = repetitions.failed_commits(profile)
             for failure in itertools.takewhile(lambda failure: failure.key != trial.key, failures):
-                if failure.key not in self._tried:
+                # A background call may have taken the fault.
+                if failure.key not in self._tried and not (await self.run(failure)).took_effect:
                     await self.run(failure)
 
     async def passes_control(self, trial: Trial) -> bool:

@@ -86,7 +86,8 @@ REPETITIONS = FlowApplication(
             "two members get the same name",
             RACE_CHECKS,
             step="POST */members*",
-            source_files=("ihatemoney/api/common.py", "ihatemoney/forms.py"),
+            # The commit in the API reaches the database through a hook in the second file.
+            source_files=("ihatemoney/api/common.py", "ihatemoney/versioning.py"),
         ),
     ),
 )

@@ -96,7 +96,7 @@ def looks_like_webhook(request: SequenceRequest) -> bool:
 def has_delivery_id(request: SequenceRequest) -> bool:
     """Return whether a request has an idempotency key or a webhook's ID, in a header or at the top of its body."""
     body = body_fields(request)
-    fields = list(map(str, body)) if isinstance(body, dict) else []
+    fields = [str(name) for name, value in body.items() if value] if isinstance(body, dict) else []
     if any(map(_DELIVERY_ID_NAME.fullmatch, request.headers or ())):
         return True
     has_event_id = looks_like_webhook(request) and any(map(_EVENT_ID_FIELD.fullmatch, fields))
