@@ -51,7 +51,7 @@ class Weakness:
     read: Call | None = None
     """The read on which that call has relied, whose line the report shows too."""
     symptom_of: tuple[str, ...] = ()
-    """The checks whose finding for the same request and dependency has the same root cause, and so takes this one in."""
+    """The checks whose finding for the same request and dependency has the same root cause, and absorbs it."""
 
 
 Plan = Iterable[Trial | Exemption]

@@ -136,7 +136,7 @@ def weakness_of(
 
 
 def _severity_of(anomaly: Anomaly, comparison: Comparison) -> Severity:
-    if comparison.baseline.is_common(anomaly.quantity):
+    if comparison.baseline.is_history(anomaly.quantity):
         return Severity.LOW
     return Severity.MEDIUM if anomaly.quantity.measure is Measure.MESSAGES else Severity.HIGH
 

@@ -25,6 +25,7 @@ MIN_SERIAL_RUNS: Final = 2
 """The number of runs that must agree before the first trial. The control of each new weakness adds another."""
 _MIN_COMMON_WRITERS: Final = 4
 """Two or three requests may well share a table that matters, as deposits, withdrawals and transfers share a ledger."""
+_HISTORY_TABLE: Final = re.compile(r"(?<!ex)changes?$", re.IGNORECASE)
 _NAME_NUMBER: Final = re.compile(r" \(\d+\)$")
 _RECORD_OF_ATTEMPTS: Final = re.compile(
     r"(audit|change|event|access|activity|request)?(logs?|logentry|trail)|attempts?|tries|retries|historical\w*"
@@ -151,10 +152,10 @@ class Baseline:
         is_record = not quantity.is_outside and any(map(_RECORD_OF_ATTEMPTS.fullmatch, words))
         return is_record or is_bookkeeping(self.first_write(quantity), self.profile)
 
-    def is_common(self, quantity: Quantity) -> bool:
-        """Return whether a quantity consists of rows that many different requests add."""
+    def is_history(self, quantity: Quantity) -> bool:
+        """Return whether a quantity seems to be a history of changes: by its name, or since many requests add to it."""
         writes = self.once.writes.get(quantity) if quantity.measure is Measure.ROWS else None
-        return bool(writes and call_key(writes[0]) in self.common_writes)
+        return bool(writes and (call_key(writes[0]) in self.common_writes or _HISTORY_TABLE.search(quantity.name)))
 
     def _is_own(self, quantity: Quantity) -> bool:
         """Return whether every run has a quantity as lasting data of this request."""
