@@ -32,6 +32,7 @@ CATCH_UP_SECONDS: Final = 3.0
 """How long a reproduction waits for background work to complete what a request has left unfinished."""
 _MAX_LEASE_SECONDS: Final = 900.0
 """A key that expires within this time is a lease. A longer one outlasts the retries of most clients."""
+_DEADLINE_COLUMN: Final = re.compile(r"expir|until|deadline|(?<![a-z])lease", re.IGNORECASE)
 _COMPARES_ORDER: Final = re.compile(r" WHERE .*(?<![<>@-])[<>](?![<>@])", re.IGNORECASE)
 
 UNREADABLE_WRITE: Final = NotTested(
@@ -43,6 +44,9 @@ UNKNOWN_RESULT: Final = NotTested(
 )
 MAY_BE_LEASE: Final = NotTested(
     "may_be_lease", "retries were refused after a failure, but what blocks them seems to expire. Make sure that it does"
+)
+STILL_PENDING: Final = NotTested(
+    "still_pending", "a retry got 202, and its work was left for later. Make sure that something completes it"
 )
 NOT_RECOVERED: Final = NotTested(
     "not_recovered", "the retries failed, but so did new requests, as while a circuit breaker is open"
@@ -161,6 +165,8 @@ def judge_retry(comparison: Comparison, settings: ScanSettings) -> Judgment:
     missing = comparison.missing()
     is_blocked = is_temporary_failure(last) and last.status != comparison.baseline.second_status
     if certain(missing) or is_blocked:
+        if last.status == HTTPStatus.ACCEPTED != comparison.baseline.profile.outcome.status:
+            return STILL_PENDING
         if not is_accepted(last) and (excuse := _excuse_for_refusal(comparison)) is not None:
             return excuse
         grace_seconds = settings.recovery_seconds if is_temporary_failure(last) else CATCH_UP_SECONDS
@@ -211,9 +217,11 @@ def _excuse_for_refusal(comparison: Comparison) -> NotTested | None:
 
 
 def _may_expire(claim: Call, retry_calls: Sequence[Call]) -> bool:
-    """Return whether a write has a short time to live, or the retry has looked for its row with a limit, as on age."""
+    """Return whether a write sets a deadline, or the retry has looked for its row with a limit, as on its age."""
     if claim.change is not None and claim.change.ttl_seconds is not None:
         return claim.change.ttl_seconds <= _MAX_LEASE_SECONDS
+    if claim.change is not None and any(_DEADLINE_COLUMN.search(each.column) for each in claim.change.assignments):
+        return True
     return any(
         resource_of(call) == resource_of(claim) and _COMPARES_ORDER.search(call.statement) for call in retry_calls
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 from enum import Enum, auto
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -13,6 +14,8 @@ from raftchaos.proxy.protocols.http1.parser import RequestHead
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 
 _CONTENT_HASH_BYTES: Final = 16
+_IDEMPOTENCY_FIELD: Final = re.compile(rb'dempotency_?[Kk]ey(?:=|": ?")([^"&\s]{1,255})')
+"""The end of a field such as `idempotency_key` in JSON, a form or a query, where some HTTP APIs take that key."""
 
 
 class RowCount(Enum):
@@ -129,5 +132,8 @@ class ActiveCall:
     def add_content(self, data: bytes) -> None:
         """Hash and search the next part of the request."""
         self.content_hash.update(data)
+        is_without_key = self.description.head is not None and not self.description.idempotency_key
+        if is_without_key and (field := _IDEMPOTENCY_FIELD.search(data)):
+            self.description = self.description._replace(idempotency_key=field[1])
         if self.value_search is not None:
             self.value_search.feed(data)

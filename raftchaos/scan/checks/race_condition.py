@@ -46,11 +46,11 @@ from raftchaos.scan.wording.sentences import describe_outcome, paragraph, reques
 GAVE_UP: Final = NotTested(
     "gave_up", "a copy ended while the scan held a call, so the two did not overlap. Raise the service's timeouts"
 )
-_REFUSALS: Final[dict[int | None, Severity]] = {
-    HTTPStatus.PRECONDITION_FAILED: Severity.HIGH,
-    HTTPStatus.CONFLICT: Severity.MEDIUM,
-}
-"""The statuses that promise a single winner. Two winners in place of 409 are harmless for some requests."""
+BOTH_SUCCEEDED: Final = NotTested(
+    "both_succeeded",
+    "two copies at once both made a change that is refused the second time in sequence. That is harmless for a mere "
+    "change of state, but not for a voucher or a seat. Lock the row if it matters",
+)
 _FIXES: Final = {
     Problem.ROW_LOCK: "Lock the row that you check, as with `SELECT ... FOR UPDATE`, and keep the lock until the "
     "writes are committed. Or claim it with one conditional write, and go on only if that has changed it.",
@@ -80,16 +80,18 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     missing = comparison.missing() if any(outcome.is_good for outcome in outcomes) else []
     lesser_anomalies = [*comparison.unusual_rows(), *comparison.unbalanced(), *missing]
     second_status = comparison.baseline.second_status
+    is_refused_in_sequence = (second_status or 0) >= HTTPStatus.BAD_REQUEST
+    shared_write = _write_of_both_winners(comparison) if is_refused_in_sequence else None
     if certain(anomalies):
         weakness = weakness_of(comparison, certain(anomalies))
-    elif second_status in _REFUSALS and (write := _write_of_both_winners(comparison)) is not None:
-        weakness = replace(weakness_of(comparison, (), _REFUSALS[second_status]), call=write)
+    elif second_status == HTTPStatus.PRECONDITION_FAILED and shared_write is not None:
+        weakness = replace(weakness_of(comparison, ()), call=shared_write)
     elif certain(lesser_anomalies):
         weakness = weakness_of(comparison, certain(lesser_anomalies), Severity.MEDIUM, CATCH_UP_SECONDS)
     elif _has_unhandled_error(comparison) and not has_timed_out:
         weakness = replace(weakness_of(comparison, (), Severity.LOW), call=_rejected_write(comparison))
     else:
-        return note_on([*anomalies, *lesser_anomalies])
+        return note_on([*anomalies, *lesser_anomalies]) if shared_write is None else BOTH_SUCCEEDED
     return _with_read(weakness, comparison, held)
 
 

@@ -9,7 +9,6 @@ from http import HTTPStatus
 from typing import Final
 
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.proxy.results.calls import SMTP_MESSAGE_CALL
 from raftchaos.scan.cases import NotTested
 from raftchaos.scan.check import Judgment
 from raftchaos.scan.history.anomalies import Comparison, certain, doubted
@@ -40,8 +39,6 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     is_recognized = any(usual.once == usual.twice != 0 for usual in baseline.counts().values())
 
     def may_be_intended(quantity: Quantity) -> bool:
-        if quantity.measure is Measure.MESSAGES:  # The worker may be the one that recognizes a duplicate.
-            return quantity.name != SMTP_MESSAGE_CALL
         # A service that leaves out some of its rows may keep the others as a log of deliveries.
         return is_recognized and quantity.measure is Measure.ROWS
 

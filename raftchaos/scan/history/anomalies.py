@@ -20,13 +20,14 @@ from raftchaos.scan.history.effects import Effects, normal_transactions
 from raftchaos.scan.history.essential_writes import is_bookkeeping
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect, WrittenValue
-from raftchaos.scan.history.writes import is_script, resource_of
+from raftchaos.scan.history.writes import is_job, resource_of
 from raftchaos.scan.planning.later_work import LaterWork
 from raftchaos.scan.planning.learning import call_key
 from raftchaos.scan.planning.trials import Procedure
 
 _DERIVED_KINDS: Final = (ValueKind.NUMBER, ValueKind.DOCUMENT)
 """The kinds of value that services compute from what they have read. Flags and texts are equal for other reasons."""
+_RETURNS_RESULT: Final = re.compile(r"^(H?INCR|findAndModify)| RETURNING ", re.IGNORECASE)
 _VARYING_NUMBER: Final = re.compile(
     r"(?i:\w*(_id|_ms|seconds|duration|elapsed|latency|code|token|ref|reference))|\w+(Id|Ms)"
 )
@@ -83,7 +84,7 @@ class Comparison:
         self._usual_counts = {
             quantity: usual for quantity, usual in baseline.counts().items() if quantity not in self.total.uncountable
         }
-        self._columns = baseline.columns()
+        self._columns = [column for column in baseline.columns() if not baseline.is_incidental(column)]
         tables = {quantity.table for quantity in (*self._usual_counts, *self._columns)}
         self.is_uncertain = any(quantity.table in tables for quantity in (*unknown.writes, *unknown.uncountable))
         """Whether the trace does not show what became of a write that counts."""
@@ -132,7 +133,11 @@ class Comparison:
             for quantity, usual in self._usual_counts.items()
             if _falls_short(quantity, count := self.total.counts[quantity], usual)
         ]
-        anomalies += [Anomaly(AnomalyKind.MISSING, column) for column in self._columns if self._lacks_update(column)]
+        anomalies += [
+            Anomaly(AnomalyKind.MISSING, column, is_doubtful=self._is_set_by_next_request(column))
+            for column in self._columns
+            if self._lacks_update(column)
+        ]
         anomalies += [Anomaly(AnomalyKind.OVERWRITTEN, column) for column in self._columns if self._is_undone(column)]
         anomalies.sort(key=lambda anomaly: self.baseline.once.writes[anomaly.quantity][-1].id)
         if self.history.trial.procedure is Procedure.COMMIT_LATE:
@@ -182,11 +187,17 @@ class Comparison:
         pair = [min(quantities, key=lambda quantity: quantity.is_outside) for quantities in (doubled, single)]
         # A row whose message or call has not followed may be the very record from which that is made up for.
         is_doubtful = any(quantity.is_outside for quantity in pair) or any(map(self.is_pending_record, doubled))
-        is_doubtful = is_doubtful or self._follows_response(pair[1])
+        is_doubtful = is_doubtful or self._follows_response(pair[1]) or all(map(self._may_count_attempts, doubled))
         return [
             Anomaly(AnomalyKind.UNBALANCED, each, self.total.counts[each], self._usual_counts[each].twice, is_doubtful)
             for each in pair
         ]
+
+    def _may_count_attempts(self, quantity: Quantity) -> bool:
+        """Return whether an increment returns its result, as for a rate limit, or for numbers that may have gaps."""
+        write = self.baseline.first_write(quantity)
+        is_increment = quantity.measure is Measure.COUNTER and self.total.counts[quantity] > 0
+        return is_increment and _RETURNS_RESULT.search(f"{write.name} {write.statement}") is not None
 
     def is_pending_record(self, quantity: Quantity) -> bool:
         """Return whether a request commits some rows and updates them later, so that they can show a failed attempt."""
@@ -203,11 +214,21 @@ class Comparison:
 
     def _may_repeat(self, quantity: Quantity) -> bool:
         write = self.baseline.first_write(quantity)
-        if is_script(write):
-            return True  # The script of a queue may drop a job whose ID it knows.
+        if is_job(write):  # Its queue or its worker may drop a duplicate. If not, the worker's own writes show that.
+            return True
         unusual = (other for other in self.total.writes if other not in self.baseline.runs[-1].twice.writes)
         may_be_undone = quantity.is_outside and any(other.dependency == quantity.dependency for other in unusual)
-        return may_be_undone or self.baseline.is_incidental(quantity)
+        return may_be_undone or self._may_be_reversal(quantity) or self.baseline.is_incidental(quantity)
+
+    def _may_be_reversal(self, quantity: Quantity) -> bool:
+        """Return whether a copy that has failed has gone on to add rows, as when it reverses an entry of a ledger."""
+        history = self.history
+        if quantity.measure is not Measure.ROWS or history.hold is not None or len(history.copies) == 1:
+            return False
+        own_writes = (
+            each for each in self.total.writes.get(quantity, ()) if each.started_at < history.copies[1].sent_at
+        )
+        return not history.outcome.is_good and any(write.id > history.affected_calls[0].id for write in own_writes)
 
     # ---- Values
 
@@ -250,6 +271,14 @@ class Comparison:
         usual_inserts = sum(value.is_new_row for value in self.baseline.once.values(column))
         return not self.total.updates(column) and len(values) <= usual_inserts
 
+    def _is_set_by_next_request(self, column: Quantity) -> bool:
+        """Return whether all runs set the same row without reading it, as with the position of a stream."""
+        last_updates = [run.once.updates(column)[-1] for run in self.baseline.runs]
+        reads = (call for call in self.baseline.profile.last_calls if call.kind is CallKind.READ)
+        is_shared = bool(agreed(update.row_digest for update in last_updates))
+        is_progress = last_updates[0].kind is not ValueKind.CONSTANT
+        return is_shared and is_progress and resource_of(last_updates[0].write) not in map(resource_of, reads)
+
     def _is_undone(self, column: Quantity) -> bool:
         """Return whether a row has got the state in which all serial runs leave it, and then another one."""
         effects = (effect for run in self.baseline.runs for effect in (run.once, run.twice))
@@ -259,25 +288,23 @@ class Comparison:
 
     def conflicting_values(self, held: Call, released_at: float) -> Iterator[Anomaly]:
         """Yield the columns to which the two copies of a race have written values that do not fit together."""
-        for column in self._columns:
+        yield from (Anomaly(AnomalyKind.OVERWRITTEN, column) for column in self._columns if self._is_undone(column))
+        for column in self.baseline.columns():
             values = _decisive_values(self.total, column)
             serial = [_decisive_values(run.twice, column) for run in self.baseline.runs]
-            if self._is_undone(column):
-                yield Anomaly(AnomalyKind.OVERWRITTEN, column)
-            if len(values) <= 1:
-                continue
             final = agreed(run[-1].digest for run in serial)
-            last = values[-1]
-            if last.digest == final:
+            if any(len(run) != len(values) for run in serial) or values[-1].digest == final:
                 continue
-            if last.kind in _DERIVED_KINDS and all(len(run) == len(values) for run in serial):
-                # After a fresh read, both copies may rightly have computed the same total.
-                is_stale = final is not None or not self._has_read_since(held, released_at, last.write)
-                is_repeated = is_stale and all(_count_distinct(values) < _count_distinct(run) for run in serial)
-                if not last.is_new_row and (is_repeated or _is_replaced(final, values)):
-                    yield Anomaly(AnomalyKind.LOST_UPDATE, column, is_doubtful=self._follows_response(column))
-                elif is_repeated and last.kind is ValueKind.NUMBER:
-                    yield Anomaly(AnomalyKind.REPEATED_NUMBER, column, is_doubtful=self._follows_response(column))
+            last = values[-1]
+            is_derived = last.kind in _DERIVED_KINDS
+            # After a fresh read, both copies may rightly have computed the same total.
+            is_stale = final is not None or (is_derived and not self._has_read_since(held, released_at, last.write))
+            is_repeated = is_stale and all(_count_distinct(values) < _count_distinct(run) for run in serial)
+            is_doubtful = not is_derived or column not in self._columns or self._follows_response(column)
+            if not last.is_new_row and (is_repeated or (is_derived and _is_replaced(final, values))):
+                yield Anomaly(AnomalyKind.LOST_UPDATE, column, is_doubtful=is_doubtful)
+            elif is_repeated and last.kind is ValueKind.NUMBER:
+                yield Anomaly(AnomalyKind.REPEATED_NUMBER, column, is_doubtful=is_doubtful)
 
     def _has_read_since(self, held: Call, released_at: float, write: Call) -> bool:
         later_calls = (call for call in self.history.trace if released_at <= call.started_at < write.started_at)

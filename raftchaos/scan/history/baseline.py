@@ -136,7 +136,7 @@ class Baseline:
     def columns(self) -> list[Quantity]:
         """Return the columns of the request's own data that every run sets."""
         columns = (quantity for quantity in self.once.writes if quantity.measure is Measure.VALUE)
-        return [column for column in columns if self._is_own(column) and not self.is_incidental(column)]
+        return [column for column in columns if self._is_own(column)]
 
     def first_write(self, quantity: Quantity) -> Call:
         """Return the first write of a quantity that a single copy has."""

@@ -168,6 +168,8 @@ class Repetition:
             outcome = copy.response().outcome
             if not is_temporary_failure(outcome) or outcome.kind is OutcomeKind.NO_RESPONSE:
                 return
+            if self._trial.procedure is Procedure.CONFLICT:  # That retry is not judged, and only lets the flow go on.
+                return
             await self._tracer.refresh()
             if outcome.status == baseline.second_status and self._is_as_usual():
                 return

@@ -315,6 +315,14 @@ def test_digests_tell_requests_and_idempotency_keys_apart(recorder: CallRecorder
     assert recorded.client.library == "shop/1.0"
 
 
+def test_an_idempotency_key_may_be_a_field_of_the_body(recorder: CallRecorder) -> None:
+    driver = HTTP.connect(recorder)
+    for body in (b'{"idempotency_key": "a"}', b"idempotencyKey=a&cents=5", b'{"idempotency_key": null}'):
+        driver.client(http_request("POST /charges", body=body))
+    first, second, third = (call.idempotency_key_digest for call in recorder.take().calls)
+    assert first == second != third == ""
+
+
 def test_the_client_library_is_known_from_before_the_recording(recorder: CallRecorder) -> None:
     driver = REDIS.connect()
     for attribute, value in [(b"LIB-NAME", b"redis-py"), (b"LIB-VER", b"5.0.1")]:

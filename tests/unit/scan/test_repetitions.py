@@ -12,7 +12,7 @@ from msgspec import structs
 from raftchaos.experiments.report.scan.details import copies_lines
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.probes.spec.http_requests import SequenceRequest
-from raftchaos.proxy.results.calls import Assignment, Call, Change, ValueKind, WriteOperation
+from raftchaos.proxy.results.calls import Assignment, Call, CallProtocol, Change, ValueKind, WriteOperation
 from raftchaos.scan import repetition_check
 from raftchaos.scan.cases import NotTested
 from raftchaos.scan.check import Check, Judgment, Weakness
@@ -31,6 +31,7 @@ from raftchaos.scan.workloads.http.sources import has_delivery_id
 from tests.support.scan_traces import RESET, bad, call, good, in_sequence, knowledge_of, profile, sql_transaction
 
 READ = call("postgresql", "SELECT carts")
+MAIL = structs.replace(call("redis", "LPUSH"), proxy="smtp", protocol=CallProtocol.SMTP, name="MAIL")
 JOB = call("redis", "LPUSH")
 
 
@@ -180,9 +181,9 @@ def test_a_call_that_may_have_been_undone_gets_only_a_note() -> None:
     assert isinstance(judgment, NotTested)
 
 
-def test_a_message_may_be_repeated_only_once_its_data_is_committed() -> None:
-    assert anomalies(Service([JOB, ORDER]).retry([JOB, ORDER], [JOB, ORDER])) == [(AnomalyKind.DUPLICATE, "LPUSH")]
-    relayed = [ORDER, JOB, write("UPDATE orders", state="sent")]
+def test_a_mail_may_be_repeated_only_once_its_data_is_committed() -> None:
+    assert anomalies(Service([MAIL, ORDER]).retry([MAIL, ORDER], [MAIL, ORDER])) == [(AnomalyKind.DUPLICATE, "MAIL")]
+    relayed = [ORDER, MAIL, write("UPDATE orders", state="sent")]
     assert isinstance(Service(relayed).retry(relayed, relayed[1:]), NotTested)
 
 
@@ -191,6 +192,36 @@ def test_a_claim_may_block_retries_only_for_a_short_time(ttl_seconds: float | No
     claim = call("redis", "SET", rows_changed=1, change=Change(WriteOperation.INSERT, "claim", ttl_seconds=ttl_seconds))
     judgment = Service([claim, ORDER]).retry([claim, ORDER], [], status=409)
     assert judgment is repetition_check.MAY_BE_LEASE if is_lease else isinstance(judgment, Weakness)
+
+
+def test_a_second_job_gets_only_a_note_because_its_worker_may_drop_it() -> None:
+    assert isinstance(Service([JOB]).race(JOB, [JOB]), NotTested)
+
+
+def test_a_position_that_the_next_request_sets_anew_is_no_unfinished_work() -> None:
+    calls = [ORDER, write("UPDATE positions", last_order=7)]
+    assert isinstance(Service(calls).retry(calls, []), NotTested)
+
+
+def test_a_retry_may_leave_its_work_for_later() -> None:
+    assert Service([ORDER, SHIPMENT]).retry([ORDER, SHIPMENT], [], status=202) is repetition_check.STILL_PENDING
+
+
+def test_a_rate_limit_may_count_each_attempt() -> None:
+    calls = [call("redis", "INCR", change=write("UPDATE user", value="+").change), ORDER]
+    assert isinstance(Service(calls, calls).retry(calls, calls), NotTested)
+
+
+def test_a_lost_update_shows_although_its_second_write_changes_nothing() -> None:
+    change = write("UPDATE carts", total=1)
+    service = Service([change], [write("UPDATE carts", total=2)])
+    without_change = structs.replace(change, rows_changed=0, has_matched_rows=True)
+    assert anomalies(service.race(without_change, [change])) == [(AnomalyKind.LOST_UPDATE, "carts")]
+
+
+def test_two_successes_in_place_of_a_refusal_do_not_pass() -> None:
+    change = write("UPDATE carts", state="redeemed")
+    assert Service([change], second_status=400).race(change, [change]) is race_condition.BOTH_SUCCEEDED
 
 
 def test_a_redelivery_may_be_logged_but_must_not_change_a_balance() -> None:
