@@ -12,7 +12,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [gate, cluster, faults, interfaces, simulations, vm, release, applications, application-scans, repetition-scans, scans, shop-scans, data-scans, advice-python, advice-node-java, job-queues, mutants]
+        suite: [gate, cluster, faults, interfaces, simulations, vm, release, applications, application-scans, repetition-shops, repetition-others, scans, shop-scans, data-scans, advice-python, advice-node-java, job-queues, mutants]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     container:

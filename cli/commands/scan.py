@@ -305,7 +305,8 @@ def command(**values: Any) -> int:
     """Find the weaknesses of a service: missing timeouts, duplicate writes, swallowed errors, retry storms and more.
 
     Starts COMMAND, learns which calls each request makes to databases, caches and other services, and makes each call
-    fail. Nothing has to be configured. Only servers on this machine get faults, unless you name others. Requests are
+    fail. Each request that writes is also sent twice, as by a retry or a double click. Nothing has to be configured.
+    Only servers on this machine get faults, unless you name others. Requests are
     sent many times, so use data that you can throw away.
 
     A flow is any program that sends HTTP requests to the service, such as filling a cart and paying. It runs again for
@@ -327,7 +328,7 @@ def command(**values: Any) -> int:
     Examples:
       raftchaos scan --url http://localhost:8000/cart --url /orders -- uvicorn shop:app
       raftchaos scan --url 'POST http://localhost:8000/orders {"id": "${unique}"}' -- npm start
-      raftchaos scan --flow ./checkout.sh -- gunicorn shop:app
+      raftchaos scan --flow ./checkout.sh -- gunicorn --threads 4 shop:app
       raftchaos scan --openapi http://localhost:8000/openapi.json -- uvicorn shop:app
       raftchaos scan --compose shop --url http://localhost:8080/cart
       raftchaos scan -- pytest tests/integration/test_checkout.py

@@ -34,6 +34,7 @@ _MAX_LEASE_SECONDS: Final = 900.0
 """A key that expires within this time is a lease. A longer one outlasts the retries of most clients."""
 _DEADLINE_COLUMN: Final = re.compile(r"expir|until|deadline|(?<![a-z])lease", re.IGNORECASE)
 _COMPARES_ORDER: Final = re.compile(r" WHERE .*(?<![<>@-])[<>](?![<>@])", re.IGNORECASE)
+_DOUBTFUL_DIFFERENCE: Final = "may_be_harmless_difference"
 
 UNREADABLE_WRITE: Final = NotTested(
     "unreadable_write",
@@ -93,7 +94,11 @@ def repetition_check(
         comparison = Comparison(history, knowledge.baselines[profile.name])
         if comparison.is_uncertain:
             return UNKNOWN_RESULT
-        return judge(comparison, knowledge.settings) or (None if comparison.is_complete else UNREADABLE_WRITE)
+        judgment = judge(comparison, knowledge.settings)
+        # A difference that is never a finding cannot be the replayed one, and a log of attempts outlasts any fix.
+        if knowledge.is_replay and isinstance(judgment, NotTested) and judgment.code == _DOUBTFUL_DIFFERENCE:
+            judgment = None
+        return judgment or (None if comparison.is_complete else UNREADABLE_WRITE)
 
     return Check(
         name=name,
@@ -111,9 +116,9 @@ def note_on(anomalies: Sequence[Anomaly]) -> NotTested | None:
     if not anomalies:
         return None
     return NotTested(
-        "may_be_harmless_difference",
-        f"the writes of `{anomalies[0].quantity.name.replace('`', '')}` were repeated or left out, which may be "
-        "intended, as for a log or an unfinished attempt. Make sure that it is",
+        _DOUBTFUL_DIFFERENCE,
+        f"the writes of `{anomalies[0].quantity.name.replace('`', '')}` differed from two requests in sequence, "
+        "which may be intended, as for a log or an unfinished attempt. Make sure that it is",
     )
 
 
@@ -232,7 +237,7 @@ def _is_expected_again(comparison: Comparison, quantity: Quantity) -> bool:
     if quantity.measure is not Measure.MESSAGES:
         is_best_effort = quantity in comparison.baseline.optional and quantity.measure is Measure.COUNTER
         return is_best_effort or comparison.is_pending_record(quantity)
-    # A message about committed data is delivered at least once: nobody can send it and record that in one step.
+    # A message about committed data is delivered at least once: sending it and recording that are two steps.
     message = comparison.total.writes[quantity][0]
     earlier_calls = (call for call in comparison.history.trace if call.id < message.id)
     is_unconfirmed = message.proxy == comparison.history.trial.dependency

@@ -48,7 +48,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
 
 CHECK = repetition_check(
     name="crash_retry",
-    summary="When a request is sent again after a crash, its work is done completely, and no part of it too often.",
+    summary="A request that a crash interrupts and its retry have the effect of one request, or of two in sequence.",
     planner=repetitions.crashes,
     judge=judge,
     describe=describe,

@@ -178,7 +178,7 @@ def _harm_and_problem(evidence: RepetitionAnomalies) -> tuple[str, Problem]:
 
 CHECK = repetition_check(
     name="race_condition",
-    summary="Two copies of a request at once have the effect of one, or of two in sequence.",
+    summary="Two copies of a request at once, as after a double click, have the effect of one, or of two in sequence.",
     planner=repetitions.races,
     judge=judge,
     describe=describe,

@@ -30,7 +30,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
 
 CHECK = repetition_check(
     name="unsafe_retry",
-    summary="When a failed request is sent again, its work is done completely, and no part of it too often.",
+    summary="A failed request and the retry of its client have the effect of one request, or of two in sequence.",
     planner=repetitions.retries,
     judge=judge_retry,
     describe=describe,

@@ -42,16 +42,16 @@ def copies_timeline(history: History, profile: RequestProfile) -> tuple[Timeline
 def _shown_calls(history: History, profile: RequestProfile) -> list[Call]:
     """Return the calls that change data and, for each copy, the first read of each table that the request writes."""
     written = {resource_of(write.example) for write in profile.effect if not returns_data(write.example)}
-    shown = {call for call in history.trace if call.fault_ids or call.takes_lock}
+    shown_calls = {call for call in history.trace if call.fault_ids or call.takes_lock}
     for transaction in split_transactions(history.trace):
         writes = [write for write in transaction.attempted_writes if write.kind is not CallKind.BLOCKING]
         writes = [write for write in writes if not returns_data(write)]
         if any(resource_of(write) in written for write in writes):
             ends = (call for call in transaction.calls if call.kind in (CallKind.COMMIT, CallKind.ROLLBACK))
-            shown.update(writes, ends)
+            shown_calls.update(writes, ends)
     reads = (call for call in reversed(history.trace) if returns_data(call) and resource_of(call) in written)
-    shown.update({(_copy_of(call, history), call.name): call for call in reads}.values())
-    return sorted(shown, key=lambda call: call.id)
+    shown_calls.update({(_copy_of(call, history), call.name): call for call in reads}.values())
+    return sorted(shown_calls, key=lambda call: call.id)
 
 
 def _copy_of(call: Call, history: History) -> int:

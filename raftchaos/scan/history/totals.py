@@ -69,7 +69,7 @@ class WrittenValue(NamedTuple):
 
 
 class TotalEffect:
-    """The sum of some permanent writes."""
+    """The sum of some committed writes. Those that have found no row do not count."""
 
     def __init__(self, writes: Iterable[Call]) -> None:
         # The second write of a lost update sets the value that is already there.

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, ValueKind
-from raftchaos.scan.cases import Exemption, Gap, NotApplicable
+from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested
 from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.totals import TotalEffect
@@ -32,6 +32,7 @@ _CHECK_NAMES: Final = {
     Procedure.CONFLICT: "transaction_conflict",
 }
 _NOT_REPEATED: Final = NotApplicable("not_repeated", "only an HTTP request that is meant to write is sent twice")
+_LATER_WORK: Final = NotTested("later_work", "the write follows the response, and the scan does not make two jobs race")
 _NO_SUCH_POINT: Final = NotApplicable("no_such_point", "the check has no trial at this call")
 
 
@@ -53,7 +54,8 @@ def plan_for(
         return [gap] if planner in (races, retries) else [_NO_SUCH_POINT]
     trials = [trial for trial in planner(profile) if (trial.dependency, trial.call) == call.key]
     if not trials:
-        return [_NO_SUCH_POINT]
+        is_later_work = call.key in LaterWork.of(profile).writes and traits_of(call.protocol).is_database
+        return [_LATER_WORK if is_later_work and planner is races else _NO_SUCH_POINT]
     return [*trials] if _sampled_ids(profile) >= {each.id for each in namesakes} else [*trials, Gap.TOO_MANY_CALLS]
 
 

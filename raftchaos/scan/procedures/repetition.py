@@ -41,7 +41,7 @@ _EXECUTION_SECONDS: Final = 0.1
 
 
 class Repetition:
-    """One run of a trial that repeats its request. Without faults, each such trial is a serial run."""
+    """A single run of a trial that repeats its request. Without faults, each such trial is a serial run."""
 
     def __init__(self, trial: Trial, request: Sendable, tracer: Tracer, health: Health, knowledge: Knowledge) -> None:
         self._trial = trial
