@@ -14,8 +14,9 @@ from raftchaos.common.text import format_names
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.cases import NotTested
 from raftchaos.scan.check import Evidence, Judgment, Weakness
-from raftchaos.scan.history.anomalies import AnomalyKind, Comparison, certain
+from raftchaos.scan.history.anomalies import AnomalyKind, Comparison, certain, doubted
 from raftchaos.scan.history.effects import Effects, names_of
+from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.learning import call_key
 from raftchaos.scan.repetition_check import (
@@ -48,7 +49,7 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     history = comparison.history
     if not history.outcome.is_good:
         return None
-    missing = comparison.missing()
+    missing = doubted(comparison.missing(), lambda _: _returns_to_savepoint(history))
     anomalies = [*comparison.duplicates(1), *missing]
     if certain(anomalies):
         weakness = weakness_of(comparison, certain(anomalies), grace_seconds=CATCH_UP_SECONDS)
@@ -63,6 +64,12 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     if len(unprotected) > 1:
         return Weakness(Severity.MEDIUM, RetriedWithoutTransaction(names_of(unprotected)), profile.name)
     return note_on(anomalies) if comparison.has_stored_data(comparison.total) else NOTHING_STORED
+
+
+def _returns_to_savepoint(history: History) -> bool:
+    """Return whether the service has given up a part of its transaction on purpose, and has committed the rest."""
+    interrupted = (each for each in Effects.of(history).committed if history.affected_calls[0] in each.calls)
+    return any(call.name.upper() == "ROLLBACK" for transaction in interrupted for call in transaction.calls)
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
