@@ -148,7 +148,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
             "click.",
             f"Both {first}." if first == second else f"The first {first}, and the second {second}.",
             describe_anomalies(evidence.anomalies),
-            f"When they ran one after the other, the second {describe_outcome(evidence.serial_outcome)}.",
+            f"One after the other, that did not happen, and the second {describe_outcome(evidence.serial_outcome)}.",
         ),
         fix=_FIXES[problem],
         problem=problem,

@@ -19,7 +19,8 @@ IDEMPOTENCY_KEY_FIX: Final = (
     "Give the call an idempotency key that is the same in every attempt, such as the ID of the order."
 )
 AFTER_COMMIT_FIX: Final = (
-    "Send it only once COMMIT has succeeded. If it must never be lost, write it to an outbox table in the transaction."
+    "Send it only once COMMIT has succeeded. If it must never be lost, write it to an outbox table in the transaction, "
+    "and let a worker send it."
 )
 _MAX_DESCRIBED: Final = 3
 
@@ -113,7 +114,7 @@ def describe_retry(finding: Finding, retry: str, interruption: str) -> Descripti
         elif finding.dependency != first.quantity.dependency or first.quantity.is_outside:
             fix = (
                 "No transaction spans both servers. Let a retry continue where the first attempt has stopped, or write "
-                "the outside call to an outbox table in the same transaction as the data."
+                "the outside call to an outbox table in the same transaction as the data, and let a worker send it."
             )
             problem = None
     elif first.kind is AnomalyKind.UNBALANCED:

@@ -260,8 +260,10 @@ def test_a_race_is_shown_in_two_columns() -> None:
     change = write("UPDATE carts", total=1)
     service = Service([READ, change])
     assert copies_lines(copies_timeline(service.race_history(change, [change]), service.profile)) == [
-        "  first copy              second copy",
+        "  first copy                             second copy",
         "  SELECT carts",
-        "                          SELECT carts, UPDATE carts, response: 200",
-        "  UPDATE carts [held until now], response: 200",
+        "                                         SELECT carts, UPDATE carts,",
+        "                                         response: 200",
+        "  UPDATE carts [held until now],",
+        "  response: 200",
     ]

@@ -10,9 +10,9 @@ from typing import Final
 from raftchaos.experiments.results.finding_details import FindingDetails, SourceLine, TimelineEvent
 
 _MAX_TEXT_LENGTH: Final = 72
-_COLUMN_OFFSET: Final = 24
-"""The indentation of the second copy. The copies take turns, so their columns may overlap."""
-_COLUMN_WIDTH: Final = 51
+_COLUMN_OFFSET: Final = 39
+_COLUMN_WIDTH: Final = 36
+"""With these two, both columns fit into an indented line of 80 characters."""
 _MAX_CALLS_PER_TURN: Final = 6
 _NO_BREAK: Final = "\N{NO-BREAK SPACE}"
 
