@@ -95,6 +95,8 @@ class ReplayAgenda(Agenda):
     def plan(self) -> None:
         replay = self._replay
         sites = list(filter(replay.selects_site, self._workload.sites()))
+        if not sites and self._check.spans_dependencies:  # Such a check plans all trials of a request at any call.
+            sites = [site for site in self._workload.sites() if site.call and replay.selects_request(site.request)][:1]
         exploratory = [
             trial for trial in self._workload.exploratory_trials() if replay.selects_request(trial.site.request)
         ]

@@ -11,7 +11,7 @@ from typing import Final
 
 from raftchaos.common.records.record import Finite, Text
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.proxy.results.calls import Call, CallOutcome
+from raftchaos.proxy.results.calls import Call, CallOutcome, ValueKind
 from raftchaos.scan.cases import Gap, NotTested
 from raftchaos.scan.check import SERVICE_EXITED, Check, Evidence, Judgment, Weakness, severity_rank
 from raftchaos.scan.history.anomalies import Anomaly, Comparison, certain, doubted
@@ -225,7 +225,8 @@ def _may_expire(claim: Call, retry_calls: Sequence[Call]) -> bool:
     """Return whether a write sets a deadline, or the retry has looked for its row with a limit, as on its age."""
     if claim.change is not None and claim.change.ttl_seconds is not None:
         return claim.change.ttl_seconds <= _MAX_LEASE_SECONDS
-    if claim.change is not None and any(_DEADLINE_COLUMN.search(each.column) for each in claim.change.assignments):
+    assignments = () if claim.change is None else claim.change.assignments
+    if any(each.kind is not ValueKind.CONSTANT and _DEADLINE_COLUMN.search(each.column) for each in assignments):
         return True
     return any(
         resource_of(call) == resource_of(claim) and _COMPARES_ORDER.search(call.statement) for call in retry_calls
