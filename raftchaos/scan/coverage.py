@@ -83,8 +83,8 @@ class Coverage:
 
     def is_known(self, fingerprint: str, severity: Severity = Severity.LOW) -> bool:
         """Return whether a finding has this fingerprint, and at least this severity."""
-        known = (sightings[fingerprint] for sightings in self._sightings.values() if fingerprint in sightings)
-        return any(severity_rank(sighting.weakness.severity) <= severity_rank(severity) for sighting in known)
+        matches = (sightings[fingerprint] for sightings in self._sightings.values() if fingerprint in sightings)
+        return any(severity_rank(sighting.weakness.severity) <= severity_rank(severity) for sighting in matches)
 
     def has_finding(self, check: str, dependency: str) -> bool:
         """Return whether a check has any finding for a dependency."""

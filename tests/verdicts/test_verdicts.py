@@ -14,6 +14,7 @@ from tests.verdicts.seeds import evaluate_seed
 QUICK_SEEDS = (59, 62, 64, 78, 84, 102, 111, 146, 153)
 """The generated situations that `make test` checks. They reach code that the written cases do not."""
 
+# This marks a case that is known to be judged wrongly. It is strict, so a fix must also remove the mark.
 known_bug = pytest.mark.xfail(strict=True, reason="the product judges it wrongly")
 
 

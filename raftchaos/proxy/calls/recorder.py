@@ -19,7 +19,7 @@ MAX_RECORDED_CALLS: Final = 20_000
 _DIGEST_BYTES: Final = 8  # This is enough to tell the requests of one scan apart.
 _MAX_LIBRARY_BYTES: Final = 100
 _UNPARSED_PROTOCOLS: Final = (CallProtocol.TCP, CallProtocol.TLS)
-_ASSIGNMENTS_PER_CALL: Final = 8  # With the longest names, they take as much room in a message as a call may.
+_ASSIGNMENTS_PER_CALL: Final = 8  # With the longest names, they take as many bytes in a message as a call may.
 
 
 def call_weight(call: Call) -> int:

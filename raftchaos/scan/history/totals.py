@@ -136,8 +136,7 @@ class TotalEffect:
             self._values[column].append(WrittenValue(digest, assignment.kind, is_new_row, change.row_digest, write))
 
     def _count(self, quantity: Quantity, write: Call, amount: int) -> None:
-        # All writes of a MongoDB transaction share its number, which is therefore no key of a single one.
-        if write.idempotency_key_digest and not write.in_transaction:
+        if write.idempotency_key_digest:
             if (quantity, write.idempotency_key_digest) in self._idempotency_keys:
                 return
             self._idempotency_keys.add((quantity, write.idempotency_key_digest))

@@ -85,7 +85,7 @@ class Repeatable(Protocol):
     async def identical_copies(self, on_response: ResponseListener) -> IdenticalCopies:
         """Fix the values of the next send, and return the means to send it several times.
 
-        A flow goes on with the first good response. `on_response` is the same as for `HasFixtures.set_up`.
+        A flow continues with the first good response. `on_response` is the same as for `HasFixtures.set_up`.
         """
 
 

@@ -54,7 +54,7 @@ _END_OF_EXECUTE: Final = (
 
 @dataclass(slots=True)
 class PreparedStatement:
-    """What the proxy remembers of a Parse message."""
+    """The parts of a Parse message that the proxy keeps."""
 
     sql: bytes
     operation: str

@@ -94,7 +94,7 @@ def _binary_number(data: bytes, type_id: int) -> Decimal | float | None:
 
 
 def _guess_type(data: bytes) -> int:
-    """Return a type that reads a binary value correctly, or `_UNSPECIFIED` if its bytes leave too much doubt."""
+    """Return a type that reads a binary value correctly, or `_UNSPECIFIED` if its bytes are ambiguous."""
     if _PRINTABLE.fullmatch(data):
         return _TEXT
     if data in (b"\0", b"\1"):
