@@ -120,10 +120,10 @@ class Tracer:
             await self.refresh()
         return condition()
 
-    async def watch(self, seconds: float) -> None:
-        """Keep refreshing the trace for some time. No condition can end the wait, so polling is slow."""
+    async def watch(self, seconds: float, unless: Callable[[], bool] = lambda: False) -> None:
+        """Keep refreshing the trace for some time. Polling is slow, so `unless` suits a condition that rarely holds."""
         deadline = now() + seconds
-        while (remaining := deadline - now()) > 0:
+        while (remaining := deadline - now()) > 0 and not unless():
             await asyncio.sleep(min(remaining, _WATCH_POLL_SECONDS))
             await self.refresh()
 

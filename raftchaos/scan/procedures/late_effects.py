@@ -64,9 +64,9 @@ async def watch_for_late_writes(tracer: Tracer, trial: Trial, profile: RequestPr
         return
     reverted_at = now()
     seconds = _MIN_WATCH_SECONDS + _BACKOFF_FACTOR * max(0.0, response.seconds - profile.seconds)
-    await tracer.wait_until(
-        lambda: any(map(profile.distinct_call, stored_writes(tracer.calls_since(reverted_at)))),
+    await tracer.watch(
         min(seconds, BACKGROUND_WORK_SECONDS),
+        unless=lambda: any(map(profile.distinct_call, stored_writes(tracer.calls_since(reverted_at)))),
     )
 
 

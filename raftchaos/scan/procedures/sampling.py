@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import random
 from collections.abc import Callable, Sequence
@@ -59,7 +60,7 @@ class Sampler:
         tracer = self._tracer
         await set_up_fixtures(request, tracer)
         await tracer.wait_for_later_work()
-        await tracer.watch(random.uniform(0.0, max_jitter_seconds))
+        await asyncio.sleep(random.uniform(0.0, max_jitter_seconds))
         await tracer.look_for(request.unique_values)
         await tracer.refresh()
         tracer.forget()
@@ -97,13 +98,15 @@ class Sampler:
         self, since: float, select: Callable[[Sequence[Call]], Sequence[Call]], quiet_seconds: float, max_seconds: float
     ) -> None:
         """Wait until none of the selected calls has been in progress for `quiet_seconds`."""
+        deadline = now() + max_seconds
 
-        def is_quiet() -> bool:
+        def remaining_seconds() -> float:
             calls = select(self._tracer.calls_since(since))
             ends = (now() if call.outcome is CallOutcome.PENDING else call.ended_at or since for call in calls)
-            return now() - max(ends, default=since) >= quiet_seconds
+            return min(max(ends, default=since) + quiet_seconds, deadline) - now()
 
-        await self._tracer.wait_until(is_quiet, max_seconds)
+        while (seconds := remaining_seconds()) > 0:
+            await self._tracer.watch(seconds)
 
     def _learn_later_work(self, name: str, sample: Sample) -> LaterWork:
         """Keep the later writes that this sample shares with all earlier ones, and return them."""
