@@ -125,7 +125,14 @@ class TrialRunner:
             return False
         await self._tracer.refresh()
         await self._tracer.wait_for_later_work()
-        calls = self._tracer.calls_since(responses[0].sent_at)
+        # Later steps may make the same calls, so only the work that follows the response may overlap with them.
+        next_step_at = responses[1].sent_at if len(responses) > 1 else math.inf
+        early_keys = {call_key(call) for call in profile.last_calls if call.started_at <= profile.last_responded_at}
+        calls = [
+            call
+            for call in self._tracer.calls_since(responses[0].sent_at)
+            if call.started_at < next_step_at or call_key(call) not in early_keys
+        ]
         answered = {call_key(call) for call in calls if call.outcome in (CallOutcome.ANSWERED, CallOutcome.ERROR)}
         has_usual_calls = all(call.key in answered or call.kind is CallKind.BLOCKING for call in profile.calls)
         is_good = all(response.outcome.is_good for response in responses)
