@@ -22,7 +22,7 @@ from raftchaos.experiments.report.text import count_of
 from raftchaos.experiments.results.scan_report import Criticality, MatrixRow
 from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.results import ReportWithResult
-from raftchaos.scan.wording.coverage import describe_gaps, describe_left_out_services
+from raftchaos.scan.wording.coverage import describe_gaps_briefly
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -69,7 +69,7 @@ def _brief_gap_lines(report: ScanReport) -> list[str]:
     """Return the most important gaps in about five lines. None is cut off, because its remedy comes last."""
     gaps = report.not_tested
     if isinstance(report, ReportWithResult):
-        gaps = (*describe_left_out_services(report.result), *describe_gaps(report.result, is_brief=True))
+        gaps = describe_gaps_briefly(report.result)
     if report.verdict is Verdict.INCONCLUSIVE:  # The gaps are then the result, and the summary refers to them.
         return _list_lines("Not tested", gaps)
     listed_gaps = []

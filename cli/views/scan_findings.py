@@ -6,6 +6,8 @@ finding twice. The end of the report lists their titles, with whatever the scan 
 
 from __future__ import annotations
 
+import itertools
+import re
 import shlex
 from collections.abc import Callable, Sequence
 from typing import Final
@@ -18,6 +20,7 @@ from raftchaos.experiments.report.scan.findings import fix_text, replay_advice
 from raftchaos.experiments.results.finding_details import FindingDetails, details_of
 from raftchaos.experiments.results.scan_report import ReportedFinding, Severity
 
+_SENTENCE_BREAK: Final = re.compile(r"(?<=\.) ")
 _SEVERITY_STYLES: Final = {Severity.HIGH: "red", Severity.MEDIUM: "yellow", Severity.LOW: "cyan"}
 
 
@@ -63,13 +66,14 @@ class FindingsView:
                 lines += ["", *self.lines(finding)]
         if not needs_list:
             return lines
-        lines += ["", "[bold]Findings, most severe first[/]"]
+        lines += ["", "[bold]Findings, most severe first[/]"] if findings else [""]
         for finding in findings:
             lines += self.lines(finding, margin="  ")
         fingerprints = {finding.fingerprint for finding in findings}
-        symptoms = (finding for finding in self._printed_findings.values() if finding.fingerprint not in fingerprints)
+        withdrawn = (finding for finding in self._printed_findings.values() if finding.fingerprint not in fingerprints)
         return lines + [
-            f"  Finding {self._number(each)} turned out to be a symptom of another one." for each in symptoms
+            f"  Finding {self._number(each)} is withdrawn: another one explains it, or it was only a delay."
+            for each in withdrawn
         ]
 
     def _number(self, finding: ReportedFinding) -> int:
@@ -85,13 +89,13 @@ class FindingsView:
             lines += location_lines(details)
         if earlier is None or earlier.replay != finding.replay or not _has_trial(earlier):
             lines += trial_lines(details, is_excerpt=not self.verbose)
-        text = finding.text if earlier is None else finding.text.removeprefix(earlier.text).lstrip()
+        text = finding.text if earlier is None else _new_sentences(finding.text, earlier.text)
         return [*wrap(text, indent, indent), *(indent + one_line(line) for line in lines)]
 
     def _fix_lines(self, finding: ReportedFinding, earlier: ReportedFinding | None, indent: str) -> list[str]:
         text = self._fix_text(finding)
         if earlier is not None:
-            text = text.removeprefix(self._fix_text(earlier)).lstrip()
+            text = _new_sentences(text, self._fix_text(earlier))
         lines = wrap(f"Fix: {text}", indent, indent) if text else []
         code = details_of(finding).fix_code
         if not self.verbose or not code or (earlier is not None and details_of(earlier).fix_code == code):
@@ -103,7 +107,7 @@ class FindingsView:
 
     def _fix_text(self, finding: ReportedFinding) -> str:
         if details_of(finding).fix_code and not self.verbose:
-            return f"{finding.fix} For tested code, replay with `--verbose`."
+            return f"{finding.fix} `--verbose` and `--report` add tested code."
         return fix_text(finding)
 
     def _replay_lines(self, finding: ReportedFinding, indent: str) -> list[str]:
@@ -113,6 +117,12 @@ class FindingsView:
         # A command is not wrapped, so that it can be copied.
         command = shlex.join(["raftchaos", "scan", f"--replay={finding.replay}", *arguments])
         return [one_line(f"{indent}Replay: {command}")]
+
+
+def _new_sentences(text: str, earlier_text: str) -> str:
+    """Return a text from the first sentence on that differs from its earlier version."""
+    earlier_sentences = set(_SENTENCE_BREAK.split(earlier_text))
+    return " ".join(itertools.dropwhile(earlier_sentences.__contains__, _SENTENCE_BREAK.split(text)))
 
 
 def _has_trial(finding: ReportedFinding) -> bool:

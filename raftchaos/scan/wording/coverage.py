@@ -26,7 +26,7 @@ from raftchaos.scan.capture.untouched import (
 from raftchaos.scan.cases import Case, Gap
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.results import DependencyCriticality, Leftover, ScannedRequest, ScanResult
-from raftchaos.scan.wording.gap_order import importance_of
+from raftchaos.scan.wording.gap_order import Importance, importance_of
 from raftchaos.scan.wording.sentences import (
     describe_failure_without_faults,
     request_label,
@@ -190,6 +190,16 @@ def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, .
     )
     describe = _describe_first_case if is_brief else _describe_cases
     return tuple(f"{without_backticks(describe(cases))}: {explanation}." for explanation, cases in gaps)
+
+
+def describe_gaps_briefly(result: ScanResult) -> tuple[str, ...]:
+    """Return the left-out services and then the gaps. A sign of damaged data precedes them all."""
+    gaps = describe_gaps(result, is_brief=True)
+    services = describe_left_out_services(result)
+    may_have_damage = any(
+        importance_of(case.reason, result.stopped_by) is Importance.POSSIBLE_DAMAGE for case in result.not_tested
+    )
+    return (*gaps[:1], *services, *gaps[1:]) if may_have_damage else (*services, *gaps)
 
 
 def describe_left_out_services(result: ScanResult) -> tuple[str, ...]:

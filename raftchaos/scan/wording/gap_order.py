@@ -41,6 +41,7 @@ REASONS: Final[dict[Importance, tuple[str, ...]]] = {
         "not_used_again",
         "nothing_stored",
         "still_pending",
+        "tolerated_difference",
     ),
     Importance.NO_REMEDY: (
         Gap.CALL_NOT_HIT,

@@ -20,7 +20,7 @@ from raftchaos.experiments.results.finding_details import EventKind, FindingDeta
 from raftchaos.experiments.results.scan_report import CaseStatus
 from raftchaos.scan import progress
 from raftchaos.scan.cases import Case, Gap, Site
-from raftchaos.scan.results import ScanResult
+from raftchaos.scan.results import LeftOutService, ScanResult
 from raftchaos.scan.wording import gap_order
 from raftchaos.scan.wording.summary import build_scan_report, with_result
 from tests.support.report.scan_results import DUPLICATE_WRITE, RESULT, TIMEOUT, untested
@@ -112,10 +112,19 @@ def test_a_finding_is_printed_at_once_and_the_end_adds_only_what_is_new(capsys: 
         assert end.count(part) == 1
 
 
+def test_the_end_does_not_repeat_a_text_whose_last_sentence_has_changed() -> None:
+    sites = (*TIMEOUT.sites, Site("GET /a", "redis"), Site("GET /b", "redis"))
+    view = FindingsView()
+    ScanDisplay(view).update(progress.FindingConfirmed(replace(TIMEOUT, sites=sites[:-1])))
+    end = ending(replace(RESULT, findings=(replace(TIMEOUT, sites=sites),)), view)
+    assert "/b" in end
+    assert "still waiting" not in end
+
+
 def test_the_end_accounts_for_a_finding_that_another_one_explains() -> None:
     view = FindingsView()
     ScanDisplay(view).update(progress.FindingConfirmed(TIMEOUT))
-    assert "Finding 1 turned out to be a symptom" in ending(replace(RESULT, findings=(DUPLICATE_WRITE,)), view)
+    assert "Finding 1 is withdrawn" in ending(replace(RESULT, findings=(DUPLICATE_WRITE,)), view)
 
 
 def test_findings_stay_out_of_json_and_an_accepted_one_takes_one_line(capsys: Capture) -> None:
@@ -164,6 +173,8 @@ def test_possible_damage_and_remedies_precede_larger_routine_gaps() -> None:
     assert len(lines) <= 5
     assert "9 cases" in ending(result, FindingsView(verbose=True))
     assert "9 cases" in ending(replace(result, findings=()))  # This scan is inconclusive.
+    programs = tuple(LeftOutService(name, ("postgresql",), is_container=False) for name in ("psql", "pgadmin"))
+    assert "torn" in ending(replace(result, left_out_services=programs))
 
 
 def test_each_ranked_reason_is_one_that_a_check_gives() -> None:
