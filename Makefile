@@ -199,8 +199,8 @@ bench: $(READY)
 	$(BIN)/python benchmarks/proxy.py
 	$(BIN)/python benchmarks/fairness.py
 	$(BIN)/python benchmarks/rest.py
-	$(BIN)/python benchmarks/scan.py demo wide
 	$(BIN)/python benchmarks/verdicts.py
+	$(BIN)/python benchmarks/scan.py demo wide
 
 # The image is built from Debian 12 packages, without Docker. Elsewhere, use: docker build -f deploy/Dockerfile -t raftchaos:0.1.0 .
 $(IMAGE): $(READY) deploy/Dockerfile $(wildcard $(shell git ls-files raftchaos cli deploy/image 2> /dev/null))

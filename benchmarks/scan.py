@@ -19,6 +19,7 @@ incomplete, or a finding is lost.
 from __future__ import annotations
 
 import argparse
+import math
 import re
 import statistics
 import subprocess
@@ -37,6 +38,8 @@ from benchmarks.memory import REPOSITORY, check_out
 from benchmarks.report import cell, machine, show, table
 from benchmarks.scan_parts import services
 from benchmarks.scan_parts.timing import Preparation, Timing, time_run
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.scan.check import severity_rank
 from tests.applications.processes import START_TIMEOUT_SECONDS, SuiteError
 
 BASELINE = "33800566"
@@ -44,6 +47,8 @@ MERGED_CHECKS = {"lost_guard": "partial_write", "dropped_write": "swallowed_erro
 """The checks of the baseline that have since become a part of another."""
 WORKER_CHECKS = {"duplicate_jobs", "unfinished_jobs", "worker_exit", "worker_stall", "worker_subscription"}
 """The checks of the baseline that a scan of requests does not have."""
+PLANTED_CHECKS = {"cache_fallback", "duplicate_write", "empty_result", "swallowed_error", "timeout", "wrong_status"}
+"""The checks that must find the planted weaknesses of the wide API."""
 SHARDS = 4
 GROWTH_FACTOR = 5
 RAFTCHAOS = ("-m", "raftchaos.cli.main")
@@ -58,6 +63,7 @@ class Finding(msgspec.Struct):
     """The part of a finding that both commits report."""
 
     fingerprint: str
+    severity: Severity
 
 
 class Result(msgspec.Struct, rename="camel"):
@@ -75,10 +81,17 @@ class Report(msgspec.Struct):
     result: Result
 
     @property
-    def fingerprints(self) -> set[str]:
-        """The fingerprints of the findings, with today's names of the checks."""
-        parts = (finding.fingerprint.partition(":") for finding in self.result.findings)
-        return {f"{MERGED_CHECKS.get(check, check)}:{cause}" for check, _, cause in parts}
+    def severity_ranks(self) -> dict[str, int]:
+        """The rank of each finding's severity, by its fingerprint with today's name of the check."""
+        ranks = {}
+        for finding in self.result.findings:
+            check, _, cause = finding.fingerprint.partition(":")
+            ranks[f"{MERGED_CHECKS.get(check, check)}:{cause}"] = severity_rank(finding.severity)
+        return ranks
+
+    def lost_since(self, earlier: Report) -> list[str]:
+        """Return the fingerprints of the earlier findings that are now absent or less severe."""
+        return [key for key, rank in earlier.severity_ranks.items() if self.severity_ranks.get(key, math.inf) > rank]
 
 
 class Run(NamedTuple):
@@ -176,6 +189,8 @@ class Benchmark:
 
         def seconds_per_endpoint(endpoints: int) -> float:
             run = self._scan(f"growth{endpoints}-{round_number}", partial(services.wide_api, endpoints=endpoints))
+            if missed := PLANTED_CHECKS - {key.partition(":")[0] for key in run.report.severity_ranks}:
+                note_problem(self.problems, f"{endpoints} endpoints have no finding of {', '.join(sorted(missed))}.")
             return run.timing.wall_seconds / endpoints
 
         reference_seconds = seconds_per_endpoint(self._options.endpoints)
@@ -213,7 +228,7 @@ class Benchmark:
         report = self._read_report(name)
         print(
             f"{name}: {timing.wall_seconds:.1f} s, own CPU {timing.own_cpu_seconds:.1f} s, "
-            f"{report.result.trials} trials, {len(report.fingerprints)} findings, load {machine()['load']}",
+            f"{report.result.trials} trials, {len(report.result.findings)} findings, load {machine()['load']}",
             flush=True,
         )
         self._check_report(name, report, baseline)
@@ -228,7 +243,7 @@ class Benchmark:
     def _check_report(self, name: str, report: Report, baseline: Run | None) -> None:
         if report.result.stopped_by or report.verdict == "inconclusive":
             note_problem(self.problems, f"{name} is incomplete: {report.result.stopped_by or report.verdict}.")
-        if baseline and (lost := baseline.report.fingerprints - report.fingerprints):
+        if baseline and (lost := report.lost_since(baseline.report)):
             note_problem(self.problems, f"{name} has lost these findings: {', '.join(sorted(lost))}.")
 
     def _wide_name(self, round_number: int) -> str:
