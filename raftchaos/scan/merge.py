@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import TypeVar
@@ -80,6 +81,12 @@ def _options_of(shard: ScannedShard) -> dict[str, object]:
         "--accepted": {entry.fingerprint for entry in shard.accepted},
         "--fail-on": shard.fail_on,
         "--min-coverage": shard.min_coverage,
+        "--timeout": shard.settings.timeout_seconds,
+        "--verify": shard.has_verification,
+        # A shard that has run out of time may be repeated with more.
+        "their options for recovery, webhooks or stopping": dataclasses.replace(
+            shard.settings, budget_seconds=0.0, startup_seconds=0.0
+        ),
     }
 
 

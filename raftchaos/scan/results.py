@@ -14,6 +14,7 @@ from raftchaos.scan.cases import Case, Gap, Site
 from raftchaos.scan.history.jobs import ScannedWorker
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.planning.shards import CaseGroup
+from raftchaos.scan.settings import ScanSettings
 
 
 class Problem(StrEnum):
@@ -198,6 +199,8 @@ class ScannedShard(Record, frozen=True, kw_only=True):
     accepted: tuple[AcceptedFinding, ...]
     fail_on: Severity
     min_coverage: Count
+    settings: ScanSettings
+    has_verification: bool
 
 
 class ScanResult(Record, frozen=True):

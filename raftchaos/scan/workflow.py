@@ -411,6 +411,8 @@ class Scan:
             accepted=tuple(self._plan.accepted),
             fail_on=self._plan.fail_on,
             min_coverage=self._plan.min_coverage,
+            settings=self._plan.settings,
+            has_verification=self._plan.verify is not None,
         )
 
     def _has_skipped_named_request(self, result: ScanResult) -> bool:

@@ -22,12 +22,23 @@ from raftchaos.scan.planning.deployments import outages_of_other_shards
 from raftchaos.scan.planning.shards import WHOLE_SCAN, CaseGroup, Shard, ShardAssignment, Subject
 from raftchaos.scan.registry import select_checks
 from raftchaos.scan.results import ScannedShard, ScanResult
+from raftchaos.scan.settings import ScanSettings
 from raftchaos.scan.wording.summary import build_scan_report, merge_reports, with_result
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from tests.support.scan_traces import bad, call, good, knowledge_of, profile
 from tests.support.scanned_services import SETTINGS, Dependencies, Endpoint
 
-SHARD = ScannedShard(number=1, total=2, groups=(), checks=(), accepted=(), fail_on=Severity.LOW, min_coverage=50)
+SHARD = ScannedShard(
+    number=1,
+    total=2,
+    groups=(),
+    checks=(),
+    accepted=(),
+    fail_on=Severity.LOW,
+    min_coverage=50,
+    settings=ScanSettings(),
+    has_verification=False,
+)
 
 
 def passing(number: int, **changes: object) -> ScanResult:
@@ -98,6 +109,7 @@ def test_the_shard_of_a_start_asks_other_requests_only_if_the_dependency_may_be_
     [
         pytest.param([passing(2)], Verdict.PASSED, id="all are there"),
         pytest.param([replace(passing(2), cases=())], Verdict.PASSED, id="one has no cases"),
+        pytest.param([passing(2, settings=ScanSettings(budget_seconds=9))], Verdict.PASSED, id="one had less time"),
         pytest.param([], Verdict.INCONCLUSIVE, id="one is missing"),
         pytest.param([replace(passing(2), stopped_by=Gap.OUT_OF_TIME)], Verdict.INCONCLUSIVE, id="one ended early"),
         pytest.param([passing(2, groups=(CaseGroup(Subject.FAILOVER),))], Verdict.INCONCLUSIVE, id="they disagree"),
@@ -115,7 +127,17 @@ def test_the_minimum_coverage_applies_to_all_shards_together() -> None:
     assert verdict_of([first, passing(2)]) is Verdict.INCONCLUSIVE
 
 
-@pytest.mark.parametrize("other", [passing(1), passing(2, total=3), passing(2, checks=("leak",))])
+@pytest.mark.parametrize(
+    "other",
+    [
+        passing(1),
+        passing(2, total=3),
+        passing(2, checks=("leak",)),
+        passing(2, settings=ScanSettings(timeout_seconds=60)),
+        passing(2, settings=ScanSettings(recovery_seconds=60)),
+        passing(2, has_verification=True),
+    ],
+)
 def test_the_shards_of_different_scans_are_refused(other: ScanResult) -> None:
     with pytest.raises(UsageError):
         merge_results([passing(1), other])
