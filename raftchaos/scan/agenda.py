@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from raftchaos.scan.cases import AnyTrial, Exemption, Gap, Site
+from raftchaos.scan.cases import AnyTrial, Exemption, Gap, NotTested, Site
 from raftchaos.scan.check import BaseCheck
 from raftchaos.scan.coverage import Coverage
 from raftchaos.scan.replay import Replay
@@ -97,6 +97,8 @@ class ReplayAgenda(Agenda):
         workload.note_replay()
         self._replay = replay
         self._has_found_trial = False
+        self._site_of_notes: Site | None = None
+        """The site of a case that only lists what the check cannot see in the request, as a whole scan would."""
         (self._check,) = (check for check in checks if check.name == replay.check)
 
     async def plan(self) -> None:
@@ -109,7 +111,8 @@ class ReplayAgenda(Agenda):
         ]
         nearby = _trials_among(item for site in sites for check in self._checks for item in self._ask(check, site))
         conditional = [trial for site in sites for trial in self._workload.conditional_trials(site)]
-        own_trials = _trials_among(item for site in sites for item in self._ask(self._check, site))
+        own_items = [item for site in sites for item in self._ask(self._check, site)]
+        own_trials = _trials_among(own_items)
         replayed = [
             *filter(replay.selects_trial, [*nearby, *exploratory, *conditional]),
             *filter(replay.selects_faults, own_trials),
@@ -118,6 +121,9 @@ class ReplayAgenda(Agenda):
             self._has_found_trial = True
             if self._check.spans_dependencies:  # Each of its trials can show the same finding.
                 replayed += own_trials
+                if notes := [item for item in own_items if isinstance(item, NotTested)]:
+                    self._site_of_notes = Site(replayed[0].site.request)
+                    self._open_case(self._check, self._site_of_notes, notes)
             if self._check.compares_trials:
                 self._add(own_trials)
             self._open_case(self._check, replayed[0].site, replayed)
@@ -146,9 +152,10 @@ class ReplayAgenda(Agenda):
 
     def complete(self, result: ScanResult) -> ScanResult:
         gap = None
+        is_undecided = any(case.site != self._site_of_notes for case in result.not_tested)
         if not result.cases:
             gap = Gap.CALL_GONE
-        elif not result.findings and (result.not_tested or (result.passed and not self._has_found_trial)):
+        elif not result.findings and (is_undecided or (result.passed and not self._has_found_trial)):
             gap = Gap.UNDECIDED_REPLAY
         has_finding = any(self._replay.selects_cause(finding.cause) for finding in result.findings)
         return msgspec.structs.replace(

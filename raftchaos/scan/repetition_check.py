@@ -11,11 +11,11 @@ from typing import Final
 
 from raftchaos.common.records.record import Finite, Text
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.proxy.results.calls import Call, CallOutcome, ValueKind
+from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import SERVICE_EXITED, Check, Evidence, Judgment, Weakness, severity_rank
 from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind, Comparison, certain, doubted
-from raftchaos.scan.history.baseline import MAX_LEASE_SECONDS
+from raftchaos.scan.history.baseline import MAX_LEASE_SECONDS, sets_deadline
 from raftchaos.scan.history.copies import is_accepted, is_temporary_failure
 from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.essential_writes import is_bookkeeping
@@ -32,7 +32,6 @@ from raftchaos.scan.settings import ScanSettings
 
 CATCH_UP_SECONDS: Final = 3.0
 """How long a reproduction waits for background work to complete what a request has left unfinished."""
-_DEADLINE_COLUMN: Final = re.compile(r"expir|until|deadline|(?<![a-z])lease", re.IGNORECASE)
 _COMPARES_ORDER: Final = re.compile(r" WHERE .*(?<![<>@-])[<>](?![<>@])", re.IGNORECASE)
 _DOUBTFUL_DIFFERENCE: Final = "may_be_harmless_difference"
 _TOLERATED_DIFFERENCE: Final = "tolerated_difference"
@@ -113,11 +112,11 @@ def note_on(comparison: Comparison, anomalies: Sequence[Anomaly]) -> NotTested |
     """Return the note that doubtful anomalies get in place of a finding, or None if there are none."""
     if not anomalies:
         return None
-    is_outside_imbalance = any(each.kind is AnomalyKind.UNBALANCED and each.quantity.is_outside for each in anomalies)
+    is_tolerated_imbalance = any(map(_is_tolerated_imbalance, anomalies))
     undecided = [
         anomaly
         for anomaly in anomalies
-        if not (is_outside_imbalance and anomaly.kind is AnomalyKind.UNBALANCED)
+        if not (is_tolerated_imbalance and anomaly.kind is AnomalyKind.UNBALANCED)
         and not _is_tolerated(anomaly, comparison)
     ]
     name = (undecided or anomalies)[0].quantity.name
@@ -126,6 +125,12 @@ def note_on(comparison: Comparison, anomalies: Sequence[Anomaly]) -> NotTested |
         f"the writes of `{name.replace('`', '')}` differed from two requests in sequence, "
         "which may be intended, as for a log or an unfinished attempt. Make sure that it is",
     )
+
+
+def _is_tolerated_imbalance(anomaly: Anomaly) -> bool:
+    """Return whether an outside write does not match the rows, unless it is a call too many, such as a charge."""
+    is_repeated_call = anomaly.quantity.measure is Measure.CALLS and anomaly.count == anomaly.expected_count
+    return anomaly.kind is AnomalyKind.UNBALANCED and anomaly.quantity.is_outside and not is_repeated_call
 
 
 def _is_tolerated(anomaly: Anomaly, comparison: Comparison) -> bool:
@@ -241,10 +246,7 @@ def _may_expire(claim: Call, retry_calls: Sequence[Call]) -> bool:
     """Return whether a write sets a deadline, or the retry has looked for its row with a limit, as on its age."""
     if claim.change is not None and claim.change.ttl_seconds is not None:
         return claim.change.ttl_seconds <= MAX_LEASE_SECONDS
-    assignments = () if claim.change is None else claim.change.assignments
-    if any(each.kind is not ValueKind.CONSTANT and _DEADLINE_COLUMN.search(each.column) for each in assignments):
-        return True
-    return any(
+    return sets_deadline(claim) or any(
         resource_of(call) == resource_of(claim) and _COMPARES_ORDER.search(call.statement) for call in retry_calls
     )
 

@@ -11,11 +11,11 @@ from typing import Final
 from raftchaos.common.records.record import Count, Finite
 from raftchaos.experiments.report.text import count_of, format_duration
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import NOT_A_SERVICE, SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.transactions import DATA_KINDS
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
@@ -27,7 +27,6 @@ from raftchaos.scan.wording.sentences import describe_outcome, request_label, wi
 _NAME: Final = "leak"
 _MIN_LEAKED_CONNECTIONS: Final = 32
 """A sound pool does not grow by this many under a load of eight, and then again when the trial is repeated."""
-_DATA_KINDS: Final = (CallKind.READ, CallKind.WRITE, CallKind.UNKNOWN)
 _CARRIES_NO_DATA: Final = NotApplicable("carries_no_data", "the check fails the calls that read or write")
 TOO_FEW_FAILURES: Final = NotTested(
     "too_few_failures",
@@ -51,7 +50,7 @@ class ConnectionsLeaked(Evidence, frozen=True, tag="connections_leaked"):
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
-    if call.kind not in _DATA_KINDS:
+    if call.kind not in DATA_KINDS:
         yield _CARRIES_NO_DATA
     elif not profile.is_concurrent:
         yield NOT_A_SERVICE if profile.is_command else Gap.NOT_CONCURRENT

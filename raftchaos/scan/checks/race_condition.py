@@ -22,7 +22,7 @@ from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.essential_writes import essential_writes
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
-from raftchaos.scan.history.transactions import returns_data, split_transactions
+from raftchaos.scan.history.transactions import DATA_KINDS, may_write, returns_data, split_transactions
 from raftchaos.scan.history.writes import resource_of, stored_writes
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.learning import call_key
@@ -55,7 +55,6 @@ BOTH_SUCCEEDED: Final = NotTested(
     "two copies at once both made a change that is refused the second time in sequence. That is harmless for a mere "
     "change of state, but not for a voucher or a seat. Lock the row if it matters",
 )
-_DATA_KINDS: Final = (CallKind.READ, CallKind.WRITE, CallKind.UNKNOWN)
 _FIXES: Final = {
     Problem.ROW_LOCK: "Lock the row that you check, as with `SELECT ... FOR UPDATE`, and keep the lock until the "
     "writes are committed. Or claim it with one conditional write, and go on only if that has changed it.",
@@ -108,12 +107,16 @@ def _has_met_lock(comparison: Comparison, released_at: float) -> bool:
     """Return whether the second copy has polled for a lock, or has waited at a server where the first may hold one."""
     history = comparison.history
     held = history.affected_calls[0]
+    own_calls = comparison.baseline.profile.own_calls(history.trace, comparison.baseline.background)
     first_calls = [call for call in history.trace if call.id < held.id]
-    second_calls = [call for call in history.trace if call.id > held.id and call.started_at < released_at]
-    usual_counts = count_calls(call for call in comparison.baseline.profile.last_calls if call.kind in _DATA_KINDS)
+    second_calls = [call for call in own_calls if call.id > held.id and call.started_at < released_at]
+    usual_counts = count_calls(call for call in comparison.baseline.profile.last_calls if call.kind in DATA_KINDS)
     usual_calls = [call for call in second_calls if call_key(call) in usual_counts]
     is_refused = any(call.kind is CallKind.WRITE and call.rows_changed == 0 for call in usual_calls[-1:])
-    if is_refused or not count_calls(usual_calls) <= usual_counts:
+    # A worker may repeat any of the request's queries. Only what the first copy has written or locked can be a lock.
+    claimed = {resource_of(call) for call in first_calls if may_write(call) or call.takes_lock}
+    polls = count_calls(call for call in usual_calls if resource_of(call) in claimed)
+    if is_refused or not polls <= usual_counts:
         return True
     locking = {each.calls[0].proxy for each in split_transactions(first_calls) if each.is_open}
     locking.update(call.proxy for call in first_calls if call.takes_lock)

@@ -12,12 +12,12 @@ from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, TypeVar
 
-from raftchaos.proxy.results.calls import Call, CallProtocol, WriteOperation
+from raftchaos.proxy.results.calls import Call, CallProtocol, ValueKind, WriteOperation
 from raftchaos.scan.history.essential_writes import is_bookkeeping
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
-from raftchaos.scan.history.writes import confirmed_writes, is_job, stored_writes, surely_writes, words_of
+from raftchaos.scan.history.writes import confirmed_writes, is_job, resource_of, stored_writes, surely_writes, words_of
 from raftchaos.scan.planning.learning import Background, CallKey, RequestProfile, call_key
 from raftchaos.scan.protocols import traits_of
 
@@ -28,6 +28,7 @@ MAX_LEASE_SECONDS: Final = 900.0
 _MIN_COMMON_WRITERS: Final = 4
 """Two or three requests may well share a table that matters, as deposits, withdrawals and transfers share a ledger."""
 _HISTORY_TABLE: Final = re.compile(r"(?<!ex)changes?$", re.IGNORECASE)
+_DEADLINE_COLUMN: Final = re.compile(r"expir|until|deadline|(?<![a-z])lease", re.IGNORECASE)
 _NAME_NUMBER: Final = re.compile(r" \(\d+\)$")
 _RECORD_OF_ATTEMPTS: Final = re.compile(
     r"(audit|change|event|access|activity|request)?(logs?|logentry|trail)|attempts?|tries|retries|historical\w*"
@@ -48,6 +49,23 @@ def agreed(values: Iterable[_Value]) -> _Value | None:
     """Return the value that all runs have, or None if they differ."""
     distinct = set(values)
     return distinct.pop() if len(distinct) == 1 else None
+
+
+def sets_deadline(write: Call) -> bool:
+    """Return whether a write gives a value to a column such as `locked_until`, other than a constant such as NULL."""
+    assignments = () if write.change is None else write.change.assignments
+    return any(each.kind is not ValueKind.CONSTANT and _DEADLINE_COLUMN.search(each.column) for each in assignments)
+
+
+def _leased_rows(writes: Sequence[Call]) -> set[tuple[str, str]]:
+    """Return the tables and the digests of the rows that get a deadline, and that a later write releases."""
+    rows = set()
+    for claim in filter(sets_deadline, writes):
+        same_table = (write for write in writes if resource_of(write) == resource_of(claim))
+        if releases := [write for write in same_table if write.id > claim.id and not sets_deadline(write)]:
+            changes = (write.change for write in (claim, *releases) if write.change is not None)
+            rows |= {(change.table, change.row_digest) for change in changes if change.row_digest}
+    return rows
 
 
 class SerialRun(NamedTuple):
@@ -91,6 +109,7 @@ class Baseline:
     profile: RequestProfile
     action: str
     """The name of the first request with the same path and the same writes. Such requests share their findings."""
+    background: Background
     foreign_writes: frozenset[CallKey] = frozenset()
     """The writes that the idle service or a reading request makes too, and that are therefore never compared."""
     common_writes: frozenset[CallKey] = frozenset()
@@ -108,6 +127,7 @@ class Baseline:
         return cls(
             profile=profile,
             action=next(other.name for other in profiles if _action_of(other) == _action_of(profile)),
+            background=background,
             # The name of a Redis command has no key, so equal names say little.
             foreign_writes=frozenset(
                 call_key(each) for each in foreign_writes if each.protocol is not CallProtocol.REDIS
@@ -141,7 +161,13 @@ class Baseline:
         return [column for column in columns if self._is_own(column)]
 
     def shared_lease_seconds(self) -> float:
-        """Return the duration of the longest lease that all runs take under the same key, or 0 if there is none."""
+        """Return the duration of the longest lease that all runs take under the same key, or 0 if there is none.
+
+        The trace does not have the value of a column, so a lease in a table counts as the longest possible one.
+        """
+        rows = Counter(row for run in self.runs for row in _leased_rows(run.once.all_writes))
+        if any(count >= MIN_SERIAL_RUNS for count in rows.values()):
+            return MAX_LEASE_SECONDS
         changes = (write.change for run in self.runs for write in run.once.all_writes if write.change is not None)
         claims = Counter(
             (change.row_digest, change.ttl_seconds or 0.0)

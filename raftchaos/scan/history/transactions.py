@@ -8,7 +8,8 @@ from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
 
-_DATA_KINDS: Final = frozenset({CallKind.READ, CallKind.WRITE, CallKind.UNKNOWN, CallKind.BLOCKING})
+DATA_KINDS: Final = frozenset({CallKind.READ, CallKind.WRITE, CallKind.UNKNOWN})
+"""The kinds of call that may read or write data, and that are not meant to wait."""
 
 
 def may_write(call: Call) -> bool:
@@ -84,7 +85,7 @@ def split_transactions(calls: Iterable[Call]) -> list[Transaction]:
         is_mongodb = call.protocol is CallProtocol.MONGODB
         session = (call.proxy, call.session if is_mongodb else call.connection)
         current = latest.get(session)
-        is_outside = call.kind in _DATA_KINDS and not call.in_transaction
+        is_outside = (call.kind in DATA_KINDS or call.kind is CallKind.BLOCKING) and not call.in_transaction
         if current is not None and is_outside and not current.is_guarded and not is_mongodb:
             current.is_open = False  # The server says so, perhaps after a COMMIT at the end of a longer query.
         if is_outside and may_write(call):

@@ -50,7 +50,10 @@ def plan_for(
     if profile.is_command or not profile.writes or profile.is_refused:
         return [_NOT_REPEATED]
     if knowledge.is_replay:  # A fix may only have moved the weakness to another call.
-        return [*planner(profile)] or [_NO_SUCH_POINT]
+        items: list[Trial | Exemption] = [*planner(profile)]
+        if items and any(_is_uncounted(profile, each) for each in profile.last_calls):
+            items.append(UNREADABLE_WRITE)
+        return items or [_NO_SUCH_POINT]
     namesakes = [each for each in profile.last_calls if call_key(each) == call.key] or [call.example]
     if not any(may_write(each) or each.takes_lock or each.kind is CallKind.COMMIT for each in namesakes):
         return [NOT_A_WRITE]
@@ -58,8 +61,7 @@ def plan_for(
         return [gap] if planner in (races, retries) else [_NO_SUCH_POINT]
     all_trials = list(planner(profile))
     trials = [trial for trial in all_trials if (trial.dependency, trial.call) == call.key]
-    is_uncounted = bool(TotalEffect(namesakes).uncountable) or any(map(may_manage_queue, namesakes))
-    if is_uncounted and all_trials and not _may_come_from_worker(profile, namesakes[0]):
+    if all_trials and any(_is_uncounted(profile, each) for each in namesakes):
         return [*trials, UNREADABLE_WRITE]
     if not trials:
         is_later_work = call.key in LaterWork.of(profile).writes and traits_of(call.protocol).is_database
@@ -159,6 +161,12 @@ def _commits(profile: RequestProfile) -> list[tuple[Call, Transaction]]:
         and not all(_may_come_from_worker(profile, write) for write in transaction.writes)
     ]
     return sorted(commits, key=lambda pair: pair[0].id)
+
+
+def _is_uncounted(profile: RequestProfile, call: Call) -> bool:
+    """Return whether the request makes a call whose reply does not say what it has added."""
+    is_unreadable = bool(TotalEffect([call]).uncountable) or may_manage_queue(call)
+    return is_unreadable and not _may_come_from_worker(profile, call)
 
 
 def _follows_job(profile: RequestProfile, call: Call) -> bool:

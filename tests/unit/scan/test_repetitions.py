@@ -211,6 +211,12 @@ def test_only_an_expiring_lock_of_all_sends_is_a_shared_lease(
     assert baseline.shared_lease_seconds() == expected
 
 
+@pytest.mark.parametrize(("last_write", "is_lease"), [(write("DELETE locks"), True), (SHIPMENT, False)])
+def test_a_row_with_a_deadline_is_a_lease_only_if_it_is_released(last_write: Call, is_lease: bool) -> None:
+    service = Service([write("INSERT locks", expires_at=60), ORDER, last_write])
+    assert bool(service.baseline.shared_lease_seconds()) is is_lease
+
+
 def test_a_second_job_gets_only_a_note_because_its_worker_may_drop_it() -> None:
     assert isinstance(Service([JOB]).race(JOB, [JOB]), NotTested)
 
@@ -252,6 +258,22 @@ def test_a_replay_passes_despite_a_note_only_if_that_difference_is_never_a_findi
     assert logging.retry([write("INSERT attempts"), ORDER], [write("INSERT attempts"), ORDER]) is None
 
 
+def test_a_replay_does_not_pass_with_two_charges_for_one_order() -> None:
+    calls = [charge(), ORDER]
+    service = Service(calls, calls)
+    service.is_replay = True
+    assert isinstance(service.retry(calls, calls), NotTested)
+
+
+@pytest.mark.parametrize(("claim", "is_lock"), [(write("UPDATE carts"), True), (SHIPMENT, False)])
+def test_a_repeated_query_polls_for_a_lock_only_if_the_first_copy_has_written_there(claim: Call, is_lock: bool) -> None:
+    service = Service([READ, claim, ORDER])
+    held = structs.replace(ORDER, fault_ids=("latency-1",))
+    history = service.history(next(repetitions.races(service.profile)), [READ, claim, held], [READ], (200, 200))
+    judgment = service.judge(race_condition.CHECK, replace(history, hold=Hold(1.0, SecondCopy.WAITING)))
+    assert judgment is (None if is_lock else race_condition.WAITED_IN_SERVICE)
+
+
 def test_a_request_that_was_not_retried_does_not_pass_as_safe_to_retry() -> None:
     service = Service([ORDER])
     trial = next(repetitions.retries(service.profile))
@@ -291,6 +313,8 @@ def test_a_write_whose_rows_cannot_be_counted_is_not_tested(uncounted: Call) -> 
     request = profile("POST /checkout", [uncounted, ORDER])
     plans = [race_condition.CHECK.plan(request, each, knowledge_of(request)) for each in request.calls]
     assert [repetitions.UNREADABLE_WRITE in plan for plan in plans] == [True, False]
+    in_replay = replace(knowledge_of(request), is_replay=True)
+    assert repetitions.UNREADABLE_WRITE in race_condition.CHECK.plan(request, request.calls[-1], in_replay)
 
 
 def test_a_redelivery_may_be_logged_but_must_not_change_a_balance() -> None:
