@@ -59,6 +59,7 @@ def command(files: tuple[Path, ...], reports: tuple[Path, ...], verbose: bool, o
 def _read_shard(file: Path) -> ReportWithResult:
     import msgspec
 
+    from raftchaos.experiments.results.scan_report import FORMAT_VERSION
     from raftchaos.scan.results import ReportWithResult
 
     try:
@@ -67,6 +68,8 @@ def _read_shard(file: Path) -> ReportWithResult:
         raise UsageError(f"{file} cannot be read: {error.strerror}") from None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise UsageError(f"{file} is not the JSON report of a scan: {error}", hint=_HINT) from None
+    if report.format_version != FORMAT_VERSION:
+        raise UsageError(f"{file} has the format {report.format_version}, expected {FORMAT_VERSION}", hint=_HINT)
     if report.result.shard is None:
         raise UsageError(f"{file} is the report of a whole scan, expected that of a shard", hint=_HINT)
     return report

@@ -120,6 +120,7 @@ class Engine:
             dependencies=dependencies,
             findings=self._coverage.findings(dependencies, self._collector.details()),
             cases=cases,
+            disturbed_dependencies=tuple(sorted(self._disturbed_dependencies)),
             undisturbed_dependencies=tuple(sorted(_dependencies_in_use(cases) - self._disturbed_dependencies)),
             trials=len(self._attempts),
             duration_seconds=now() - started_at,

@@ -32,14 +32,15 @@ def merge_results(results: Sequence[ScanResult]) -> ScanResult:
     if stopped_by is None and any(shard.groups != shards[0].groups for shard in shards):
         stopped_by = Gap.SHARDS_DIFFER
     cases = _merge_cases(results)
-    tested_dependencies = {case.site.dependency for result in results for case in result.tested if not case.site.event}
-    undisturbed = {name for result in results for name in result.undisturbed_dependencies} - tested_dependencies
+    disturbed = {name for result in results for name in result.disturbed_dependencies}
+    undisturbed = {name for result in results for name in result.undisturbed_dependencies} - disturbed
     return ScanResult(
         dependencies=_distinct((result.dependencies for result in results), lambda dependency: dependency.name),
         requests=_distinct((result.requests for result in results), lambda request: request.name),
         findings=_merge_findings(finding for result in results for finding in result.findings),
         cases=cases,
         skipped_checks=results[0].skipped_checks,
+        disturbed_dependencies=tuple(sorted(disturbed)),
         undisturbed_dependencies=tuple(sorted(undisturbed)),
         untouched_destinations=_distinct(
             (result.untouched_destinations for result in results), lambda each: (each.address, each.reason)

@@ -202,6 +202,10 @@ class ScannedShard(Record, frozen=True, kw_only=True):
     settings: ScanSettings
     has_verification: bool
 
+    def __post_init__(self) -> None:
+        if not 1 <= self.number <= self.total:
+            raise ValueError(f"found shard {self.number} of {self.total}, expected a number from 1 to the total")
+
 
 class ScanResult(Record, frozen=True):
     """Everything that a scan learned and found."""
@@ -219,6 +223,8 @@ class ScanResult(Record, frozen=True):
     is_replay: bool = False
     has_replayed_finding: bool = False
     """Whether the finding that a replay has asked for is among `findings`."""
+    disturbed_dependencies: Texts = ()
+    """The dependencies at which a fault took effect."""
     undisturbed_dependencies: Texts = ()
     """The dependencies in use at which no fault took effect."""
     untouched_destinations: tuple[UntouchedDestination, ...] = ()

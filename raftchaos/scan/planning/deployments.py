@@ -78,8 +78,13 @@ def outages_of_other_shards(knowledge: Knowledge, assignment: ShardAssignment) -
     outages unnecessary. Readiness is also judged by whether every request fails.
     """
     profiles = [profile for profile in _working_requests(knowledge) if not profile.is_command]
-    others = [profile for profile in profiles if not assignment.owns_request(profile.name)]
+    others = [
+        each for each in knowledge.working_profiles if not (each.is_command or assignment.owns_request(each.name))
+    ]
     outages = [trial for profile in others for trial in matrix.plan(profile, knowledge) if len(trial.faults) == 1]
+    if outages and _needs_all_outages(knowledge, assignment):
+        yield from outages
+        return
     has_health_check = any(map(is_health_check, knowledge.working_profiles))
     for dependency in dict.fromkeys(trial.dependency for trial in outages):
         own = {_criticality(each, dependency, knowledge) for each in profiles if assignment.owns_request(each.name)}
@@ -88,6 +93,24 @@ def outages_of_other_shards(knowledge: Knowledge, assignment: ShardAssignment) -
         is_undecided = may_be_optional or (has_health_check and may_be_required)
         if is_undecided and assignment.owns_dependency(Subject.DEPLOYMENT, dependency):
             yield from (trial for trial in outages if trial.dependency == dependency)
+
+
+def _needs_all_outages(knowledge: Knowledge, assignment: ShardAssignment) -> bool:
+    """Return whether any outage of any request could still change a trial of the shard's deployment.
+
+    A stop prefers a request with a required call to the longest one. And a dependency that seems optional may be a
+    fallback, which only the outage of another one shows.
+    """
+    profiles = knowledge.working_profiles
+    longest = max(profiles, key=lambda profile: len(profile.calls))
+    has_stop = assignment.owns_event(Site(event=DeploymentEvent.STOP))
+    if has_stop and knowledge.past and not _required_calls(longest, knowledge):
+        return True
+    return any(
+        overall_criticality(dependency, knowledge) is Criticality.OPTIONAL
+        for dependency in {name for profile in profiles for name in profile.dependencies}
+        if assignment.owns_dependency(Subject.DEPLOYMENT, dependency)
+    )
 
 
 def _named(profiles: Sequence[RequestProfile], names: Collection[str]) -> list[RequestProfile]:

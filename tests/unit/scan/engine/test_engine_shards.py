@@ -120,6 +120,26 @@ def test_a_merged_scan_passes_only_if_it_is_complete(others: list[ScanResult], v
     assert verdict_of([passing(1), *others]) is verdict
 
 
+def test_a_fault_of_any_shard_counts_for_its_dependency() -> None:
+    results = [replace(passing(1), disturbed_dependencies=("b",)), replace(passing(2), undisturbed_dependencies=("b",))]
+    assert verdict_of(results) is Verdict.PASSED
+
+
+@pytest.mark.parametrize(
+    ("dependencies", "longest_request"),
+    [
+        pytest.param(["cache", "payments", "redis"], "GET /b", id="a start"),
+        pytest.param(["cache", "payments", "queue", "redis"], "GET /a", id="the stop"),
+    ],
+)
+def test_a_shard_whose_request_needs_nothing_asks_all_others(dependencies: list[str], longest_request: str) -> None:
+    own = profile("GET /a", [call("redis", "GET")])
+    knowledge = knowledge_of(own, profile("GET /b", [call("payments", "GET /prices")]))
+    knowledge.remember(History(faults.outage(own, ["redis"]), good(), 0.1, took_effect=True))
+    assignment = ShardAssignment(Shard(1, 2), knowledge.profiles, dependencies, longest_request)
+    assert [trial.dependency for trial in outages_of_other_shards(knowledge, assignment)] == ["payments"]
+
+
 def test_the_minimum_coverage_applies_to_all_shards_together() -> None:
     gaps = tuple(Case("leak", Site(name), CaseStatus.NOT_TESTED, reason=Gap.ENOUGH_LOAD) for name in "abc")
     first = replace(passing(1), cases=(*passing(1).cases, *gaps))
