@@ -160,7 +160,7 @@ class ScanDisplay:
         is_wanted = self._findings.verbose and activity != self._activity
         self._activity = activity
         if self._live is None and (is_wanted or self._clock() - self._last_line_at >= MAX_SILENCE_SECONDS):
-            self.print_line(one_line(f"{self._fraction * 100:3.0f} %  {activity}"))
+            self.print_line(one_line(f"{self._fraction * 100:3.0f} % of the trials  {activity}"))
 
     def _print_finding(self, finding: Finding) -> None:
         headline = one_line(f"Found: {finding.description.title}")

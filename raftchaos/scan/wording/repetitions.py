@@ -57,6 +57,8 @@ def _clause(anomaly: Anomaly, anomalies: Sequence[Anomaly]) -> str:
     match anomaly.kind:
         case AnomalyKind.MISSING if quantity.measure is Measure.VALUE:
             columns = [each.quantity.column or "" for each in anomalies if each.quantity.table == quantity.table]
+            if len(columns) > _MAX_DESCRIBED:  # An ORM may write all columns, although it changes only one.
+                return f"the update of {quantity.name} is missing"
             return f"the update of {quantity.name} ({format_names(columns)}) is missing"
         case AnomalyKind.DUPLICATE if anomaly.count is None:
             return f"{subject} ends with another value than after a single run"

@@ -41,7 +41,7 @@ _EARLY_ENDINGS: Final = {
     Gap.SIDECAR_FAILED: "ended early, because its own sidecar failed",
     Gap.SHARDS_DIFFER: "is incomplete, because its shards saw different requests or dependencies. Give all of them the "
     "same options, ports and data",
-    Gap.OUT_OF_TIME: "ran out of time",
+    Gap.OUT_OF_TIME: "ran out of time. To test more, raise --max-duration",
     Gap.REQUEST_FAILS: "left out a request that fails even without faults",
     Gap.SERVICE_DOWN: "ended early, because the service was down",
     Gap.STORED_DAMAGE: "ended early, because a request no longer worked as before, even after a restart",
