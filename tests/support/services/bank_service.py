@@ -1,6 +1,6 @@
 """A service on PostgreSQL with one weakness for each way in which a request can come twice, and their repairs.
 
-    python bank_service.py PORT DATABASE_PORT [repaired] [single-threaded]
+    python bank_service.py PORT DATABASE_PORT [repaired] [single-threaded] [upsert]
 
 Each request is `POST /ACTION?NAME`, and works on the rows with that name.
 """
@@ -39,6 +39,10 @@ def connect() -> psycopg.Connection:
 @action
 def deposit(database: psycopg.Connection, name: str) -> int:
     """Lose an update in a race."""
+    if "upsert" in sys.argv:
+        increment = "ON CONFLICT (name) DO UPDATE SET balance = accounts.balance + 5"
+        database.execute(f"INSERT INTO accounts VALUES (%s, 5) {increment}", [name])
+        return 200
     database.execute("INSERT INTO accounts VALUES (%s, 0) ON CONFLICT DO NOTHING", [name])
     lock = " FOR UPDATE" if IS_REPAIRED else ""
     with database.transaction():

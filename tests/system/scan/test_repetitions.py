@@ -91,6 +91,16 @@ def test_a_race_in_a_flow_really_damages_the_data_and_names_the_read_and_the_wri
     assert calls == [(1, "SELECT members"), (2, "SELECT members"), (2, "INSERT members"), (1, "INSERT members")]
 
 
+def test_a_replay_lists_the_upsert_of_a_fix_as_not_tested(bank: Bank) -> None:
+    request = bank.request("deposit")
+    (finding,) = bank.scan(*request, "--check=race_condition").findings
+
+    result = bank.scan(*request, f"--replay={finding.replay}", variant="upsert")
+
+    assert result.passed
+    assert [case.reason for case in result.not_tested] == ["unreadable_write"]
+
+
 def test_sound_requests_get_no_finding(bank: Bank) -> None:
     actions = ("deposit", "join", "pay", "export", "reward", "note")
 
