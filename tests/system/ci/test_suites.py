@@ -16,8 +16,6 @@ import yaml
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.requirements import require_programs
 
-pytestmark = pytest.mark.gate
-
 STAGES: list[tuple[str, str]] = re.findall(r"^([a-z-]+) +(.+)$", (REPOSITORY_ROOT / ".ci/suites").read_text(), re.M)
 """The suite and the command of each stage."""
 SUITES = {suite for suite, _ in STAGES}
@@ -57,17 +55,20 @@ def test_every_test_belongs_to_the_gate_or_a_suite() -> None:
     assert not remaining_tests, "add the folder of these tests to a suite in .ci/suites"
 
 
+@pytest.mark.gate
 def test_the_hosted_workflow_runs_every_suite() -> None:
     jobs = yaml.safe_load((REPOSITORY_ROOT / ".github/workflows/suites.yaml").read_text())["jobs"]
     suites_in_container = jobs.pop("suite")["strategy"]["matrix"]["suite"]
     assert {*suites_in_container, *jobs} == SUITES
 
 
+@pytest.mark.gate
 def test_the_guide_for_contributors_describes_every_suite() -> None:
     guide = (REPOSITORY_ROOT / "CONTRIBUTING.md").read_text()
     assert set(re.findall(r"^\| `([a-z-]+)` \|", guide, re.M)) == SUITES
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("arguments", "exit_code", "outcomes"),
     [([], 0, ["passed"]), (["full"], 1, ["passed", "FAILED", "FAILED", "passed"]), (["gate", "unknown"], 2, [])],
