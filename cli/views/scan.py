@@ -51,7 +51,9 @@ def scan_parts(report: ScanReport, findings: FindingsView | None = None) -> list
     """
     findings = findings or FindingsView()
     verbose = findings.verbose
-    lines = findings.final_lines(new_findings(report))
+    confirmed = report.result.findings if isinstance(report, ReportWithResult) else ()
+    causes = {symptom: cause.fingerprint for cause in confirmed for symptom in cause.symptom_fingerprints}
+    lines = findings.final_lines(new_findings(report), causes)
     lines += _matrix_lines(report.matrix) if verbose else _brief_matrix_lines(report.matrix)
     if report.trials is not None:
         lines += _trial_lines(report.trials)

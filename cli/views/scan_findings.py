@@ -9,7 +9,7 @@ from __future__ import annotations
 import itertools
 import re
 import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from raftchaos.cli.views.output import escape
@@ -57,8 +57,12 @@ class FindingsView:
         title = f"{label}[bold]{escape(one_line(finding.title))}[/] ({severity})"
         return [title, *(escape(line).rstrip() for line in body)]
 
-    def final_lines(self, findings: Sequence[ReportedFinding]) -> list[str]:
-        """Return the findings that are still to be shown and, if others were shown during the scan, a list of all."""
+    def final_lines(self, findings: Sequence[ReportedFinding], causes: Mapping[str, str]) -> list[str]:
+        """Return the findings that are still to be shown and, if others were shown during the scan, a list of all.
+
+        Args:
+            causes: The fingerprint of the root cause for that of each symptom.
+        """
         needs_list = bool(self._printed_findings)
         lines = []
         for finding in findings:
@@ -70,11 +74,17 @@ class FindingsView:
         for finding in findings:
             lines += self.lines(finding, margin="  ")
         fingerprints = {finding.fingerprint for finding in findings}
-        withdrawn = (finding for finding in self._printed_findings.values() if finding.fingerprint not in fingerprints)
-        return lines + [
-            f"  Finding {self._number(each)} is withdrawn: another one explains it, or it was only a delay."
-            for each in withdrawn
-        ]
+        absent = (finding for finding in self._printed_findings.values() if finding.fingerprint not in fingerprints)
+        return lines + [self._absence_line(finding, causes.get(finding.fingerprint)) for finding in absent]
+
+    def _absence_line(self, finding: ReportedFinding, cause: str | None) -> str:
+        if cause is None:
+            outcome = "is withdrawn, because later results did not confirm it"
+        elif cause in self._printed_findings:
+            outcome = f"is a symptom of finding {self._number(self._printed_findings[cause])}"
+        else:
+            outcome = "is a symptom of an accepted finding"
+        return f"  Finding {self._number(finding)} {outcome}."
 
     def _number(self, finding: ReportedFinding) -> int:
         return list(self._printed_findings).index(finding.fingerprint) + 1

@@ -176,7 +176,12 @@ def _blamed_site(sighting: _Sighting) -> Site:
 
 def _with_symptom(cause: Finding, symptom: Finding) -> Finding:
     severity = min(cause.severity, symptom.severity, key=severity_rank)
-    return replace(cause, severity=severity, symptoms=(*cause.symptoms, symptom.description))
+    return replace(
+        cause,
+        severity=severity,
+        symptoms=(*cause.symptoms, symptom.description),
+        symptom_fingerprints=(*cause.symptom_fingerprints, symptom.fingerprint),
+    )
 
 
 def _finding(

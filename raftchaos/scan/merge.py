@@ -121,6 +121,7 @@ def _merge_findings(findings: Iterable[Finding]) -> tuple[Finding, ...]:
                 sites=(*first.sites, *finding.sites),
                 further_evidence=(*first.further_evidence, finding.evidence, *finding.further_evidence),
                 symptoms=_distinct([first.symptoms, finding.symptoms], lambda symptom: symptom.title),
+                symptom_fingerprints=_distinct([first.symptom_fingerprints, finding.symptom_fingerprints], str),
             )
     return tuple(merged.values())
 

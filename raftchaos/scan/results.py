@@ -78,6 +78,8 @@ class Finding(Record, frozen=True, kw_only=True):
     """The result of the check's `describe`."""
     symptoms: tuple[Description, ...] = ()
     """The weaknesses that other checks saw in the same trials, and that this one explains."""
+    symptom_fingerprints: Texts = ()
+    """The fingerprints that those had as findings of their own."""
     details: FindingDetails = FindingDetails()
 
     @property

@@ -61,6 +61,11 @@ def test_an_excerpt_has_the_writes_and_the_fault_and_what_differs_in_a_normal_ru
     assert joined(short.normal_timeline) == "DELETE carts"
 
 
+def test_an_excerpt_has_the_second_attempt_of_a_failed_call() -> None:
+    details = FindingDetails(timeline=events("LPUSH!", *WRITES, "LPUSH", "response: 200"))
+    assert joined(excerpt(details, "").timeline).endswith("…, LPUSH, response: 200")
+
+
 def test_the_excerpt_of_a_retry_shows_what_the_first_copy_has_committed() -> None:
     first = events("SELECT orders", "UPDATE payments", "COMMIT", *WRITES, "UPDATE orders", "COMMIT!", copy=1)
     details = FindingDetails(timeline=first + events("SELECT orders", "response: 400", copy=2))
@@ -124,6 +129,8 @@ def test_the_end_does_not_repeat_a_text_whose_last_sentence_has_changed() -> Non
 def test_the_end_accounts_for_a_finding_that_another_one_explains() -> None:
     view = FindingsView()
     ScanDisplay(view).update(progress.FindingConfirmed(TIMEOUT))
+    cause = replace(DUPLICATE_WRITE, symptom_fingerprints=(TIMEOUT.fingerprint,))
+    assert "Finding 1 is a symptom of finding 2" in ending(replace(RESULT, findings=(cause,)), view)
     assert "Finding 1 is withdrawn" in ending(replace(RESULT, findings=(DUPLICATE_WRITE,)), view)
 
 

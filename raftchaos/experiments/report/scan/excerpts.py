@@ -58,12 +58,13 @@ def _significant_events(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
 
 
 def _around_fault(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
-    """Keep the calls that are closest to the first fault, and the commit on either side of it."""
+    """Keep the calls that are closest to the first fault, its first retry, and the commit on either side of it."""
     fault = next((index for index, event in enumerate(events) if event.fault), 0)
     calls = [index for index, event in enumerate(events) if event.dependency]
     commits = [index for index in calls if events[index].kind is EventKind.TRANSACTION_END]
     selected_indexes = {
         *sorted(calls, key=lambda index: abs(index - fault))[:_MAX_CALLS],
+        *[index for index in calls if index > fault and _identity(events[index]) == _identity(events[fault])][:1],
         *[index for index in commits if index < fault][-1:],
         *[index for index in commits if index > fault][:1],
     }
