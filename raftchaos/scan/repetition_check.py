@@ -112,7 +112,7 @@ def note_on(comparison: Comparison, anomalies: Sequence[Anomaly]) -> NotTested |
     """Return the note that doubtful anomalies get in place of a finding, or None if there are none."""
     if not anomalies:
         return None
-    is_tolerated_imbalance = any(map(_is_tolerated_imbalance, anomalies))
+    is_tolerated_imbalance = _is_tolerated_imbalance(anomalies)
     undecided = [
         anomaly
         for anomaly in anomalies
@@ -127,10 +127,12 @@ def note_on(comparison: Comparison, anomalies: Sequence[Anomaly]) -> NotTested |
     )
 
 
-def _is_tolerated_imbalance(anomaly: Anomaly) -> bool:
-    """Return whether an outside write does not match the rows, unless it is a call too many, such as a charge."""
-    is_repeated_call = anomaly.quantity.measure is Measure.CALLS and anomaly.count == anomaly.expected_count
-    return anomaly.kind is AnomalyKind.UNBALANCED and anomaly.quantity.is_outside and not is_repeated_call
+def _is_tolerated_imbalance(anomalies: Sequence[Anomaly]) -> bool:
+    """Return whether an outside write does not match the rest, unless there is a call too many, such as a charge."""
+    unbalanced = [anomaly for anomaly in anomalies if anomaly.kind is AnomalyKind.UNBALANCED]
+    doubled = (anomaly.quantity for anomaly in unbalanced if anomaly.count == anomaly.expected_count)
+    has_repeated_call = any(quantity.measure is Measure.CALLS for quantity in doubled)
+    return any(anomaly.quantity.is_outside for anomaly in unbalanced) and not has_repeated_call
 
 
 def _is_tolerated(anomaly: Anomaly, comparison: Comparison) -> bool:

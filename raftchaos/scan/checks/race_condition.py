@@ -114,14 +114,20 @@ def _has_met_lock(comparison: Comparison, released_at: float) -> bool:
     usual_calls = [call for call in second_calls if call_key(call) in usual_counts]
     is_refused = any(call.kind is CallKind.WRITE and call.rows_changed == 0 for call in usual_calls[-1:])
     # A worker may repeat any of the request's queries. Only what the first copy has written or locked can be a lock.
-    claimed = {resource_of(call) for call in first_calls if may_write(call) or call.takes_lock}
-    polls = count_calls(call for call in usual_calls if resource_of(call) in claimed)
+    claimed = {_lock_key(call) for call in first_calls if may_write(call) or call.takes_lock}
+    polls = count_calls(call for call in usual_calls if _lock_key(call) in claimed)
     if is_refused or not polls <= usual_counts:
         return True
     locking = {each.calls[0].proxy for each in split_transactions(first_calls) if each.is_open}
     locking.update(call.proxy for call in first_calls if call.takes_lock)
     waiting = (call for call in second_calls if call.ended_at is None or call.ended_at >= released_at)
     return any(call.proxy in locking and call.connection != held.connection for call in waiting)
+
+
+def _lock_key(call: Call) -> tuple[str, str]:
+    """Return what the calls for one lock share: their table, or their command if it names none, as in Redis."""
+    dependency, resource = resource_of(call)
+    return (dependency, resource or call.name)
 
 
 def _write_of_both_winners(comparison: Comparison) -> Call | None:

@@ -186,7 +186,11 @@ class Comparison:
                 single.append(quantity)
         if not doubled or not single:
             return []
-        pair = [min(quantities, key=lambda quantity: quantity.is_outside) for quantities in (doubled, single)]
+        # Stored data matters most, and a call such as a charge matters more than a message.
+        pair = [
+            min(quantities, key=lambda quantity: (quantity.is_outside, quantity.measure is Measure.MESSAGES))
+            for quantities in (doubled, single)
+        ]
         # A row whose message or call has not followed may be the very record from which that is made up for.
         is_doubtful = any(quantity.is_outside for quantity in pair) or any(map(self.is_pending_record, doubled))
         is_doubtful = is_doubtful or self._follows_response(pair[1]) or all(map(self._may_count_attempts, doubled))

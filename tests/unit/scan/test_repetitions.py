@@ -258,18 +258,29 @@ def test_a_replay_passes_despite_a_note_only_if_that_difference_is_never_a_findi
     assert logging.retry([write("INSERT attempts"), ORDER], [write("INSERT attempts"), ORDER]) is None
 
 
-def test_a_replay_does_not_pass_with_two_charges_for_one_order() -> None:
-    calls = [charge(), ORDER]
+@pytest.mark.parametrize("calls", [[charge(), ORDER], [charge(), MAIL], [MAIL, charge(), ORDER]])
+def test_a_replay_does_not_pass_with_two_charges_for_one_purchase(calls: list[Call]) -> None:
     service = Service(calls, calls)
     service.is_replay = True
     assert isinstance(service.retry(calls, calls), NotTested)
 
 
-@pytest.mark.parametrize(("claim", "is_lock"), [(write("UPDATE carts"), True), (SHIPMENT, False)])
-def test_a_repeated_query_polls_for_a_lock_only_if_the_first_copy_has_written_there(claim: Call, is_lock: bool) -> None:
-    service = Service([READ, claim, ORDER])
+@pytest.mark.parametrize(
+    ("claim", "poll", "is_lock"),
+    [
+        (write("UPDATE carts"), READ, True),
+        (SHIPMENT, READ, False),
+        (call("redis", "SET"), call("redis", "SET"), True),
+        (call("redis", "SET"), call("redis", "GET"), False),
+    ],
+)
+def test_a_repeated_call_polls_for_a_lock_only_if_the_first_copy_has_written_there(
+    claim: Call, poll: Call, is_lock: bool
+) -> None:
+    service = Service([READ, poll, claim, ORDER])
     held = structs.replace(ORDER, fault_ids=("latency-1",))
-    history = service.history(next(repetitions.races(service.profile)), [READ, claim, held], [READ], (200, 200))
+    trial = next(trial for trial in repetitions.races(service.profile) if trial.dependency == ORDER.proxy)
+    history = service.history(trial, [READ, poll, claim, held], [poll] * 3, (200, 200))
     judgment = service.judge(race_condition.CHECK, replace(history, hold=Hold(1.0, SecondCopy.WAITING)))
     assert judgment is (None if is_lock else race_condition.WAITED_IN_SERVICE)
 
