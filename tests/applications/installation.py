@@ -43,6 +43,11 @@ SERVER_PACKAGES = {
 """The conda-forge packages of the current servers that tests use beside Debian's older ones."""
 
 
+def cache_folder() -> Path:
+    """Return the absolute path of the folder that holds all installations, without symbolic links."""
+    return Path(os.environ.get("RAFTCHAOS_APPLICATIONS_CACHE", _DEFAULT_CACHE)).resolve()
+
+
 def install_from_conda_forge(name: str, version: str) -> Path:
     """Install a self-contained program without its dependencies, and return the folder that contains it."""
 
@@ -127,7 +132,7 @@ def build_file(name: str, recipe: str, build: Callable[[Path], None]) -> Path:
 
 def _install_once(name: str, pins: str, install: Callable[[ProcessGroup], None]) -> Path:
     """Return the folder of an installation, after calling `install` in it unless an earlier call has succeeded."""
-    cache = Path(os.environ.get("RAFTCHAOS_APPLICATIONS_CACHE", _DEFAULT_CACHE)).resolve()
+    cache = cache_folder()
     cache.mkdir(parents=True, exist_ok=True)
     folder = cache / f"{name}-{hashlib.sha256(pins.encode()).hexdigest()[:8]}"
     completion_marker = folder / "installed"

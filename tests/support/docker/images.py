@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
+from tests.applications.installation import cache_folder
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.requirements import find_program
 
@@ -48,7 +49,6 @@ def _empty_image() -> str:
 
 def with_host_programs(*writable_folders: Path, **settings: Any) -> dict[str, Any]:
     """Return a Compose service that can run the programs of this machine, and those that the tests have installed."""
-    cache = os.environ.get("RAFTCHAOS_APPLICATIONS_CACHE", REPOSITORY_ROOT)
     folders = [
         "/usr",
         "/etc/alternatives",
@@ -56,7 +56,7 @@ def with_host_programs(*writable_folders: Path, **settings: Any) -> dict[str, An
         *Path("/etc").glob("java*"),
         sys.base_prefix,
         REPOSITORY_ROOT,
-        cache,
+        cache_folder(),
     ]
     volumes = [f"{folder}:{folder}:ro" for folder in dict.fromkeys(map(str, folders))]
     volumes += [f"{folder}:{folder}" for folder in writable_folders]
