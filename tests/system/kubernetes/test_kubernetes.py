@@ -40,15 +40,16 @@ def test_an_experiment_runs_once_though_its_operator_is_killed(operator: Operato
     running = operator.wait("course", "Running")
     resource = operator.read("course")
     assert resource["metadata"]["finalizers"] == [FINALIZER]
+    # Nothing slow comes before the kill: at the end of the task, it could separate the last phase from its event.
+    wait_for_events(operator, "course", "Submitting", "Running")
+    operator.kill()
+    operator.start()
     with pytest.raises(ApiError, match="it was started, so it cannot be changed"):
         operator.api.merge(f"{RESOURCES}/course", {"spec": {"steps": [{**STEP, "parameters": {"latencyMs": 41}}]}})
     changed = [{**resource["spec"]["steps"][0], "parameters": {"latencyMs": 41}}]
     with pytest.raises(ApiError) as refusal:
         operator.api.merge(f"{RESOURCES}/course", {"spec": {"steps": changed}})
     assert "is invalid: spec: Forbidden: it was started, so it cannot be changed" in refusal.value.body["message"]
-    wait_for_events(operator, "course", "Submitting", "Running")
-    operator.kill()
-    operator.start()
 
     ended = operator.wait("course", "Completed")
 
