@@ -216,9 +216,8 @@ def judge_retry(comparison: Comparison, settings: ScanSettings) -> Judgment:
         return note_on(comparison, [*missing, *duplicates, *unbalanced])
     is_outside = all(anomaly.quantity.is_outside for anomaly in certain([*duplicates, *unbalanced]))
     if is_outside:
-        return replace(
-            weakness, cause=f"{weakness.cause}:resent", symptom_of=("effect_without_commit", "duplicate_write")
-        )
+        causes = ("effect_without_commit", "duplicate_write", "late_write")
+        return replace(weakness, cause=f"{weakness.cause}:resent", symptom_of=causes)
     return replace(weakness, cause=f"{weakness.cause}:repeated", symptom_of=("partial_write",))
 
 

@@ -29,6 +29,12 @@ _BACKOFF_FACTOR: Final = 2.0
 """The next attempt of an exponential backoff comes within this multiple of the time that it has taken so far."""
 
 
+def next_attempt_seconds(profile: RequestProfile, response: Response) -> float:
+    """Return how long after a failed response the service may still make another attempt at the call that failed."""
+    retry_seconds = max(0.0, response.seconds - profile.seconds)
+    return min(_MIN_WATCH_SECONDS + _BACKOFF_FACTOR * retry_seconds, BACKGROUND_WORK_SECONDS)
+
+
 async def outlast_client(tracer: Tracer, faults: Sequence[TrialFault], response: Response) -> None:
     """Keep a reply back after its request has ended, unless the client closes the connection."""
 
@@ -63,9 +69,8 @@ async def watch_for_late_writes(tracer: Tracer, trial: Trial, profile: RequestPr
     if response.outcome.is_good or not (profile.writes and has_blocked_write and is_reset):
         return
     reverted_at = now()
-    seconds = _MIN_WATCH_SECONDS + _BACKOFF_FACTOR * max(0.0, response.seconds - profile.seconds)
     await tracer.watch(
-        min(seconds, BACKGROUND_WORK_SECONDS),
+        next_attempt_seconds(profile, response),
         unless=lambda: any(map(profile.distinct_call, stored_writes(tracer.calls_since(reverted_at)))),
     )
 

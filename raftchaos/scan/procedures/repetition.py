@@ -21,6 +21,7 @@ from raftchaos.scan.planning.learning import CallKey
 from raftchaos.scan.planning.trials import Procedure, Trial
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.in_flight import Send, Sends
+from raftchaos.scan.procedures.late_effects import next_attempt_seconds
 from raftchaos.scan.procedures.request import Sendable
 from raftchaos.scan.tracer import Tracer, now
 
@@ -75,6 +76,7 @@ class Repetition:
             is_retried = took_effect and bool(self._trial.faults) and self._hold is None
             if is_retried and not is_accepted(first.response().outcome):
                 await self._retry(grace_seconds)
+                await self._wait_for_next_attempt(first)
             await self._wait_for_later_work()
             if grace_seconds and took_effect:
                 remaining_seconds = first.sent_at + first.response().seconds + grace_seconds - now()
@@ -173,6 +175,13 @@ class Repetition:
             await self._tracer.refresh()
             if outcome.status == baseline.second_status and self._is_as_usual():
                 return
+
+    async def _wait_for_next_attempt(self, failed_copy: Send) -> None:
+        """Let a service that has retried by itself try once more. Otherwise the next trial would get that write."""
+        if len(self._tracer.affected_calls()) > 1:
+            response = failed_copy.response()
+            deadline = response.sent_at + response.seconds + next_attempt_seconds(self._profile, response)
+            await self._tracer.watch(max(0.0, deadline - now()))
 
     async def _wait_for_later_work(self) -> None:
         """Wait for the later work of each copy that has made the usual writes. A recognized duplicate causes none."""

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import contextlib
 import sys
+import threading
+import time
 from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, HTTPServer, ThreadingHTTPServer
 
@@ -24,6 +26,7 @@ SCHEMA = """
     CREATE TABLE attempts (name text);
     CREATE TABLE notes (name text);
 """
+RETRY_PAUSE_SECONDS = 0.8
 IS_REPAIRED = "repaired" in sys.argv
 ACTIONS: dict[str, Callable[[psycopg.Connection, str], int]] = {}
 
@@ -108,6 +111,25 @@ def reward(database: psycopg.Connection, name: str) -> int:
                 database.execute("INSERT INTO accounts VALUES (%s, 0) ON CONFLICT DO NOTHING", [name])
                 database.execute("UPDATE accounts SET balance = balance + %s WHERE name = %s", [amount, name])
             return 200
+    return 503
+
+
+@action
+def ship(database: psycopg.Connection, name: str) -> int:
+    """Report a failure after two attempts, and make a third one in the background."""
+
+    def try_insert(delay_seconds: float) -> bool:
+        time.sleep(delay_seconds)
+        with contextlib.suppress(psycopg.Error), connect() as other:
+            other.execute("INSERT INTO shipments VALUES (%s)", [name])
+            return True
+        return False
+
+    if database.execute("SELECT 1 FROM shipments WHERE name = %s", [name]).rowcount:
+        return 400
+    if try_insert(0.0) or try_insert(RETRY_PAUSE_SECONDS):
+        return 201
+    threading.Thread(target=try_insert, args=[RETRY_PAUSE_SECONDS]).start()
     return 503
 
 

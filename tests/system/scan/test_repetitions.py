@@ -116,3 +116,11 @@ def test_a_service_with_one_thread_is_not_tested_for_races(bank: Bank) -> None:
 
     assert "race_condition" not in {case.check for case in result.tested}
     assert {case.reason for case in result.not_tested if case.check == "race_condition"} == {Gap.ONE_AT_A_TIME}
+
+
+def test_a_late_attempt_of_the_service_belongs_to_the_trial_that_has_caused_it(bank: Bank) -> None:
+    result = bank.scan(*bank.request("ship"), "--check=unsafe_retry", "--check=race_condition")
+
+    findings = {finding.check: finding for finding in result.findings}
+    assert findings.keys() == {"unsafe_retry", "race_condition"}
+    assert findings["unsafe_retry"].evidence["faultType"] == "reset_peer"
