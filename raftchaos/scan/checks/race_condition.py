@@ -115,13 +115,18 @@ def _has_met_lock(comparison: Comparison, released_at: float) -> bool:
     is_refused = any(call.kind is CallKind.WRITE and call.rows_changed == 0 for call in usual_calls[-1:])
     # A worker may repeat any of the request's queries. Only what the first copy has written or locked can be a lock.
     claimed = {_lock_key(call) for call in first_calls if may_write(call) or call.takes_lock}
-    polls = count_calls(call for call in usual_calls if _lock_key(call) in claimed)
+    polls = count_calls(call for call in usual_calls if _lock_key(call) in claimed and not _is_accepted_write(call))
     if is_refused or not polls <= usual_counts:
         return True
     locking = {each.calls[0].proxy for each in split_transactions(first_calls) if each.is_open}
     locking.update(call.proxy for call in first_calls if call.takes_lock)
     waiting = (call for call in second_calls if call.ended_at is None or call.ended_at >= released_at)
     return any(call.proxy in locking and call.connection != held.connection for call in waiting)
+
+
+def _is_accepted_write(call: Call) -> bool:
+    """Return whether the server has applied a write. It refuses one that asks for a lock which another client holds."""
+    return call.change is not None and call.outcome is CallOutcome.ANSWERED and call.rows_changed != 0
 
 
 def _lock_key(call: Call) -> tuple[str, str]:

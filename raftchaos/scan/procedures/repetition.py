@@ -181,7 +181,7 @@ class Repetition:
         if len(self._tracer.affected_calls()) > 1:
             response = failed_copy.response()
             deadline = response.sent_at + response.seconds + next_attempt_seconds(self._profile, response)
-            await self._tracer.watch(max(0.0, deadline - now()))
+            await self._tracer.watch(deadline - now())
 
     async def _wait_for_later_work(self) -> None:
         """Wait for the later work of each copy that has made the usual writes. A recognized duplicate causes none."""

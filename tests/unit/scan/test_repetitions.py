@@ -12,7 +12,7 @@ from msgspec import structs
 from raftchaos.experiments.report.scan.details import copies_lines
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.probes.spec.http_requests import SequenceRequest
-from raftchaos.proxy.results.calls import Assignment, Call, CallProtocol, Change, ValueKind, WriteOperation
+from raftchaos.proxy.results.calls import Assignment, Call, CallOutcome, CallProtocol, Change, ValueKind, WriteOperation
 from raftchaos.scan import repetition_check
 from raftchaos.scan.cases import NotTested
 from raftchaos.scan.check import Check, Judgment, Weakness
@@ -33,6 +33,7 @@ from tests.support.scan_traces import RESET, bad, call, good, in_sequence, knowl
 READ = call("postgresql", "SELECT carts")
 MAIL = structs.replace(call("redis", "LPUSH"), proxy="smtp", protocol=CallProtocol.SMTP, name="MAIL")
 JOB = call("redis", "LPUSH")
+SET_KEY = call("redis", "SET", change=Change(WriteOperation.UPSERT, "cart"))
 
 
 def write(name: str, **values: int | str) -> Call:
@@ -270,11 +271,15 @@ def test_a_replay_does_not_pass_with_two_charges_for_one_purchase(calls: list[Ca
     [
         (write("UPDATE carts"), READ, True),
         (SHIPMENT, READ, False),
-        (call("redis", "SET"), call("redis", "SET"), True),
-        (call("redis", "SET"), call("redis", "GET"), False),
+        (write("UPDATE carts"), write("UPDATE carts"), False),
+        (write("INSERT locks"), structs.replace(write("INSERT locks"), outcome=CallOutcome.ERROR), True),
+        (SET_KEY, structs.replace(SET_KEY, rows_changed=0), True),
+        (SET_KEY, SET_KEY, False),
+        (SET_KEY, call("redis", "GET"), False),
+        (call("redis", "EVAL"), call("redis", "EVAL"), True),
     ],
 )
-def test_a_repeated_call_polls_for_a_lock_only_if_the_first_copy_has_written_there(
+def test_a_repeated_call_polls_for_a_lock_only_if_the_first_copy_may_hold_one_there(
     claim: Call, poll: Call, is_lock: bool
 ) -> None:
     service = Service([READ, poll, claim, ORDER])
