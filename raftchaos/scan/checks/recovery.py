@@ -41,6 +41,10 @@ _GRACE_MARGIN_SECONDS: Final = 0.5
 _NOT_CALLED_AGAIN: Final = NotTested(
     "not_called_again", "the request succeeded after the fault, but without calling the dependency. Raise `--timeout`"
 )
+_LATER_WORK_STOPPED: Final = NotTested(
+    "later_work_stopped",
+    "after a fault, the writes that follow the response did not resume in time. Check whether a worker has exited",
+)
 STILL_RECONNECTING: Final = NotTested(
     "still_reconnecting",
     "requests were still failing when the time was up, while the service replaced its silent connections",
@@ -169,6 +173,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         )
         return Weakness(Severity.HIGH, evidence, "never_recovered")
     judgment: Judgment = _NOT_CALLED_AGAIN if recovery.skips_dependency else None
+    if recovery.lacks_later_work:  # This is no finding, since background work may rightly back off for minutes.
+        judgment = _LATER_WORK_STOPPED
     if history.trial.procedure is Procedure.KEEP_SENDING and not history.outcome.is_good:
         # A service that closes or opens connections is working its way through a pool of silent ones.
         calls = [call for call in history.calls if call.proxy == history.trial.dependency]

@@ -51,6 +51,8 @@ class Recovery:
     """Whether the request has not called a disturbed dependency again."""
     skipped_work: SkippedWork | None = None
     """The last success, if none had the usual status or all usual calls."""
+    lacks_later_work: bool = False
+    """Whether the request has recovered, but a write that usually follows its response was no longer even attempted."""
     called_dependencies: frozenset[str] = frozenset()
     """The dependencies that the request has called or connected to, in any of these sends."""
     survives_restart: bool = False

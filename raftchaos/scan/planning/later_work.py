@@ -35,6 +35,15 @@ class LaterWork(NamedTuple):
         seconds = max((write.seconds_after_response or 0.0 for write in writes), default=0.0)
         return cls(Counter({write.key: write.count for write in writes}), seconds)
 
+    @property
+    def timeout_seconds(self) -> float:
+        """How long the work may make no progress before it counts as lost."""
+        return _RETRY_SECONDS + _SLOWDOWN_FACTOR * self.seconds
+
+    def is_attempted_in(self, calls: Iterable[Call]) -> bool:
+        """Return whether each kind of write is among the calls, whatever its number and its result."""
+        return self.writes.keys() <= count_calls(calls).keys()
+
 
 class ExpectedWork:
     """The later work that the service still owes for its good responses."""
@@ -75,9 +84,8 @@ class ExpectedWork:
 
     @property
     def timeout_seconds(self) -> float:
-        """How long the work may make no progress before it counts as lost."""
-        seconds = max((self.usual[response.request].seconds for response in self._responses), default=0.0)
-        return _RETRY_SECONDS + _SLOWDOWN_FACTOR * seconds
+        """The longest timeout of the expected work."""
+        return max((self.usual[response.request].timeout_seconds for response in self._responses), default=0.0)
 
     def count_missing(self, calls: Iterable[Call]) -> int:
         """Return the number of expected writes that are not among the calls."""

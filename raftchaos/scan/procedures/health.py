@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from typing import Final
 
 from raftchaos.common.system.clock import Backoff
@@ -17,6 +18,7 @@ from raftchaos.scan.history.requests import Recovery
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.later_work import LaterWork
 from raftchaos.scan.planning.learning import RequestKind, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Stage, Trial
 from raftchaos.scan.procedures.in_flight import send_once
@@ -64,6 +66,8 @@ class Health:
         """The requests that have stopped calling a dependency without failing, each with that dependency."""
         self._changed_requests: set[str] = set()
         """The requests that skip work for a reason that no fault need have caused, such as an empty queue."""
+        self._without_later_work: set[str] = set()
+        """The requests whose later work has stopped, and that no restart can help."""
         self._may_have_opened_breaker = False
         self._is_broken = False
         self._restarts = 0
@@ -108,7 +112,7 @@ class Health:
         for name in names:
             if not self._is_broken and (name in self._disturbances or self.exit_code() is not None):
                 recovery = await self._probe(name, self._recovery_seconds(name), 1)
-                if not recovery.is_complete:
+                if not recovery.is_complete or self._is_broken:
                     return name, recovery
         return None
 
@@ -159,6 +163,9 @@ class Health:
             if recovery.skipped_work is not None and recovery.skipped_work.lock_dependency is None:
                 self._changed_requests.add(name)
                 self._is_broken = False
+            elif recovery.lacks_later_work:
+                self._without_later_work.add(name)
+                self._is_broken = False
             elif not recovery.is_complete:
                 reason = self._why_broken()
                 self.has_stored_damage = reason is Gap.STORED_DAMAGE
@@ -190,6 +197,16 @@ class Health:
         return CIRCUIT_BREAKER_FACTOR * seconds if has_breaker else seconds
 
     async def _probe(self, name: str, limit: float, good_responses: int) -> Recovery:
+        """Measure how a request and its later work recover, and remember whether the service needs a restart."""
+        started_at = now()
+        recovery = await self._send_until_recovered(name, limit, good_responses)
+        if recovery.is_complete and name not in self._changed_requests:
+            has_resumed = await self._resumes_later_work(self._knowledge.profiles[name], started_at)
+            recovery = replace(recovery, lacks_later_work=not has_resumed)
+        self._note_recovery(name, recovery)
+        return recovery
+
+    async def _send_until_recovered(self, name: str, limit: float, good_responses: int) -> Recovery:
         """Send a request until it succeeds repeatedly, does its work, and calls the disturbed dependencies again."""
         profile = self._knowledge.profiles[name]
         disturbed = self._disturbances.get(name, set()).intersection(profile.dependencies)
@@ -252,8 +269,23 @@ class Health:
             called_dependencies=frozenset(call.proxy for call in calls),
         )
         self._bypassed.update((name, dependency) for dependency in unused)
-        self._note_recovery(name, recovery)
         return recovery
+
+    async def _resumes_later_work(self, profile: RequestProfile, since: float) -> bool:
+        """Wait for the writes that follow a response, since a worker can stop while the requests still succeed."""
+        work = LaterWork.of(profile)
+
+        def has_resumed() -> bool:
+            return not work.writes or work.is_attempted_in(self._tracer.calls_since(since))
+
+        deadline = now() + self._knowledge.settings.recovery_seconds
+        while not await self._tracer.wait_until(has_resumed, work.timeout_seconds):
+            if profile.name in self._without_later_work or now() >= deadline:
+                self._tracer.expected_work.clear()  # The next trial need not wait for the same work.
+                return False
+            await self._send(profile, profile.response_timeout_seconds)  # A broken connection may have cost one job.
+        self._without_later_work.discard(profile.name)
+        return True
 
     def _note_recovery(self, name: str, recovery: Recovery) -> None:
         self._last_request = name
@@ -264,6 +296,9 @@ class Health:
             self._changed_requests.add(name)
         # Without a restart, a service that merely does without an optional dependency can still be scanned.
         self._is_broken = not recovery.is_complete and (self._service is not None or not recovery.succeeds)
+        if recovery.lacks_later_work and (not self.can_restart or self._restarts >= _MAX_RESTARTS):
+            self._without_later_work.add(name)
+        self._is_broken |= recovery.lacks_later_work and name not in self._without_later_work
         if not self._is_broken:
             self.note_success(name)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 from collections.abc import Awaitable, Callable
 
 import pytest
@@ -293,6 +294,68 @@ async def test_a_change_that_no_fault_has_caused_is_no_finding(
 
     result = await scan_recovery(dependencies, handle, BreakableService())
     assert (result.findings, result.stopped_by) == ((), None)
+
+
+class ServiceWithWorker:
+    """A service that calls "a", and whose worker does so again after the response. A failure there pauses it."""
+
+    def __init__(self, dependencies: Dependencies, jobs: asyncio.TaskGroup, *, pause_seconds: float) -> None:
+        self._dependencies = dependencies
+        self._jobs = jobs
+        self._pause_seconds = pause_seconds
+        self._paused_until = 0.0
+        self.restarts = 0
+        self.does_restart_help = True
+
+    def exit_code(self) -> int | None:
+        return None
+
+    async def restart(self) -> None:
+        self.restarts += 1
+        if self.does_restart_help:
+            self._paused_until = 0.0
+
+    async def handle(self) -> int:
+        if not await self._dependencies.call("a"):
+            return 503
+        self._jobs.create_task(self._do_job())
+        return 200
+
+    async def _do_job(self) -> None:
+        await asyncio.sleep(0.05)
+        started_at = asyncio.get_running_loop().time()
+        if started_at >= self._paused_until and not await self._dependencies.call("a", query="/receipts"):
+            self._paused_until = started_at + self._pause_seconds
+
+    async def scan(self, *, can_restart: bool = True) -> ScanResult:
+        checks = select_checks(Check, only=["recovery"]).checks
+        endpoint = Endpoint("POST /orders", self.handle, writes=True)
+        settings = ScanSettings(timeout_seconds=1.0, recovery_seconds=10.0)
+        return await engine_for(self._dependencies, [endpoint], self if can_restart else None, settings, checks).run()
+
+
+@pytest.mark.parametrize(
+    ("can_restart", "does_restart_help", "passed_calls"),
+    [(True, True, {"POST /items"}), (True, False, set()), (False, False, set())],
+    ids=["a restart helps", "a restart does not help", "no restart is possible"],
+)
+async def test_a_recovery_does_not_pass_while_the_worker_has_stopped(
+    dependencies: Dependencies, can_restart: bool, does_restart_help: bool, passed_calls: set[str]
+) -> None:
+    async with asyncio.TaskGroup() as jobs:
+        service = ServiceWithWorker(dependencies, jobs, pause_seconds=math.inf)
+        service.does_restart_help = does_restart_help
+        result = await service.scan(can_restart=can_restart)
+    assert {case.site.call for case in result.passed} - {"connect"} == passed_calls
+    assert (result.findings, result.stopped_by, service.restarts) == ((), None, int(can_restart))
+
+
+async def test_a_worker_that_resumes_in_time_needs_no_restart(dependencies: Dependencies) -> None:
+    async with asyncio.TaskGroup() as jobs:
+        service = ServiceWithWorker(dependencies, jobs, pause_seconds=6.0)
+        result = await service.scan()
+    assert "POST /items/receipts" in {case.site.call for case in result.passed}
+    assert service.restarts == 0
 
 
 async def test_a_request_that_waits_without_a_call_is_not_told_to_reconnect(dependencies: Dependencies) -> None:
