@@ -58,8 +58,10 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         yield traits.unreadable
     elif traits.demotion is None or call.protocol is CallProtocol.MONGODB:
         yield _NO_DEMOTION
-    elif not profile.is_concurrent:
-        yield NOT_A_SERVICE if profile.is_command else Gap.NOT_CONCURRENT
+    elif profile.is_command:
+        yield NOT_A_SERVICE
+    elif not profile.is_concurrent and knowledge.has_invariant:
+        yield Gap.NOT_CONCURRENT  # A step is sent again byte for byte, and a mere duplicate may break the invariant.
     elif not call.is_regular:
         yield Gap.COLD_CALL
     else:

@@ -359,6 +359,7 @@ class TrialRunner:
         return not faults or any(call.started_at >= sent_at for call in own_calls)
 
     async def _keep_sending(self, trial: Trial) -> History:
+        """Send a request under its faults until it succeeds. A step is retried while its flow waits."""
         profile = self._knowledge.profiles[trial.request]
         settings = self._knowledge.settings
         await self._reopen_pool(trial)
@@ -411,6 +412,7 @@ class TrialRunner:
             await send_once(self._tracer, self._requests[trial.request], timeout)
             if now() >= deadline:
                 break
+        await self._set_up(trial)
         await self._tracer.wait_for_later_work()
         await self._tracer.watch(profile.trailing_seconds)
 
@@ -444,7 +446,7 @@ class TrialRunner:
         is_write_optional = not writes or fault.id in writes[-1].fault_ids
         if is_write_optional or are_old_connections_closed():
             return good_send.response().outcome
-        for _ in range(_MAX_BURSTS):
+        for _ in range(_MAX_BURSTS if profile.is_concurrent else 0):
             sent_at = now()
             outcome = await self.send_burst(profile, fault.proxy)
             if are_old_connections_closed():

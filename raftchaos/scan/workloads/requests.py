@@ -98,11 +98,13 @@ def _may_fill_cache(profile: RequestProfile) -> bool:
     return any(call.occurrence is Occurrence.AFTER_START and call.kind is CallKind.READ for call in profile.other_calls)
 
 
-def _sends_repeatedly(item: Trial | Exemption) -> bool:
+def _needs_independent_sends(item: Trial | Exemption) -> bool:
+    """Return whether a trial needs several new requests under its faults, and not only the retries of a failed one."""
     return isinstance(item, Trial) and (
         item.preparation is Preparation.RECONNECT
         or item.stage is Stage.HELD_CALL
-        or item.procedure in (Procedure.KEEP_SENDING, Procedure.SATURATE, Procedure.READ_BACK, Procedure.REFILL)
+        or item.procedure in (Procedure.SATURATE, Procedure.READ_BACK, Procedure.REFILL)
+        or item.has_fault("half_open")
     )
 
 
@@ -194,7 +196,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         items = check.plan(profile, call, self._knowledge)
         if not profile.is_concurrent:
             # A second send would run fixtures or earlier steps under the faults.
-            items = [Gap.NOT_CONCURRENT if _sends_repeatedly(item) else item for item in items]
+            items = [Gap.NOT_CONCURRENT if _needs_independent_sends(item) else item for item in items]
         return [item if gap is None or isinstance(item, NotApplicable) else gap for item in items]
 
     def _why_without_calls(self, site: Site) -> Exemption:

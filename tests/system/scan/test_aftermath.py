@@ -8,6 +8,7 @@ import pytest
 
 from raftchaos.scan.checks.failover import OLD_CONNECTION_OPEN
 from raftchaos.scan.results import ScanResult
+from tests.support.requirements import require_programs
 from tests.support.services.sample_shops.deployment import SOURCES, running_dependencies, shop_command
 from tests.support.services.sample_shops.scans import run_scan, running_peer
 
@@ -48,6 +49,22 @@ def test_a_weakness_replays_until_it_is_repaired(tmp_path: Path, check: str, wor
 
     assert repaired.passed
     assert not repaired.findings
+
+
+@pytest.mark.servers
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("repaired", [False, True])
+def test_a_failover_is_tried_at_each_step_of_a_flow(tmp_path: Path, repaired: bool) -> None:
+    require_programs("curl")
+    steps = ["POST /sql_write", "POST /redis_write"]
+    with running_dependencies(tmp_path) as ports, running_peer(tmp_path) as peer:
+        shop = shop_command("python", ports, repaired=repaired)
+        command = [*shop.arguments[:-1], str(SOURCES / "aftermath_shop.py")]
+        flow = " && ".join(f"curl --fail --request {url.removeprefix('--url=')}" for url in shop.url_options(steps))
+        result = run_scan(peer, "--check=failover", f"--flow={flow}", "--", *command, timeout_seconds=1.5)
+
+    assert {finding.site.request for finding in result.findings} == set(() if repaired else steps)
+    assert {case.site.request for case in result.passed} == set(steps if repaired else ())
 
 
 @pytest.mark.servers
