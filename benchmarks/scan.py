@@ -49,6 +49,8 @@ WORKER_CHECKS = {"duplicate_jobs", "unfinished_jobs", "worker_exit", "worker_sta
 """The checks of the baseline that a scan of requests does not have."""
 PLANTED_CHECKS = {"cache_fallback", "duplicate_write", "empty_result", "swallowed_error", "timeout", "wrong_status"}
 """The checks that must find the planted weaknesses of the wide API."""
+FALSE_FINDINGS = {"duplicate_write:redis:PUBLISH"}
+"""The findings of the baseline that `docs/explanations/applications.md` lists as false."""
 SHARDS = 4
 GROWTH_FACTOR = 5
 RAFTCHAOS = ("-m", "raftchaos.cli.main")
@@ -90,8 +92,9 @@ class Report(msgspec.Struct):
         return ranks
 
     def lost_since(self, earlier: Report) -> list[str]:
-        """Return the fingerprints of the earlier findings that are now absent or less severe."""
-        return [key for key, rank in earlier.severity_ranks.items() if self.severity_ranks.get(key, math.inf) > rank]
+        """Return the fingerprints of the earlier true findings that are now absent or less severe."""
+        true_ranks = {key: rank for key, rank in earlier.severity_ranks.items() if key not in FALSE_FINDINGS}
+        return [key for key, rank in true_ranks.items() if self.severity_ranks.get(key, math.inf) > rank]
 
 
 class Run(NamedTuple):
