@@ -153,6 +153,10 @@ class Schedule:
         turn = self._turns[trial.key]
         if profile.is_command:
             is_deferred = turn >= _FIRST_COMMAND_TRIALS and priority is _Priority.OTHER
+        elif profile.kind is RequestKind.STEP:
+            # A job queue makes the same calls for each job, and each lost job costs a wait of seconds.
+            is_minor = not trial.is_repetition and _is_at_minor_redis_call(trial, profile)
+            is_deferred = is_minor and not _is_at_first_call_of_name(trial)
         else:
             is_deferred = trial.stage is Stage.HELD_CALL and turn >= _FIRST_HELD_CALLS
         is_housekeeping = not trial.is_repetition and fails_housekeeping_call(trial, self._knowledge)
@@ -226,8 +230,12 @@ def _is_at_minor_redis_call(trial: Trial, profile: RequestProfile) -> bool:
     call = profile.all_calls.get((trial.dependency, trial.call))
     if call is None or call.protocol is not CallProtocol.REDIS or trial.stage is Stage.SLOW or not trial.faults:
         return False
-    is_first_job = call.example.is_message and "number" not in trial.faults[0].parameters.get("call", {})
+    is_first_job = call.example.is_message and _is_at_first_call_of_name(trial)
     return not is_first_job and any(traits_of(other.protocol).is_database for other in profile.calls)
+
+
+def _is_at_first_call_of_name(trial: Trial) -> bool:
+    return "number" not in trial.faults[0].parameters.get("call", {})
 
 
 def _interrupts_commit(trial: Trial, transactions: Sequence[Transaction]) -> bool:

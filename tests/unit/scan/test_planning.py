@@ -123,6 +123,14 @@ def test_the_cache_and_the_further_jobs_of_a_step_do_not_delay_the_first_outage(
     }
 
 
+def test_the_repeated_redis_calls_of_a_step_wait_until_its_database_is_tested():
+    calls = [call("postgresql", "INSERT orders"), call("redis", "SET"), call("redis", "SET")]
+    step = replace(profile("POST /orders", calls), kind=RequestKind.STEP)
+    trials = [trial for batch in batches_of(step) for trial in batch if trial.call and not trial.is_repetition]
+    numbers = [trial.faults[0].parameters["call"].get("number") for trial in trials]
+    assert {trial.dependency for trial in trials[numbers.index(2) :]} == {"redis"}
+
+
 def test_checks_share_a_trial():
     assert sum(batch[0].stage is Stage.OUTAGE for batch in batches_of(CART)) == 1
 
