@@ -23,7 +23,6 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
-from raftchaos.scan.planning.trials import Procedure
 from raftchaos.scan.results import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import (
     describe_exit,
@@ -175,7 +174,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     judgment: Judgment = _NOT_CALLED_AGAIN if recovery.skips_dependency else None
     if recovery.lacks_later_work:  # This is no finding, since background work may rightly back off for minutes.
         judgment = _LATER_WORK_STOPPED
-    if history.trial.procedure is Procedure.KEEP_SENDING and not history.outcome.is_good:
+    if history.trial.has_fault("half_open") and not history.outcome.is_good:
         # A service that closes or opens connections is working its way through a pool of silent ones.
         calls = [call for call in history.calls if call.proxy == history.trial.dependency]
         if not any(call.kind is CallKind.CONNECT or call.outcome is CallOutcome.CLIENT_CLOSED for call in calls):

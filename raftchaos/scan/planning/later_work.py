@@ -41,8 +41,8 @@ class LaterWork(NamedTuple):
         return _RETRY_SECONDS + _SLOWDOWN_FACTOR * self.seconds
 
     def is_attempted_in(self, calls: Iterable[Call]) -> bool:
-        """Return whether each kind of write is among the calls, whatever its number and its result."""
-        return self.writes.keys() <= count_calls(calls).keys()
+        """Return whether the calls of one send include all of the writes, whatever their results."""
+        return self.writes <= count_calls(calls)
 
 
 class ExpectedWork:

@@ -68,6 +68,9 @@ class Health:
         """The requests that skip work for a reason that no fault need have caused, such as an empty queue."""
         self._without_later_work: set[str] = set()
         """The requests whose later work has stopped, and that no restart can help."""
+        self._pending_restart: ServiceRestarting | None = None
+        """The restart that stopped later work needs. It waits until the damage to other requests is known."""
+        self._last_sent_at = 0.0
         self._may_have_opened_breaker = False
         self._is_broken = False
         self._restarts = 0
@@ -108,25 +111,40 @@ class Health:
         return is_slow and is_excused and not may_be_long_flow and not recovery.is_rate_limited
 
     async def find_damage(self, names: Iterable[str]) -> tuple[str, Recovery] | None:
-        """Return the first of these requests that the faults of other requests have left broken, if any."""
+        """Return the first of these requests that the faults of other requests have left broken, if any.
+
+        If none is broken, one whose later work has just stopped takes its place.
+        """
+        had_pending_restart = self.has_pending_restart
         for name in names:
             if not self._is_broken and (name in self._disturbances or self.exit_code() is not None):
                 recovery = await self._probe(name, self._recovery_seconds(name), 1)
-                if not recovery.is_complete or self._is_broken:
+                if not recovery.is_complete:
                     return name, recovery
-        return None
+        if had_pending_restart or self._pending_restart is None:
+            return None
+        return self._pending_restart.request, self._pending_restart.recovery
 
-    async def ensure(self, names: Iterable[str]) -> None:
-        """Make sure that these requests work, by a restart if necessary. Raise `ScanStopped` if that fails."""
+    async def ensure(self, names: Iterable[str], *, needs_later_work: bool = True) -> None:
+        """Make sure that these requests work, by a restart if necessary. Raise `ScanStopped` if that fails.
+
+        Args:
+            needs_later_work: Whether a restart is also necessary if only the work after a response has stopped.
+        """
         names = list(names)
         await self.find_damage(names)
-        if not self._is_broken:
+        if self._is_broken:
+            event = ServiceRestarting(self._last_request, self._last_recovery)
+        elif needs_later_work and self._pending_restart is not None:
+            event = self._pending_restart
+            names = list(dict.fromkeys([event.request, *names]))
+        else:
             return
         if self._service is None or (self._restarts >= _MAX_RESTARTS and not self._runs_tests):
             raise ScanStopped(self._why_broken())
         self._restarts += 1
         if not self._runs_tests:
-            self._on_event(ServiceRestarting(self._last_request, self._last_recovery))
+            self._on_event(event)
         await self.restart()
         await self.wait_for_start(names)
 
@@ -134,6 +152,11 @@ class Health:
     def can_restart(self) -> bool:
         """Whether the scan has started the service itself."""
         return self._service is not None
+
+    @property
+    def has_pending_restart(self) -> bool:
+        """Whether later work has stopped, so that the next trial begins with a restart."""
+        return self._pending_restart is not None
 
     @property
     def can_kill(self) -> bool:
@@ -151,6 +174,7 @@ class Health:
         await self._service.restart()
         self._is_broken = False
         self._may_have_opened_breaker = False
+        self._pending_restart = None
         self._bypassed.clear()
         self.has_restarted = True
         self._disturbances = {profile.name: set() for profile in self._knowledge.working_profiles}
@@ -165,7 +189,7 @@ class Health:
                 self._is_broken = False
             elif recovery.lacks_later_work:
                 self._without_later_work.add(name)
-                self._is_broken = False
+                self._pending_restart = None
             elif not recovery.is_complete:
                 reason = self._why_broken()
                 self.has_stored_damage = reason is Gap.STORED_DAMAGE
@@ -198,11 +222,12 @@ class Health:
 
     async def _probe(self, name: str, limit: float, good_responses: int) -> Recovery:
         """Measure how a request and its later work recover, and remember whether the service needs a restart."""
-        started_at = now()
         recovery = await self._send_until_recovered(name, limit, good_responses)
         if recovery.is_complete and name not in self._changed_requests:
-            has_resumed = await self._resumes_later_work(self._knowledge.profiles[name], started_at)
-            recovery = replace(recovery, lacks_later_work=not has_resumed)
+            has_resumed = await self._resumes_later_work(self._knowledge.profiles[name])
+            if not has_resumed:
+                exit_code = self.exit_code()
+                recovery = replace(recovery, exit_code=exit_code, lacks_later_work=exit_code is None)
         self._note_recovery(name, recovery)
         return recovery
 
@@ -271,16 +296,17 @@ class Health:
         self._bypassed.update((name, dependency) for dependency in unused)
         return recovery
 
-    async def _resumes_later_work(self, profile: RequestProfile, since: float) -> bool:
+    async def _resumes_later_work(self, profile: RequestProfile) -> bool:
         """Wait for the writes that follow a response, since a worker can stop while the requests still succeed."""
         work = LaterWork.of(profile)
 
         def has_resumed() -> bool:
-            return not work.writes or work.is_attempted_in(self._tracer.calls_since(since))
+            return not work.writes or work.is_attempted_in(self._tracer.calls_since(self._last_sent_at))
 
+        is_known_to_have_stopped = profile.name in self._without_later_work or self.has_pending_restart
         deadline = now() + self._knowledge.settings.recovery_seconds
         while not await self._tracer.wait_until(has_resumed, work.timeout_seconds):
-            if profile.name in self._without_later_work or now() >= deadline:
+            if is_known_to_have_stopped or self.exit_code() is not None or now() >= deadline:
                 self._tracer.expected_work.clear()  # The next trial need not wait for the same work.
                 return False
             await self._send(profile, profile.response_timeout_seconds)  # A broken connection may have cost one job.
@@ -298,12 +324,15 @@ class Health:
         self._is_broken = not recovery.is_complete and (self._service is not None or not recovery.succeeds)
         if recovery.lacks_later_work and (not self.can_restart or self._restarts >= _MAX_RESTARTS):
             self._without_later_work.add(name)
-        self._is_broken |= recovery.lacks_later_work and name not in self._without_later_work
+        if recovery.lacks_later_work and name not in self._without_later_work:
+            self._pending_restart = ServiceRestarting(name, recovery)
         if not self._is_broken:
             self.note_success(name)
 
     async def _send(self, profile: RequestProfile, timeout: float) -> Outcome:
-        return (await send_once(self._tracer, self._requests[profile.name], timeout)).outcome
+        response = await send_once(self._tracer, self._requests[profile.name], timeout)
+        self._last_sent_at = response.sent_at
+        return response.outcome
 
     async def _skipped_work(self, profile: RequestProfile, outcome: Outcome, sent_at: float) -> SkippedWork | None:
         """Return what a good send has left out, if its status is unusual too. A cache saves calls, but keeps that."""

@@ -313,7 +313,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         if self._service.verifier is None or not histories:
             return histories
         try:
-            await self._health.ensure(history.trial.request for history in histories)
+            await self._health.ensure((history.trial.request for history in histories), needs_later_work=False)
         except ScanStopped:  # These histories must still be judged. The next trial raises it again.
             return histories
         verification = await self._service.verifier.verify()
@@ -377,7 +377,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         names = [name for trial in upcoming or [last.trial] for name in trial.requests]
         if recovered_step is not None:  # The steps before it have not been sent since the faults.
             names.insert(0, recovered_step)
-        if not upcoming:
+        if not upcoming or self._health.has_pending_restart:  # A restart would hide any other damage.
             names += [profile.name for profile in self._knowledge.working_profiles if not profile.is_command]
         elif self._schedule.is_first_of_dependency(last.trial):  # Otherwise a milder trial would get the blame.
             names += [profile.name for profile in self._knowledge.working_profiles if profile.is_concurrent]

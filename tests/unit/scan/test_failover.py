@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.scan.check import Weakness
-from raftchaos.scan.checks import failover
+from raftchaos.scan.checks import failover, recovery
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning.trials import Trial
 from tests.support.scan_traces import REJECTED, bad, call, knowledge_of, profile
@@ -33,3 +33,12 @@ def test_frequent_reads_do_not_raise_the_number_of_refusals_that_a_write_needs()
     assert isinstance(trial, Trial)
     calls = tuple(call("postgresql", "INSERT notes", connection=1, **REJECTED) for _ in range(3))
     assert isinstance(failover.judge(History(trial, bad(), 10.0, True, calls), request, knowledge), Weakness)
+
+
+def test_a_connection_that_refuses_writes_is_not_taken_for_a_silent_one() -> None:
+    request = profile("POST /notes", [call("postgresql", "INSERT notes")])
+    knowledge = knowledge_of(request)
+    (trial,) = failover.plan(request, request.calls[0], knowledge)
+    assert isinstance(trial, Trial)
+    history = History(trial, bad(), 10.0, True, (call("postgresql", "INSERT notes", **REJECTED),))
+    assert recovery.judge(history, request, knowledge) is None

@@ -306,12 +306,16 @@ class ServiceWithWorker:
         self._paused_until = 0.0
         self.restarts = 0
         self.does_restart_help = True
+        self.job_path = "/receipts"
+        self.exits_at_next_job = False
+        self._exit_code: int | None = None
 
     def exit_code(self) -> int | None:
-        return None
+        return self._exit_code
 
     async def restart(self) -> None:
         self.restarts += 1
+        self._exit_code = None
         if self.does_restart_help:
             self._paused_until = 0.0
 
@@ -324,14 +328,19 @@ class ServiceWithWorker:
     async def _do_job(self) -> None:
         await asyncio.sleep(0.05)
         started_at = asyncio.get_running_loop().time()
-        if started_at >= self._paused_until and not await self._dependencies.call("a", query="/receipts"):
+        if started_at < self._paused_until and self.exits_at_next_job:
+            self._exit_code = 1
+        if started_at >= self._paused_until and not await self._dependencies.call("a", query=self.job_path):
             self._paused_until = started_at + self._pause_seconds
 
-    async def scan(self, *, can_restart: bool = True) -> ScanResult:
+    async def list_receipts(self) -> int:
+        return 200 if not self._paused_until and await self._dependencies.call("a") else 503
+
+    async def scan(self, *other_endpoints: Endpoint, can_restart: bool = True) -> ScanResult:
         checks = select_checks(Check, only=["recovery"]).checks
-        endpoint = Endpoint("POST /orders", self.handle, writes=True)
+        endpoints = [Endpoint("POST /orders", self.handle, writes=True), *other_endpoints]
         settings = ScanSettings(timeout_seconds=1.0, recovery_seconds=10.0)
-        return await engine_for(self._dependencies, [endpoint], self if can_restart else None, settings, checks).run()
+        return await engine_for(self._dependencies, endpoints, self if can_restart else None, settings, checks).run()
 
 
 @pytest.mark.parametrize(
@@ -348,6 +357,29 @@ async def test_a_recovery_does_not_pass_while_the_worker_has_stopped(
         result = await service.scan(can_restart=can_restart)
     assert {case.site.call for case in result.passed} - {"connect"} == passed_calls
     assert (result.findings, result.stopped_by, service.restarts) == ((), None, int(can_restart))
+
+
+async def test_a_write_of_the_request_does_not_stand_for_the_same_write_of_its_job(dependencies: Dependencies) -> None:
+    async with asyncio.TaskGroup() as jobs:
+        service = ServiceWithWorker(dependencies, jobs, pause_seconds=math.inf)
+        service.job_path = ""
+        result = await service.scan()
+    assert "later_work_stopped" in {case.reason for case in result.not_tested}
+
+
+async def test_an_exit_during_the_later_work_is_a_finding(dependencies: Dependencies) -> None:
+    async with asyncio.TaskGroup() as jobs:
+        service = ServiceWithWorker(dependencies, jobs, pause_seconds=math.inf)
+        service.exits_at_next_job = True
+        result = await service.scan()
+    assert fingerprints(result) == {"recovery:a:exited"}
+
+
+async def test_the_restart_for_a_worker_does_not_hide_the_damage_to_another_request(dependencies: Dependencies) -> None:
+    async with asyncio.TaskGroup() as jobs:
+        service = ServiceWithWorker(dependencies, jobs, pause_seconds=math.inf)
+        result = await service.scan(Endpoint("GET /receipts", service.list_receipts))
+    assert fingerprints(result) == {"recovery:a:never_recovered"}
 
 
 async def test_a_worker_that_resumes_in_time_needs_no_restart(dependencies: Dependencies) -> None:
