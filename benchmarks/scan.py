@@ -40,6 +40,7 @@ from benchmarks.scan_parts import services
 from benchmarks.scan_parts.timing import Preparation, Timing, time_run
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.check import severity_rank
+from tests.applications.flows.pretix_payment import ORDERS
 from tests.applications.processes import START_TIMEOUT_SECONDS, SuiteError
 
 BASELINE = "33800566"
@@ -51,6 +52,8 @@ PLANTED_CHECKS = {"cache_fallback", "duplicate_write", "empty_result", "swallowe
 """The checks that must find the planted weaknesses of the wide API."""
 FALSE_FINDINGS = {"duplicate_write:redis:PUBLISH"}
 """The findings of the baseline that `docs/explanations/applications.md` lists as false."""
+RENAMED_CAUSES = {"redis:pay": f"redis:POST {ORDERS}*/mark_paid/"}
+"""The baseline names a whole sequence where a scan now names its step."""
 SHARDS = 4
 GROWTH_FACTOR = 5
 RAFTCHAOS = ("-m", "raftchaos.cli.main")
@@ -84,11 +87,13 @@ class Report(msgspec.Struct):
 
     @property
     def severity_ranks(self) -> dict[str, int]:
-        """The rank of each finding's severity, by its fingerprint with today's name of the check."""
+        """The rank of each finding's severity, by its fingerprint with today's names."""
         ranks = {}
         for finding in self.result.findings:
             check, _, cause = finding.fingerprint.partition(":")
-            ranks[f"{MERGED_CHECKS.get(check, check)}:{cause}"] = severity_rank(finding.severity)
+            ranks[f"{MERGED_CHECKS.get(check, check)}:{RENAMED_CAUSES.get(cause, cause)}"] = severity_rank(
+                finding.severity
+            )
         return ranks
 
     def lost_since(self, earlier: Report) -> list[str]:
