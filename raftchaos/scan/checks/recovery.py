@@ -42,7 +42,7 @@ _NOT_CALLED_AGAIN: Final = NotTested(
 )
 _LATER_WORK_STOPPED: Final = NotTested(
     "later_work_stopped",
-    "after a fault, the writes that follow the response did not resume in time. Check whether a worker has exited",
+    "after a fault, the request's background work did not resume in time. Check whether a worker has exited",
 )
 STILL_RECONNECTING: Final = NotTested(
     "still_reconnecting",

@@ -52,7 +52,7 @@ class Recovery:
     skipped_work: SkippedWork | None = None
     """The last success, if none had the usual status or all usual calls."""
     lacks_later_work: bool = False
-    """Whether the request has recovered, but a write that usually follows its response was no longer even attempted."""
+    """Whether the request has recovered, but a usual write after its job or its response was not even attempted."""
     called_dependencies: frozenset[str] = frozenset()
     """The dependencies that the request has called or connected to, in any of these sends."""
     survives_restart: bool = False

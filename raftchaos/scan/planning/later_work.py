@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import itertools
 from collections import Counter
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from raftchaos.proxy.results.calls import Call
+from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.requests import Response
-from raftchaos.scan.history.writes import stored_writes
+from raftchaos.scan.history.writes import is_job, stored_writes
 from raftchaos.scan.planning.learning import CallKey, RequestProfile
 
 _RETRY_SECONDS: Final = 2.0
@@ -34,6 +35,14 @@ class LaterWork(NamedTuple):
         writes = [write for write in profile.effect if write.seconds_after_response is not None]
         seconds = max((write.seconds_after_response or 0.0 for write in writes), default=0.0)
         return cls(Counter({write.key: write.count for write in writes}), seconds)
+
+    @classmethod
+    def with_quick_jobs(cls, profile: RequestProfile) -> LaterWork:
+        """Return the later work and all writes after the first job, since a worker may finish before the response."""
+        work = cls.of(profile)
+        after_job = list(itertools.dropwhile(lambda write: not is_job(write.example), profile.effect))[1:]
+        counts = Counter({write.key: write.count for write in after_job if write.example.kind is CallKind.WRITE})
+        return cls(work.writes | counts, work.seconds)
 
     @property
     def timeout_seconds(self) -> float:

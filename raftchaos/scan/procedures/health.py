@@ -297,8 +297,8 @@ class Health:
         return recovery
 
     async def _resumes_later_work(self, profile: RequestProfile) -> bool:
-        """Wait for the writes that follow a response, since a worker can stop while the requests still succeed."""
-        work = LaterWork.of(profile)
+        """Wait for the writes that follow a job or a response, since a worker can stop while requests succeed."""
+        work = LaterWork.with_quick_jobs(profile)
 
         def has_resumed() -> bool:
             return not work.writes or work.is_attempted_in(self._tracer.calls_since(self._last_sent_at))

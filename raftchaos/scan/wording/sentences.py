@@ -86,7 +86,7 @@ def describe_damage(request: str, recovery: Recovery) -> str:
     if recovery.skipped_work is not None:
         return f"{label} kept returning {recovery.skipped_work.outcome.status} without its usual calls"
     if recovery.lacks_later_work:
-        return f"the writes that follow the response to {label} had stopped"
+        return f"the background work of {label} had stopped"
     if recovery.succeeds or recovery.last_failure is None:
         return f"{label} no longer called one of its dependencies"
     return f"{label} still {describe_outcome(recovery.last_failure)} after the fault had ended"

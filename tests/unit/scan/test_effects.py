@@ -270,3 +270,11 @@ def test_an_object_is_not_overwritten_if_its_copy_has_failed(second_name, has_da
     request = profile("PUT /files/notes", [put("PUT /objects/*"), put(second_name)])
     calls = [put("PUT /objects/*", has_request_data=has_data, **RESET), put(second_name)]
     assert isinstance(judged(fail_open.CHECK, request, interrupted(request, calls, good())), expected)
+
+
+def test_a_job_that_usually_ends_before_the_response_is_missed_when_its_worker_stops():
+    handler_calls = [sql("INSERT orders"), call("redis", "LPUSH")]
+    all_calls = [*handler_calls, sql("INSERT receipts")]
+    work = LaterWork.with_quick_jobs(profile("POST /orders", all_calls))
+    assert work.is_attempted_in(all_calls)
+    assert not work.is_attempted_in(handler_calls)
