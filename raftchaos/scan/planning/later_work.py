@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.history.effects import count_calls
+from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.requests import Response
 from raftchaos.scan.history.writes import is_job, stored_writes
 from raftchaos.scan.planning.learning import CallKey, RequestProfile
@@ -37,10 +38,20 @@ class LaterWork(NamedTuple):
         return cls(Counter({write.key: write.count for write in writes}), seconds)
 
     @classmethod
+    def to_await(cls, profile: RequestProfile) -> LaterWork:
+        """Return the later work without the notifications before its end, whose count may include a heartbeat."""
+        work = cls.of(profile)
+        for write in profile.effect:
+            if is_live_notification(write.example) and write.seconds_after_response != work.seconds:
+                del work.writes[write.key]
+        return work
+
+    @classmethod
     def with_quick_jobs(cls, profile: RequestProfile) -> LaterWork:
         """Return the later work and all writes after the first job, since a worker may finish before the response."""
-        work = cls.of(profile)
+        work = cls.to_await(profile)
         after_job = list(itertools.dropwhile(lambda write: not is_job(write.example), profile.effect))[1:]
+        after_job = [write for write in after_job if not is_live_notification(write.example)]
         counts = Counter({write.key: write.count for write in after_job if write.example.kind is CallKind.WRITE})
         return cls(work.writes | counts, work.seconds)
 

@@ -144,7 +144,7 @@ async def learn(
         profile = with_irregular_calls(profile, samples, cold_calls, handshakes, knowledge.background)
         profile = with_known_writes(with_effect(profile, samples, knowledge.background), cold_calls)
         knowledge.set_profile(profile)
-        tracer.expected_work.usual[traits.name] = LaterWork.of(profile)
+        tracer.expected_work.usual[traits.name] = LaterWork.to_await(profile)
 
 
 def _traits_of(request: ScanRequest) -> RequestTraits:

@@ -278,3 +278,13 @@ def test_a_job_that_usually_ends_before_the_response_is_missed_when_its_worker_s
     work = LaterWork.with_quick_jobs(profile("POST /orders", all_calls))
     assert work.is_attempted_in(all_calls)
     assert not work.is_attempted_in(handler_calls)
+
+
+def test_a_notification_is_awaited_only_if_it_ends_the_later_work():
+    def awaited_names(*later_calls):
+        work = LaterWork.with_quick_jobs(with_later_work([call("redis", "LPUSH")], list(later_calls), 200))
+        return {name for _, name in work.writes}
+
+    notification = call("redis", "PUBLISH")
+    assert awaited_names(notification, sql("INSERT receipts")) == {"INSERT receipts"}
+    assert awaited_names(sql("INSERT receipts"), notification) == {"INSERT receipts", "PUBLISH"}
