@@ -272,7 +272,7 @@ def test_an_object_is_not_overwritten_if_its_copy_has_failed(second_name, has_da
     assert isinstance(judged(fail_open.CHECK, request, interrupted(request, calls, good())), expected)
 
 
-def test_a_job_that_usually_ends_before_the_response_is_missed_when_its_worker_stops():
+def test_a_stopped_worker_is_noticed_even_if_its_jobs_usually_end_before_the_response():
     handler_calls = [sql("INSERT orders"), call("redis", "LPUSH")]
     all_calls = [*handler_calls, sql("INSERT receipts")]
     work = LaterWork.with_quick_jobs(profile("POST /orders", all_calls))
