@@ -38,8 +38,8 @@ if TYPE_CHECKING:
     from raftchaos.scan.capture.untouched import UntouchedDestination
     from raftchaos.scan.results import Dependency
 
-MAX_SILENCE_SECONDS: Final = 60
-"""Without a terminal, the status is printed after this time without output, so that the scan does not seem to hang."""
+MAX_SILENCE_SECONDS: Final = 300
+"""Without a terminal, the status is printed after this time without output, since some CI systems end a silent job."""
 
 AddressSource = Callable[[], Mapping[str, str]]
 """A function that returns the address of each dependency, by the dependency's name."""

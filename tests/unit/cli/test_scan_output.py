@@ -156,14 +156,14 @@ def test_the_targets_are_shown_before_the_first_fault(capsys: Capture) -> None:
     assert all(text in printed for text in ("127.0.0.1:6379", "payments", "api.example.com:443"))
 
 
-def test_a_log_has_one_line_for_each_phase_and_for_each_minute_of_silence(capsys: Capture) -> None:
+def test_a_log_has_one_line_for_each_phase_and_for_each_long_silence(capsys: Capture) -> None:
     seconds = 0
     display = ScanDisplay(FindingsView(), clock=lambda: seconds)
     requests = [f"GET /{number}" for number in range(200)]
     for request in requests:
         display.update(progress.LearningStarted(request))
     for number, request in enumerate(requests):
-        seconds += 1
+        seconds += 5
         display.update(progress.TrialStarted(Site(request, "redis"), ("timeout",), number, len(requests)))
     display.update(progress.TrialStarted(Site(event="stop"), ("shutdown",), 0, 1))
     assert capsys.readouterr().err.count("\n") == 3 + seconds // MAX_SILENCE_SECONDS
