@@ -324,7 +324,8 @@ class _ScanCommand(CommandWithConfig):
     default=_MIN_COVERAGE_PERCENT,
     show_default=True,
     metavar="PERCENT",
-    help="The share of its cases that a scan must test to pass. It does not apply to --replay and --trial.",
+    help="The share of its cases that a scan must test to pass, apart from those that it skips after similar trials. "
+    "It does not apply to --replay and --trial.",
 )
 @click.option(
     "--shard",

@@ -265,6 +265,19 @@ class ScanResult(Record, frozen=True):
         return 100 * len(self.tested) // max(1, len(self.tested) + len(self.not_tested))
 
     @property
+    def similar_cases(self) -> tuple[Case, ...]:
+        """The cases that were not tested only because a similar trial already had a result."""
+        return tuple(case for case in self.not_tested if case.reason in (Gap.SHARED_CALL, Gap.SIMILAR_FINDING))
+
+    @property
+    def distinct_coverage_percent(self) -> int:
+        """Like `coverage_percent`, but without the `similar_cases`. This share decides whether a scan can pass.
+
+        Those cases multiply with the size of an API, and neither more time nor shards would get them tested.
+        """
+        return 100 * len(self.tested) // max(1, len(self.tested) + len(self.not_tested) - len(self.similar_cases))
+
+    @property
     def missed_dependencies(self) -> tuple[str, ...]:
         """The names or addresses of the dependencies that were due for faults, but got none or refused one."""
         without_proxy = [entry.address for entry in self.untouched_destinations if entry.reason in CAPTURE_FAILURES]

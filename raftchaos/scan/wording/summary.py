@@ -71,7 +71,7 @@ def build_scan_report(
 ) -> ScanReport:
     """Return the report of a scan. Findings that are `accepted`, or less severe than `fail_on`, do not fail it.
 
-    A scan passes only if it has tested `min_coverage` percent of its applicable cases. That does not hold for a replay
+    A scan passes only if its `distinct_coverage_percent` reaches `min_coverage`. That does not hold for a replay
     or for selected trials of a worker, which answer only for what the user has named. Shards must reach it together.
     """
     accepted_by_fingerprint = {entry.fingerprint: entry for entry in accepted}
@@ -83,11 +83,16 @@ def build_scan_report(
     summary = _summary(result, findings)
     is_selective = result.is_replay or bool(result.selected_trials) or result.shard is not None
     if counts.verdict is Verdict.PASSED and not is_selective and result.coverage_percent < min_coverage:
-        counts = msgspec.structs.replace(counts, is_complete=False)
-        summary += (
-            f" A pass needs {min_coverage}\N{NO-BREAK SPACE}% of the cases. Follow the advice for those that were not "
-            f"tested, or accept less with --min-coverage={result.coverage_percent}."
-        )
+        percent = result.distinct_coverage_percent
+        if percent > result.coverage_percent:
+            skipped = count_of(len(result.similar_cases), "case")
+            summary += f" Apart from {skipped} skipped after similar trials, coverage is {percent}\N{NO-BREAK SPACE}%."
+        if percent < min_coverage:
+            counts = msgspec.structs.replace(counts, is_complete=False)
+            summary += (
+                f" A pass needs {min_coverage}\N{NO-BREAK SPACE}% of the cases. Follow the advice for those that were "
+                f"not tested, or accept less with --min-coverage={percent}."
+            )
     if tolerated_severities:
         summary += f" Findings below the severity {fail_on} do not fail this scan."
     return ScanReport(

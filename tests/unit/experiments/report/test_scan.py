@@ -228,3 +228,16 @@ def test_a_pass_needs_half_of_the_cases(result: ScanResult, options: dict[str, A
     assert report.verdict is report.counts.verdict is verdict
     for form in ("html", "markdown", "junit", "json", "sarif"):
         assert ("--min-coverage=33" in render_reports(report, form=form)) is (verdict is Verdict.INCONCLUSIVE)
+
+
+@pytest.mark.parametrize("reason", [Gap.SHARED_CALL, Gap.SIMILAR_FINDING])
+@pytest.mark.parametrize(("min_coverage", "verdict"), [(33, Verdict.PASSED), (34, Verdict.INCONCLUSIVE)])
+def test_cases_skipped_after_similar_trials_neither_help_nor_prevent_a_pass(
+    reason: Gap, min_coverage: int, verdict: Verdict
+) -> None:
+    skipped = [untested(reason, "timeout", Site(f"GET /{number}")) for number in range(7)]
+    report = build_scan_report(replace(ONE_OF_THREE, cases=(*ONE_OF_THREE.cases, *skipped)), min_coverage=min_coverage)
+    assert report.verdict is verdict
+    assert "Tested 1 of 10 cases" in report.summary
+    assert "Apart from 7 cases" in report.summary
+    assert ("--min-coverage=33" in report.summary) is (verdict is Verdict.INCONCLUSIVE)
