@@ -75,6 +75,10 @@ class Browser:
         if is_error or (method == "Runtime.consoleAPICalled" and parameters["type"] in ("error", "warning")):
             self.complaints.append(parameters)
 
+    def forget_failed_requests(self) -> None:
+        """Drop the complaint that Chromium logs for each error response, and keep those of the page's own code."""
+        self.complaints[:] = [each for each in self.complaints if each.get("entry", {}).get("source") != "network"]
+
     async def value(self, script: str) -> Any:
         """Evaluate JavaScript in the page and return its value, awaiting it if it is a promise."""
         evaluation = await self.call("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True)

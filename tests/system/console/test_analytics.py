@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import numpy as np
+import pytest
 
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.recording import storage
@@ -16,6 +17,9 @@ from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.common.system.clock import SystemClock
 from tests.support.processes.browser_driver import Browser
 from tests.support.processes.cluster_driver import Cluster
+
+pytestmark = pytest.mark.timing
+"""The analysts run at a low priority, so other tests would leave them almost no processor time."""
 
 MINUTES = 6 * 60
 
@@ -78,8 +82,7 @@ async def test_a_metric_is_decomposed_beside_its_forecast(
         await browser.dark(dark)
         await browser.until(f"document.documentElement.scrollWidth <= {pixels}")
         assert await browser.value(violations) == []
-    # Chromium logs every refusal, such as that for the short series of node-1.
-    browser.complaints[:] = [entry for entry in browser.complaints if entry.get("entry", {}).get("source") != "network"]
+    browser.forget_failed_requests()  # The peer refuses to analyze the short series of node-1.
 
 
 async def test_the_first_page_shows_the_warning_of_another_node_and_leads_to_its_metric(
@@ -108,3 +111,4 @@ async def test_the_first_page_shows_the_warning_of_another_node_and_leads_to_its
     cluster["node-2"].kill()
     await browser.sees("The warnings of node-2 are unknown")
     await browser.sees("2 of 3 active")
+    browser.forget_failed_requests()  # The page may have asked node-2 before it knew of its death.

@@ -18,8 +18,8 @@ from tests.system.dashboards.answers import answer_of
 from tests.system.dashboards.facts import FACTS, PAST_FORECASTS
 from tests.system.dashboards.scraped_scenario import ScrapedScenario, scraped_scenario
 
-pytestmark = pytest.mark.timeout(600)
-"""The first test runs the scenario, which takes one to two minutes on an idle machine."""
+pytestmark = [pytest.mark.timing, pytest.mark.timeout(600)]
+"""The first test runs the scenario, which takes one to two minutes. Its analysts need the machine to themselves."""
 
 IN_KUBERNETES = f"{kubernetes.NAME}.json"
 """This dashboard is tested in `tests/system/kubernetes/pods`, which has a Kubernetes cluster."""
