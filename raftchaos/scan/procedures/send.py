@@ -468,12 +468,12 @@ class TrialRunner:
                 lambda: all(map(self._tracer.has_affected_traffic, faults)), profile.response_timeout_seconds
             )
             await self._saturation.grow(trial, profile, waiting, start_send)
-            responses = await self._send_bystanders(trial, sends)
+            responses, proxy_delay_seconds = await self._send_bystanders(trial, sends)
             if len(waiting) > CONCURRENT_REQUESTS and not all(response.outcome.is_good for response in responses):
                 # Accepting hundreds of requests can keep a busy machine occupied, whereas a full pool stays full.
-                later_responses = await self._send_bystanders(trial, sends)
+                second_attempt = await self._send_bystanders(trial, sends)
                 if not any(send.has_ended for send in waiting[:CONCURRENT_REQUESTS]):
-                    responses = later_responses
+                    responses, proxy_delay_seconds = second_attempt
             await self._tracer.revert_all()
             await sends.wait(waiting, timeout)
             response = waiting[0].response()
@@ -484,17 +484,21 @@ class TrialRunner:
             took_effect,
             bystanders=responses,
             concurrent_sends=len(waiting),
+            proxy_delay_seconds=proxy_delay_seconds,
             sent_at=waiting[0].sent_at,
             reported_calls=self._tracer.affected_calls(),
         )
 
-    async def _send_bystanders(self, trial: Trial, sends: Sends) -> tuple[Response, ...]:
+    async def _send_bystanders(self, trial: Trial, sends: Sends) -> tuple[tuple[Response, ...], float]:
+        """Return the responses to the bystanders, and the longest delay of the proxies meanwhile, in seconds."""
+        started_at = now()
         bystanders = [
             sends.start(self._requests[name], _bystander_timeout(self._knowledge.profiles[name], self._knowledge))
             for name in trial.bystanders
         ]
+        await self._tracer.refresh()  # This measures the delay even if the bystanders fail at once.
         await sends.wait(bystanders, math.inf)
-        return tuple(send.response() for send in bystanders)
+        return tuple(send.response() for send in bystanders), self._tracer.proxy_delay_since(started_at)
 
 
 def _with_only_fault(call: Call, fault: TrialFault) -> Call:

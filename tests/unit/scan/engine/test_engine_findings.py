@@ -6,15 +6,17 @@ import asyncio
 import contextlib
 import dataclasses
 import itertools
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 
 from raftchaos.experiments.results.scan_report import Criticality, Severity
-from raftchaos.proxy.spec.trials import TrialFault
+from raftchaos.proxy.spec.trials import Trace, TrialFault
 from raftchaos.scan import tracer
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import Check
+from raftchaos.scan.checks import isolation
 from raftchaos.scan.engine import Engine
 from raftchaos.scan.procedures.learn import Period, WarmUp
 from raftchaos.scan.registry import load_check_file, select_checks
@@ -247,3 +249,32 @@ async def test_a_hang_takes_effect_while_postgresql_is_asked_for_tls(dependencie
             writer.write(ssl_request)
             assert await tracer.wait_until(lambda: tracer.has_affected_traffic(hang), 10.0)
             await tracer.revert_all()
+
+
+@pytest.mark.parametrize(
+    ("delay_seconds", "bystander_has_calls", "is_finding"), [(0.0, True, True), (0.3, True, False), (0.3, False, True)]
+)
+async def test_slow_proxies_are_no_lack_of_isolation(
+    dependencies: Dependencies, delay_seconds: float, bystander_has_calls: bool, is_finding: bool
+) -> None:
+    def is_hanging() -> bool:
+        return any(fault.type == "blackhole" and fault.proxy == "a" for fault in dependencies.faults)
+
+    class SlowSession:
+        async def exchange(self, faults: Sequence[TrialFault], sought_values: Sequence[str] = ()) -> Trace:
+            await asyncio.sleep(delay_seconds if is_hanging() else 0.0)
+            return await dependencies.exchange(faults, sought_values)
+
+    async def report() -> int:
+        return 200 if await dependencies.call("a", timeout=None) else 503
+
+    async def stock() -> int:
+        if is_hanging():
+            return 503
+        return 200 if not bystander_has_calls or await dependencies.call("b") else 503
+
+    endpoints = [Endpoint("GET /report", report), Endpoint("GET /stock", stock)]
+    result = await engine_for(SlowSession(), endpoints, checks=select_checks(Check, only=["isolation"]).checks).run()
+    assert fingerprints(result) == ({"isolation:a"} if is_finding else set())
+    reasons = [case.reason for case in result.not_tested if case.site.dependency == "a"]
+    assert (isolation.PROXIES_OVERLOADED.code in reasons) is not is_finding
