@@ -151,6 +151,8 @@ class Coverage:
         gaps = [exemption for exemption in exemptions if not isinstance(exemption, NotApplicable)]
         if passed_trials and not gaps:
             return Case(check, site, CaseStatus.PASSED, passed_trials)
+        # A case that was only skipped after similar trials is no obstacle to a pass, so any other gap comes first.
+        gaps.sort(key=lambda gap: gap in (Gap.SHARED_CALL, Gap.SIMILAR_FINDING))
         reason = next(iter(gaps or exemptions), Gap.NOT_PLANNED)
         if reason is Gap.CANCELLED:  # A workload does not know why its learning was cut short.
             reason = unfinished

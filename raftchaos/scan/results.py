@@ -267,7 +267,13 @@ class ScanResult(Record, frozen=True):
     @property
     def similar_cases(self) -> tuple[Case, ...]:
         """The cases that were not tested only because a similar trial already had a result."""
-        return tuple(case for case in self.not_tested if case.reason in (Gap.SHARED_CALL, Gap.SIMILAR_FINDING))
+        tested_calls = {(case.check, case.site.dependency, case.site.call) for case in self.tested}
+        return tuple(
+            case
+            for case in self.not_tested
+            if case.reason == Gap.SIMILAR_FINDING
+            or (case.reason == Gap.SHARED_CALL and (case.check, case.site.dependency, case.site.call) in tested_calls)
+        )
 
     @property
     def distinct_coverage_percent(self) -> int:

@@ -235,9 +235,16 @@ def test_a_pass_needs_half_of_the_cases(result: ScanResult, options: dict[str, A
 def test_cases_skipped_after_similar_trials_neither_help_nor_prevent_a_pass(
     reason: Gap, min_coverage: int, verdict: Verdict
 ) -> None:
-    skipped = [untested(reason, "timeout", Site(f"GET /{number}")) for number in range(7)]
+    (tested,) = ONE_OF_THREE.tested
+    skipped = [untested(reason, tested.check, replace(tested.site, request=f"GET /{number}")) for number in range(7)]
     report = build_scan_report(replace(ONE_OF_THREE, cases=(*ONE_OF_THREE.cases, *skipped)), min_coverage=min_coverage)
     assert report.verdict is verdict
     assert "Tested 1 of 10 cases" in report.summary
     assert "Apart from 7 cases" in report.summary
     assert ("--min-coverage=33" in report.summary) is (verdict is Verdict.INCONCLUSIVE)
+
+
+def test_a_shared_call_that_no_request_has_tested_counts_against_a_pass() -> None:
+    skipped = untested(Gap.SHARED_CALL, "timeout", Site("GET /e", "postgresql", "BEGIN"))
+    result = replace(ONE_OF_THREE, cases=(*ONE_OF_THREE.cases, skipped))
+    assert build_scan_report(result, min_coverage=33).verdict is Verdict.INCONCLUSIVE
