@@ -88,7 +88,9 @@ def test_an_upgrade_replaces_all_pods_and_keeps_the_tasks(pods: PodCluster, earl
 
 def test_a_reinstallation_continues_with_the_data_that_helm_left(pods: PodCluster, earlier_task: str) -> None:
     pods.run("helm", "uninstall", "chaos", "-n", "raftchaos", "--wait", "--cascade=foreground")
-    assert not own_pods(pods)
+    # Even with --wait, Helm may return before everything is gone.
+    pods.kubectl("wait", "--for=delete", "namespace/raftchaos-nodes", "--timeout=2m")
+    wait_until(lambda: not own_pods(pods), 120, "the pods of the release are gone", 0.5)
     pods.install_with_helm()
     assert {earlier_task, run_experiment(pods, "reinstalled")} <= task_ids(pods)
 
