@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections import deque
 from collections.abc import Callable, Collection, Iterable
 from typing import Final, Protocol, runtime_checkable
 
@@ -29,8 +28,6 @@ _MAX_POLL_SECONDS: Final = 0.1
 """Most waits end within milliseconds, so polling starts fast. It then slows down to leave the service the processor."""
 _WATCH_POLL_SECONDS: Final = 0.4
 """A plain wait polls only to notice a halt and to empty the proxies' buffers. This also spares it the renewals."""
-_MAX_TIMED_EXCHANGES: Final = 200
-"""The number of exchanges whose times are kept. They cover at least 40 s of waiting for a response."""
 
 
 @runtime_checkable
@@ -60,8 +57,6 @@ class Tracer:
         self.background = BackgroundLog()
         self.expected_work = ExpectedWork()
         self._open_connections: dict[str, tuple[int, ...]] = {}
-        self._exchange_times: deque[tuple[float, float]] = deque(maxlen=_MAX_TIMED_EXCHANGES)
-        """The start and the end of the latest exchanges."""
 
     async def inject(self, faults: Iterable[TrialFault]) -> list[TrialFault]:
         """Inject faults in addition to the active ones, and return them with the unique IDs that they were given.
@@ -92,9 +87,7 @@ class Tracer:
 
     async def refresh(self) -> None:
         """Fetch the calls that have started or changed."""
-        started_at = now()
         trace = await self._session.exchange(self._faults, self._sought_values)
-        self._exchange_times.append((started_at, now()))
         self._affected.update(trace.affected)
         self._effective_faults.update(trace.effective_faults)
         self.dropped_calls += trace.dropped_calls
@@ -112,14 +105,6 @@ class Tracer:
         """Raise `ScanStopped` if a failure of raftchaos itself may explain what has been observed."""
         if isinstance(self._session, FallibleSession):
             await self._session.verify()
-
-    def proxy_delay_since(self, start: float) -> float:
-        """Return the most seconds that the proxies have taken to answer a recent refresh, or 0 if there was none.
-
-        One event loop answers the refreshes and relays the calls, so a call may have been delayed for as long.
-        """
-        delays = (ended_at - started_at for started_at, ended_at in self._exchange_times if started_at >= start)
-        return max(delays, default=0.0)
 
     def open_connections(self, dependency: str) -> tuple[int, ...]:
         """Return the numbers of the connections that were open at the latest refresh."""

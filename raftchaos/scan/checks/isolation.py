@@ -33,11 +33,11 @@ from raftchaos.scan.wording.sentences import format_times, precise_duration, req
 NO_INDEPENDENT_REQUEST: Final = NotTested(
     "no_independent_request", "add a request that does not use the dependency, such as a health check"
 )
-PROXIES_OVERLOADED: Final = NotTested(
-    "proxies_overloaded", "other requests failed, but the scan's own proxies were slow. Scan on a less busy machine"
+FAILED_ONLY_ONCE: Final = NotTested(
+    "failed_only_once",
+    "other requests failed once, and the hanging ones timed out before that could be confirmed. "
+    "If the machine was busy, scan again",
 )
-_MAX_PROXY_DELAY_SECONDS: Final = 0.25
-"""The proxies usually react within milliseconds. From this delay on, they may trip a client's shortest timeouts."""
 _MAX_BYSTANDERS: Final = 6
 """The number of bystanders in one trial. More of them would be a load of their own."""
 
@@ -73,22 +73,14 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return SERVICE_EXITED
     blocked = [response for response in history.bystanders if not response.outcome.is_good]
     if not blocked:
-        return None
-    if history.proxy_delay_seconds > _MAX_PROXY_DELAY_SECONDS:
-        # The hanging requests load the process that also relays the calls of the bystanders.
-        blocked = [response for response in blocked if not _may_make_calls(knowledge.profiles[response.request])]
-        if not blocked:
-            return PROXIES_OVERLOADED
+        # A success proves nothing once the hanging requests have begun to free what they share with the bystanders.
+        return FAILED_ONLY_ONCE if history.is_second_attempt_late else None
     evidence = OtherRequestsBlocked(
         tuple(response.request for response in blocked),
         history.concurrent_sends,
         max(response.seconds for response in blocked),
     )
     return Weakness(Severity.MEDIUM, evidence)
-
-
-def _may_make_calls(profile: RequestProfile) -> bool:
-    return bool(profile.all_calls or profile.occasional_calls)
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

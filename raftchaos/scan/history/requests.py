@@ -120,8 +120,8 @@ class History:
     """The responses to other requests, which were sent while this one was waiting."""
     concurrent_sends: int = 1
     """The number of sends that were in progress at once, if the trial saturates the service."""
-    proxy_delay_seconds: float = 0.0
-    """The longest time that the scan's own proxies took to react while the bystanders were waiting."""
+    is_second_attempt_late: bool = False
+    """Whether failed bystanders were sent again, and the first of the concurrent sends ended before they did."""
 
     # ---- Of `Procedure.KEEP_SENDING` and `Procedure.FAIL_REPEATEDLY`
     failed_sends: int = 0

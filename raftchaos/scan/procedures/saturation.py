@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import Final
 
-from raftchaos.proxy.results.calls import CallKind
+from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS
 from raftchaos.scan.planning.learning import RequestProfile
 from raftchaos.scan.planning.trials import Trial
@@ -50,15 +50,21 @@ class Saturation:
             return
         is_database = traits_of(self._tracer.clients[trial.dependency].protocol).is_database
         limit = _MAX_DATABASE_REQUESTS if is_database else _MAX_REQUESTS
-        while await self._all_arrive(trial, profile, waiting) and len(waiting) < limit:
+        # A request's pipelined calls count once. Otherwise the load would rise faster than the service accepts it.
+        calls_per_send = max(1, _count_commands(self._calls(trial, waiting)) // len(waiting))
+        while await self._all_arrive(trial, profile, waiting, calls_per_send) and len(waiting) < limit:
             waiting += [send() for _ in range(min(len(waiting), limit - len(waiting)))]
         loads[trial.request] = len(waiting)
 
-    async def _all_arrive(self, trial: Trial, profile: RequestProfile, waiting: list[Send]) -> bool:
+    def _calls(self, trial: Trial, waiting: list[Send]) -> list[Call]:
+        return [call for call in self._tracer.calls_since(waiting[0].sent_at) if call.proxy == trial.dependency]
+
+    async def _all_arrive(
+        self, trial: Trial, profile: RequestProfile, waiting: list[Send], calls_per_send: int
+    ) -> bool:
         def count_arrivals() -> int:
-            calls = [call for call in self._tracer.calls_since(waiting[0].sent_at) if call.proxy == trial.dependency]
-            connections = {call.connection for call in calls}
-            return max(len(connections), sum(call.kind not in (CallKind.CONNECT, CallKind.HANDSHAKE) for call in calls))
+            calls = self._calls(trial, waiting)
+            return max(len({call.connection for call in calls}), _count_commands(calls) // calls_per_send)
 
         arrivals = count_arrivals()
 
@@ -69,3 +75,8 @@ class Saturation:
             arrivals = count_arrivals()
         # A send that has ended shows a short timeout or a bulkhead, so more load would not pile up.
         return arrivals >= len(waiting) and not any(send.has_ended for send in waiting)
+
+
+def _count_commands(calls: list[Call]) -> int:
+    """Return the number of calls that do more than open a connection."""
+    return sum(call.kind not in (CallKind.CONNECT, CallKind.HANDSHAKE) for call in calls)

@@ -468,12 +468,14 @@ class TrialRunner:
                 lambda: all(map(self._tracer.has_affected_traffic, faults)), profile.response_timeout_seconds
             )
             await self._saturation.grow(trial, profile, waiting, start_send)
-            responses, proxy_delay_seconds = await self._send_bystanders(trial, sends)
-            if len(waiting) > CONCURRENT_REQUESTS and not all(response.outcome.is_good for response in responses):
-                # Accepting hundreds of requests can keep a busy machine occupied, whereas a full pool stays full.
-                second_attempt = await self._send_bystanders(trial, sends)
-                if not any(send.has_ended for send in waiting[:CONCURRENT_REQUESTS]):
-                    responses, proxy_delay_seconds = second_attempt
+            responses = await self._send_bystanders(trial.bystanders, sends)
+            failed_names = [name for name, response in responses.items() if not response.outcome.is_good]
+            is_second_attempt_late = False
+            if failed_names and trial.faults and len(waiting) > CONCURRENT_REQUESTS:
+                # On a busy machine, opening and timing out this many calls can delay the service, its dependencies and
+                # the proxies, which the control does not show. Such an overload passes, whereas a full pool stays full.
+                responses |= await self._send_bystanders(failed_names, sends)
+                is_second_attempt_late = any(send.has_ended for send in waiting[:CONCURRENT_REQUESTS])
             await self._tracer.revert_all()
             await sends.wait(waiting, timeout)
             response = waiting[0].response()
@@ -482,23 +484,20 @@ class TrialRunner:
             response.outcome,
             response.seconds,
             took_effect,
-            bystanders=responses,
+            bystanders=tuple(responses.values()),
             concurrent_sends=len(waiting),
-            proxy_delay_seconds=proxy_delay_seconds,
+            is_second_attempt_late=is_second_attempt_late,
             sent_at=waiting[0].sent_at,
             reported_calls=self._tracer.affected_calls(),
         )
 
-    async def _send_bystanders(self, trial: Trial, sends: Sends) -> tuple[tuple[Response, ...], float]:
-        """Return the responses to the bystanders, and the longest delay of the proxies meanwhile, in seconds."""
-        started_at = now()
+    async def _send_bystanders(self, names: Sequence[str], sends: Sends) -> dict[str, Response]:
         bystanders = [
             sends.start(self._requests[name], _bystander_timeout(self._knowledge.profiles[name], self._knowledge))
-            for name in trial.bystanders
+            for name in names
         ]
-        await self._tracer.refresh()  # This measures the delay even if the bystanders fail at once.
         await sends.wait(bystanders, math.inf)
-        return tuple(send.response() for send in bystanders), self._tracer.proxy_delay_since(started_at)
+        return {name: send.response() for name, send in zip(names, bystanders, strict=True)}
 
 
 def _with_only_fault(call: Call, fault: TrialFault) -> Call:

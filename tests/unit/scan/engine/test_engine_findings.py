@@ -6,18 +6,18 @@ import asyncio
 import contextlib
 import dataclasses
 import itertools
-from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 
 from raftchaos.experiments.results.scan_report import Criticality, Severity
-from raftchaos.proxy.spec.trials import Trace, TrialFault
+from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan import tracer
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import Check
 from raftchaos.scan.checks import isolation
 from raftchaos.scan.engine import Engine
+from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS
 from raftchaos.scan.procedures.learn import Period, WarmUp
 from raftchaos.scan.registry import load_check_file, select_checks
 from raftchaos.scan.secrets import MaskingSession
@@ -219,6 +219,67 @@ async def test_a_brief_overload_is_no_lack_of_isolation(
     assert fingerprints(await engine_for(dependencies, endpoints, settings=settings, checks=checks).run()) == expected
 
 
+@pytest.mark.parametrize("keeps_worker", [False, True])
+async def test_after_a_raised_load_has_timed_out_only_a_second_failure_is_a_lack_of_isolation(
+    dependencies: Dependencies, keeps_worker: bool
+) -> None:
+    busy_workers = 0
+
+    def is_hanging() -> bool:
+        return any(fault.type == "blackhole" and fault.proxy == "a" for fault in dependencies.faults)
+
+    async def report() -> int:
+        nonlocal busy_workers
+        busy_workers += 1
+        is_answered = await dependencies.call("a", timeout=0.9)
+        if is_answered or not keeps_worker:
+            busy_workers -= 1
+        return 200 if is_answered else 504
+
+    async def status() -> int:
+        if is_hanging() and busy_workers > CONCURRENT_REQUESTS:
+            await asyncio.Event().wait()
+        return 200
+
+    endpoints = [Endpoint("GET /report", report), Endpoint("GET /status", status)]
+    settings = ScanSettings(timeout_seconds=3.0, recovery_seconds=2.0)
+    checks = select_checks(Check, only=["isolation"]).checks
+    result = await engine_for(dependencies, endpoints, settings=settings, checks=checks).run()
+    assert fingerprints(result) == ({"isolation:a"} if keeps_worker else set())
+    assert (isolation.FAILED_ONLY_ONCE.code in [case.reason for case in result.not_tested]) is not keeps_worker
+
+
+async def test_pipelined_calls_do_not_raise_the_load_beyond_a_full_pool(dependencies: Dependencies) -> None:
+    slots = asyncio.Semaphore(CONCURRENT_REQUESTS)
+    keys = [f"wish:{number}" for number in range(10)]
+
+    async def answer_with_null(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer), contextlib.suppress(ConnectionError):
+            async for line in reader:
+                if line.startswith(b"wish:"):
+                    writer.write(b"$-1\r\n")
+
+    async def wishlist() -> int:
+        async with slots:
+            reader, writer = await asyncio.open_connection(*address.split(":"))
+            with contextlib.closing(writer), contextlib.suppress(ConnectionError):
+                writer.write("".join(f"*2\r\n$3\r\nGET\r\n${len(key)}\r\n{key}\r\n" for key in keys).encode())
+                replies = [await reader.readline() for _ in keys]
+                return 200 if all(replies) else 503
+            return 503
+
+    async def status() -> int:
+        async with slots:
+            return 200
+
+    async with await asyncio.start_server(answer_with_null, "127.0.0.1") as server:
+        address = await dependencies.add("cache", f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
+        endpoints = [Endpoint("GET /wishlist", wishlist), Endpoint("GET /status", status)]
+        result = await engine_for(dependencies, endpoints, checks=select_checks(Check, only=["isolation"]).checks).run()
+    (finding,) = result.findings
+    assert finding.evidence.concurrent_requests == 2 * CONCURRENT_REQUESTS
+
+
 async def test_a_secret_in_the_path_of_a_call_appears_nowhere_in_the_result(dependencies: Dependencies) -> None:
     async def notify() -> int:
         await dependencies.call("a", query="/open-barley")
@@ -249,32 +310,3 @@ async def test_a_hang_takes_effect_while_postgresql_is_asked_for_tls(dependencie
             writer.write(ssl_request)
             assert await tracer.wait_until(lambda: tracer.has_affected_traffic(hang), 10.0)
             await tracer.revert_all()
-
-
-@pytest.mark.parametrize(
-    ("delay_seconds", "bystander_has_calls", "is_finding"), [(0.0, True, True), (0.3, True, False), (0.3, False, True)]
-)
-async def test_slow_proxies_are_no_lack_of_isolation(
-    dependencies: Dependencies, delay_seconds: float, bystander_has_calls: bool, is_finding: bool
-) -> None:
-    def is_hanging() -> bool:
-        return any(fault.type == "blackhole" and fault.proxy == "a" for fault in dependencies.faults)
-
-    class SlowSession:
-        async def exchange(self, faults: Sequence[TrialFault], sought_values: Sequence[str] = ()) -> Trace:
-            await asyncio.sleep(delay_seconds if is_hanging() else 0.0)
-            return await dependencies.exchange(faults, sought_values)
-
-    async def report() -> int:
-        return 200 if await dependencies.call("a", timeout=None) else 503
-
-    async def stock() -> int:
-        if is_hanging():
-            return 503
-        return 200 if not bystander_has_calls or await dependencies.call("b") else 503
-
-    endpoints = [Endpoint("GET /report", report), Endpoint("GET /stock", stock)]
-    result = await engine_for(SlowSession(), endpoints, checks=select_checks(Check, only=["isolation"]).checks).run()
-    assert fingerprints(result) == ({"isolation:a"} if is_finding else set())
-    reasons = [case.reason for case in result.not_tested if case.site.dependency == "a"]
-    assert (isolation.PROXIES_OVERLOADED.code in reasons) is not is_finding
