@@ -51,7 +51,6 @@ def call_peer(
 
     from raftchaos.cli.contexts import credentials_for
     from raftchaos.cluster.client import Client
-    from raftchaos.common.limits import VALIDATION_TIMEOUT
 
     peer_addresses, credentials = credentials_for(peers, allow_fallback=allow_fallback)
     context = click.get_current_context(silent=True)
@@ -68,7 +67,7 @@ def call_peer(
         # Without this, a Ctrl-C that arrives just before the loop blocks would go unnoticed until the next event.
         if threading.current_thread() is threading.main_thread():
             asyncio.get_running_loop().add_signal_handler(signal.SIGURG, lambda: None)
-        async with Client(peer_addresses, credentials=credentials, validation_timeout=VALIDATION_TIMEOUT) as client:
+        async with Client(peer_addresses, credentials=credentials) as client:
             response = await request(client)
             if client.stale and warn_if_stale:
                 print(f"this may be out of date: {client.stale}", file=sys.stderr, flush=True)

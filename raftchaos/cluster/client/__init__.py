@@ -101,7 +101,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         peers: Iterable[str] = (),
         *,
         timeout: float = 10.0,
-        validation_timeout: float = 0.0,
+        validation_timeout: float = limits.VALIDATION_TIMEOUT,
         credentials: Credentials | None = None,
     ) -> None:
         super().__init__(Transport(peers, timeout, credentials), validation_timeout)

@@ -12,9 +12,9 @@ from raftchaos.cluster.client import Client, Credentials
 API = "/api/v1"
 
 
-def insecure_client(peers: list[str], *, timeout: float = 10.0, validation_timeout: float = 0.0) -> Client:
-    """Return a client for peers that run with --insecure."""
-    return Client(peers, timeout=timeout, validation_timeout=validation_timeout, credentials=Credentials(insecure=True))
+def insecure_client(peers: list[str], *, timeout: float = 10.0) -> Client:
+    """Return a client for peers that run with --insecure. Its timeout also applies to a call with a document."""
+    return Client(peers, timeout=timeout, validation_timeout=0.0, credentials=Credentials(insecure=True))
 
 
 async def assert_problem(response: aiohttp.ClientResponse, status: int, code: str) -> dict[str, Any]:

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftchaos.cluster.client import new_task_id
+from raftchaos.cluster.client import Client, Credentials, new_task_id
 from raftchaos.common.errors import (
     ApiServerFailed,
     Busy,
@@ -114,7 +114,7 @@ async def test_a_document_is_sent_again_while_the_peer_may_be_loading_its_valida
 ) -> None:
     for peer in served.peers:
         peer.error = Busy("this peer is still parsing your earlier documents")
-    async with insecure_client(served.addresses, timeout=0.1, validation_timeout=60) as client:
+    async with Client(served.addresses, timeout=0.1, credentials=Credentials(insecure=True)) as client:
         submitting = asyncio.create_task(client.submit(document, task_id="t-1"))
         await until(lambda: all(peer.writes for peer in served.peers))
         for peer in served.peers:
