@@ -207,8 +207,8 @@ def test_a_stage_of_a_rollout(failover: Failover, upstream: Upstream) -> None:
         "maxOutageSeconds": 10,  # The probe does not run until another node has taken over.
     }
     fields = {"steadyState": [probe], "rollout": {"stages": [1, 2], "holdSeconds": 1}}
-    # The takeover takes up to `maxOutageSeconds`, and a step passes only if the probe has observed half of it.
-    task = failover.cluster.submit(orchestration("parallel", [step("one", 26)], failover.both_followers, **fields))
+    # A step passes only if the probe has observed half of it, and a busy machine has left 14 s of it unobserved.
+    task = failover.cluster.submit(orchestration("parallel", [step("one", 40)], failover.both_followers, **fields))
     failover.kill_while(lambda: failover.runs(task) == ["active"], "the first stage is under way")
     failover.assert_completes(task, "passed")
     first, *second = failover.started()
