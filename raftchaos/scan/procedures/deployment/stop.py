@@ -205,17 +205,21 @@ class StopProcedure:
         await self._service.set_up(name)
         first_sent_at = now()
         await self._service.send(name)
+        first_responded_at = now()
         await self._tracer.watch(work_seconds)  # The work of earlier sends ends meanwhile, too.
         after_each_send = self._destinations_since(first_sent_at)
+        during_each_send = self._destinations_between(first_sent_at, first_responded_at)
         await self._service.set_up(name)
         sent_at = now()
         await self._service.send(name)
         responded_at = now()
         await self._tracer.watch(work_seconds)
         after_each_send &= self._destinations_since(sent_at)
+        during_each_send &= self._destinations_between(sent_at, responded_at)
         work_ended_at = now()
         heartbeats = self._destinations_since(responded_at)
-        idle_seconds = work_seconds if heartbeats else 0.0
+        # On a busy machine, the sends take time too. The idle periods must last as long as all of this.
+        idle_seconds = (work_ended_at - first_sent_at) / _IDLE_PERIODS if heartbeats else 0.0
         for _ in range(_IDLE_PERIODS):
             idle_since = now()
             await self._tracer.watch(idle_seconds)
@@ -224,13 +228,15 @@ class StopProcedure:
         if not writes or writes[-1].started_at <= responded_at:
             return None
         # A periodic write that falls into both periods after the sends must also fall into the idle ones.
-        certain = after_each_send - self._destinations_since(work_ended_at)
-        certain |= {_destination(write) for write in writes if write.started_at <= responded_at}
+        certain = (after_each_send - self._destinations_since(work_ended_at)) | during_each_send
         possible_heartbeats = self._destinations_since(first_sent_at) - certain
         return _AcceptedWork(writes, writes[-1].started_at - responded_at, heartbeats, possible_heartbeats)
 
     def _destinations_since(self, start: float) -> set[tuple[str, str]]:
         return set(map(_destination, self._writes_since(start)))
+
+    def _destinations_between(self, start: float, end: float) -> set[tuple[str, str]]:
+        return {_destination(write) for write in self._writes_since(start) if write.started_at <= end}
 
     def _writes_since(self, start: float) -> list[Call]:
         """Return the stored writes, without those whose names suggest that they may be lost."""
