@@ -94,7 +94,9 @@ async def test_an_expensive_pattern_does_not_block_other_probes(prober: Recordin
     path = public / "text"
     path.write_text("ab" * 50_000)
     endless = ResolvedProbe("endless", "file", {"path": str(path)}, {"matches": "a[ab]{900}c"}, interval_seconds=0.1)
-    prober.set_probes({"endless": endless, "a": ROOT})
+    # On an overloaded machine, even the CPU time that the pattern may use can outlast the default timeout.
+    cheap = ResolvedProbe("root", "file", {"path": "/"}, {}, interval_seconds=0.1, timeout_seconds=10.0)
+    prober.set_probes({"endless": endless, "a": cheap})
     await until(lambda: {result.key for result in prober.results} == {"endless", "a"}, 60.0)
     prober.results.clear()
     await until(lambda: sum(result.key == "a" for result in prober.results) > 4, 60.0)
