@@ -121,7 +121,7 @@ class History:
     concurrent_sends: int = 1
     """The number of sends that were in progress at once, if the trial saturates the service."""
     is_second_attempt_late: bool = False
-    """Whether failed bystanders were sent again, and the first of the concurrent sends ended before they did."""
+    """Whether failed bystanders were sent again, and one of the earliest sends ended before they finished."""
 
     # ---- Of `Procedure.KEEP_SENDING` and `Procedure.FAIL_REPEATEDLY`
     failed_sends: int = 0

@@ -24,7 +24,7 @@ from raftchaos.scan.tracer import now
 _MAX_WORK_SECONDS: Final = 5.0
 """How long the writes that follow a response are watched."""
 _IDLE_PERIODS: Final = 2
-"""A write is taken for a heartbeat if it recurs in this many further periods of that length, without any request."""
+"""A write is taken for a heartbeat if it recurs in each of this many further periods without any request."""
 _MAX_SIGNAL_DELAY_SECONDS: Final = 0.3
 """The time in which accepted work begins, and makes the write that marks it as running."""
 
