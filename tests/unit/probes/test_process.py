@@ -145,9 +145,12 @@ async def test_the_sandboxed_process_runs_every_type_of_probe(
             "other file": ("file", {"path": str(tmp_path / "check")}, {"contains": "id"}, "fileUnreadable"),
         }
         # Each probe runs only once: a connection that arrives while a server shuts down would never be closed.
+        # Probes that are assigned together are staggered, so that the last one may be due again at once.
         timing = {"timeout_seconds": 50.0, "interval_seconds": 3600.0}
-        prober.set_probes({key: ResolvedProbe(key, *case[:3], **timing) for key, case in cases.items()})
-        await until(lambda: {result.key for result in prober.results} == cases.keys(), 60.0)
+        for key, case in cases.items():
+            prober.set_probes({key: ResolvedProbe(key, *case[:3], **timing)})
+            await until(lambda key=key: key in {result.key for result in prober.results}, 60.0)
+    assert [result.key for result in prober.results] == list(cases)
     for result in prober.results:
         code = None if result.failure is None else result.failure.code
         assert code == cases[result.key][3], result
