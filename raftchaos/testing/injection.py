@@ -287,9 +287,10 @@ async def _inject(client: Client, document: Mapping[str, Any], task: str) -> Non
 
     A run's `active_ms` is the time at which its fault became active, or 0 until then.
     """
+    # The client's own timeout limits the submission, because only its error says whether the peer may have the task.
+    view = await client.submit(document, task_id=task)
     try:
         async with asyncio.timeout(_TRANSITION_TIMEOUT_SECONDS):
-            view = await client.submit(document, task_id=task)
             while view.status not in FINAL_TASK_STATUSES and not any(run.active_ms for run in view.steps[0].runs):
                 await asyncio.sleep(_POLL_INTERVAL_SECONDS)
                 view = await client.task(task)
