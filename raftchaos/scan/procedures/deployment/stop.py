@@ -14,7 +14,7 @@ from raftchaos.scan.history.requests import Response
 from raftchaos.scan.history.writes import may_be_essential, resource_of, stored_writes
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.deployments import call_to_hold
-from raftchaos.scan.planning.learning import SETUP_KINDS, call_key
+from raftchaos.scan.planning.learning import SETUP_KINDS, CallKey, call_key
 from raftchaos.scan.procedures.deployment.service import DeployedService
 from raftchaos.scan.procedures.in_flight import Send, Sends
 from raftchaos.scan.procedures.shutdown import finish_shutdown
@@ -208,14 +208,12 @@ class StopProcedure:
         first_responded_at = now()
         await self._tracer.watch(work_seconds)  # The work of earlier sends ends meanwhile, too.
         after_each_send = self._destinations_since(first_sent_at)
-        during_each_send = self._destinations_between(first_sent_at, first_responded_at)
         await self._service.set_up(name)
         sent_at = now()
         await self._service.send(name)
         responded_at = now()
         await self._tracer.watch(work_seconds)
         after_each_send &= self._destinations_since(sent_at)
-        during_each_send &= self._destinations_between(sent_at, responded_at)
         work_ended_at = now()
         heartbeats = self._destinations_since(responded_at)
         # On a busy machine, the sends take time too. The idle periods must last as long as all of this.
@@ -227,7 +225,10 @@ class StopProcedure:
         writes = [write for write in self._writes_since(sent_at) if _destination(write) not in heartbeats]
         if not writes or writes[-1].started_at <= responded_at:
             return None
-        # A periodic write that falls into both periods after the sends must also fall into the idle ones.
+        # A periodic write that falls into both sends, or both periods after them, must also fall into the idle ones.
+        idle_keys = set(map(call_key, self._writes_since(work_ended_at)))
+        during_each_send = self._destinations_between(first_sent_at, first_responded_at, idle_keys)
+        during_each_send &= self._destinations_between(sent_at, responded_at, idle_keys)
         certain = (after_each_send - self._destinations_since(work_ended_at)) | during_each_send
         possible_heartbeats = self._destinations_since(first_sent_at) - certain
         return _AcceptedWork(writes, writes[-1].started_at - responded_at, heartbeats, possible_heartbeats)
@@ -235,8 +236,9 @@ class StopProcedure:
     def _destinations_since(self, start: float) -> set[tuple[str, str]]:
         return set(map(_destination, self._writes_since(start)))
 
-    def _destinations_between(self, start: float, end: float) -> set[tuple[str, str]]:
-        return {_destination(write) for write in self._writes_since(start) if write.started_at <= end}
+    def _destinations_between(self, start: float, end: float, ignored: Collection[CallKey]) -> set[tuple[str, str]]:
+        writes = (write for write in self._writes_since(start) if write.started_at <= end)
+        return {_destination(write) for write in writes if call_key(write) not in ignored}
 
     def _writes_since(self, start: float) -> list[Call]:
         """Return the stored writes, without those whose names suggest that they may be lost."""

@@ -94,11 +94,11 @@ async def service(
 
 
 @pytest.mark.parametrize("finishes_work", [False, True])
-@pytest.mark.parametrize("heartbeat_seconds", [5.8, 6.2, 6.8])
+@pytest.mark.parametrize("heartbeat_seconds", [2.4, 4.4, 5.8, 6.2, 6.8])
 async def test_only_finished_work_passes_despite_a_slow_heartbeat(
     dependencies: Dependencies, service: ExportService, heartbeat_seconds: float, finishes_work: bool
 ) -> None:
-    """With these intervals, a heartbeat falls into one request, or follows both requests."""
+    """With these intervals, a heartbeat falls into one request or both, or follows both."""
     service.finishes_work = finishes_work
     service.heartbeat_seconds = heartbeat_seconds
     await service.start()
