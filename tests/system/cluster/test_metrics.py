@@ -89,7 +89,7 @@ def test_every_metric_is_exported_and_moves_with_an_experiment(cluster: Cluster,
         {
             "name": "slow",
             "scenario": "latency",
-            "durationSeconds": 6,
+            "durationSeconds": 12,  # The three peers must have read the fault back at the same time.
             "parameters": {"proxy": "web", "latencyMs": 300},
         },
         {
