@@ -119,7 +119,8 @@ def run_command(
     peer_addresses, credentials = credentials_for(peers)
 
     async def run() -> None:
-        async with Client(peer_addresses, credentials=credentials) as client:
+        # The operator retries by itself. A longer call would delay its cancellations, and could outlast its Lease.
+        async with Client(peer_addresses, credentials=credentials, validation_timeout=0.0) as client:
             await run_operator(settings, client)
 
     set_up("info", log_format, "operator")
