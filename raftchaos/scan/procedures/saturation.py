@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS
+from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import RequestProfile
 from raftchaos.scan.planning.trials import Trial
 from raftchaos.scan.procedures.in_flight import Send
@@ -27,10 +28,13 @@ _ARRIVAL_SECONDS: Final = 0.6
 class Saturation:
     """Raises the load of the trials that saturate a service, and gives their controls the same load."""
 
-    def __init__(self, tracer: Tracer) -> None:
+    def __init__(self, tracer: Tracer, knowledge: Knowledge) -> None:
         self._tracer = tracer
+        self._knowledge = knowledge
         self._loads: defaultdict[str, dict[str, int]] = defaultdict(dict)
         """The latest number of concurrent sends, by dependency and request."""
+        self._calls_per_send: dict[tuple[str, str], int] = {}
+        """The first estimate, by dependency and request. A repetition begins with sends that may never arrive."""
 
     def initial_load(self, trial: Trial) -> int:
         """Return the number of sends with which a trial begins. A repetition need not search again."""
@@ -51,7 +55,9 @@ class Saturation:
         is_database = traits_of(self._tracer.clients[trial.dependency].protocol).is_database
         limit = _MAX_DATABASE_REQUESTS if is_database else _MAX_REQUESTS
         # A request's pipelined calls count once. Otherwise the load would rise faster than the service accepts it.
-        calls_per_send = max(1, _count_commands(self._calls(trial, waiting)) // len(waiting))
+        own_calls = profile.own_calls(self._calls(trial, waiting), self._knowledge.background)
+        estimate = max(1, _count_commands(own_calls) // len(waiting))
+        calls_per_send = self._calls_per_send.setdefault((trial.dependency, trial.request), estimate)
         while await self._all_arrive(trial, profile, waiting, calls_per_send) and len(waiting) < limit:
             waiting += [send() for _ in range(min(len(waiting), limit - len(waiting)))]
         loads[trial.request] = len(waiting)
@@ -77,6 +83,6 @@ class Saturation:
         return arrivals >= len(waiting) and not any(send.has_ended for send in waiting)
 
 
-def _count_commands(calls: list[Call]) -> int:
+def _count_commands(calls: Iterable[Call]) -> int:
     """Return the number of calls that do more than open a connection."""
     return sum(call.kind not in (CallKind.CONNECT, CallKind.HANDSHAKE) for call in calls)

@@ -63,7 +63,7 @@ class TrialRunner:
         self._health = health
         self._knowledge = knowledge
         self._warm_up = warm_up
-        self._saturation = Saturation(tracer)
+        self._saturation = Saturation(tracer, knowledge)
         self.idle_service = IdleService(requests, tracer, health, knowledge)
         self._filled_pools: set[str] = set()
         """The dependencies that have had an outage while their connection pools were full."""

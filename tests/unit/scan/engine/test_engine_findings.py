@@ -252,6 +252,7 @@ async def test_after_a_raised_load_has_timed_out_only_a_second_failure_is_a_lack
 async def test_pipelined_calls_do_not_raise_the_load_beyond_a_full_pool(dependencies: Dependencies) -> None:
     slots = asyncio.Semaphore(CONCURRENT_REQUESTS)
     keys = [f"wish:{number}" for number in range(10)]
+    load = highest_load = 0
 
     async def answer_with_null(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(ConnectionError):
@@ -260,6 +261,15 @@ async def test_pipelined_calls_do_not_raise_the_load_beyond_a_full_pool(dependen
                     writer.write(b"$-1\r\n")
 
     async def wishlist() -> int:
+        nonlocal load, highest_load
+        load += 1
+        highest_load = max(highest_load, load)
+        try:
+            return await read_wishes()
+        finally:
+            load -= 1
+
+    async def read_wishes() -> int:
         async with slots:
             reader, writer = await asyncio.open_connection(*address.split(":"))
             with contextlib.closing(writer), contextlib.suppress(ConnectionError):
@@ -277,7 +287,7 @@ async def test_pipelined_calls_do_not_raise_the_load_beyond_a_full_pool(dependen
         endpoints = [Endpoint("GET /wishlist", wishlist), Endpoint("GET /status", status)]
         result = await engine_for(dependencies, endpoints, checks=select_checks(Check, only=["isolation"]).checks).run()
     (finding,) = result.findings
-    assert finding.evidence.concurrent_requests == 2 * CONCURRENT_REQUESTS
+    assert finding.evidence.concurrent_requests == highest_load == 2 * CONCURRENT_REQUESTS
 
 
 async def test_a_secret_in_the_path_of_a_call_appears_nowhere_in_the_result(dependencies: Dependencies) -> None:
