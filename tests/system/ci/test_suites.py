@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shlex
@@ -38,20 +39,19 @@ def pytest_arguments_of(stage: str) -> list[list[str]]:
     return [arguments for arguments in argument_lists if "--collect-only" not in arguments]
 
 
-def collected_tests(arguments: list[str]) -> set[str]:
-    """Return the IDs of the tests that pytest selects."""
-    collection = run([sys.executable, "-m", "pytest", *arguments, "--collect-only", "--verbosity=-1"])
-    assert collection.returncode in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED), collection.stdout
-    return set(re.findall(r"^tests/\S+\.py::.+", collection.stdout, re.M))
+def collected_tests(argument_lists: list[list[str]]) -> list[set[str]]:
+    """Return, for each list of arguments, the IDs of the tests that pytest selects."""
+    collection = run([sys.executable, "-m", "tests.system.ci.collection", json.dumps(argument_lists)])
+    assert collection.returncode == 0, collection.stderr
+    return [set(test_ids) for test_ids in json.loads(collection.stdout)]
 
 
 @pytest.mark.timeout(900)
 def test_every_test_belongs_to_the_gate_or_a_suite() -> None:
-    remaining_tests = collected_tests(["tests"])
-    assert remaining_tests
-    for _, stage in STAGES:
-        for arguments in pytest_arguments_of(stage):
-            remaining_tests -= collected_tests(arguments)
+    argument_lists = [arguments for _, stage in STAGES for arguments in pytest_arguments_of(stage)]
+    all_tests, *selections = collected_tests([["tests"], *argument_lists])
+    assert all_tests
+    remaining_tests = all_tests.difference(*selections)
     assert not remaining_tests, "add the folder of these tests to a suite in .ci/suites"
 
 
