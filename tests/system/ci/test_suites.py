@@ -20,14 +20,22 @@ from tests.support.requirements import require_programs
 STAGES: list[tuple[str, str]] = re.findall(r"^([a-z-]+) +(.+)$", (REPOSITORY_ROOT / ".ci/suites").read_text(), re.M)
 """The suite and the command of each stage."""
 SUITES = {suite for suite, _ in STAGES}
+COLLECTION_TIMEOUT_SECONDS = 900
+"""The collection imports every test module, and competes for the processor with clusters and browsers."""
 
 
-def run(command: list[str]) -> subprocess.CompletedProcess[str]:
+def run(command: list[str], timeout_seconds: float = 300) -> subprocess.CompletedProcess[str]:
     """Run a command in the repository, without the options of the make and pytest that run this test."""
     inherited_options = ("MAKEFLAGS", "PYTEST_ADDOPTS")
     environment = {name: value for name, value in os.environ.items() if name not in inherited_options}
     return subprocess.run(
-        command, cwd=REPOSITORY_ROOT, env=environment, capture_output=True, text=True, timeout=300, check=False
+        command,
+        cwd=REPOSITORY_ROOT,
+        env=environment,
+        capture_output=True,
+        text=True,
+        timeout=timeout_seconds,
+        check=False,
     )
 
 
@@ -41,12 +49,13 @@ def pytest_arguments_of(stage: str) -> list[list[str]]:
 
 def collected_tests(argument_lists: list[list[str]]) -> list[set[str]]:
     """Return, for each list of arguments, the IDs of the tests that pytest selects."""
-    collection = run([sys.executable, "-m", "tests.system.ci.collection", json.dumps(argument_lists)])
+    command = [sys.executable, "-m", "tests.system.ci.collection", json.dumps(argument_lists)]
+    collection = run(command, COLLECTION_TIMEOUT_SECONDS)
     assert collection.returncode == 0, collection.stderr
     return [set(test_ids) for test_ids in json.loads(collection.stdout)]
 
 
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(COLLECTION_TIMEOUT_SECONDS)
 def test_every_test_belongs_to_the_gate_or_a_suite() -> None:
     argument_lists = [arguments for _, stage in STAGES for arguments in pytest_arguments_of(stage)]
     all_tests, *selections = collected_tests([["tests"], *argument_lists])
