@@ -199,8 +199,10 @@ def clients(request: Any, cluster: Cluster, modules: Path) -> Iterator[dict[str,
     user: dict[str, Any] = {}
     if request.param == "another user":
         user = {"user": OTHER_USER, "group": OTHER_USER, "extra_groups": []}
-        import_check = subprocess.run([sys.executable, "-c", "import raftchaos"], cwd=PROJECT, check=False, **user)
-        require(import_check.returncode == 0, "a project folder that all users may read")
+        # If the user may not run the interpreter, `env` gives an exit code, whereas a direct start raises an error.
+        import_command = ["env", sys.executable, "-c", "import raftchaos"]
+        import_check = subprocess.run(import_command, cwd=PROJECT, check=False, **user)
+        require(import_check.returncode == 0, "a project folder and a Python interpreter that all users may read")
     java = Path("/tmp") / f"raftchaos-test-{os.getpid()}.java"
     java.write_text(JAVA)
     commands = {name: [sys.executable, "-c", PYTHON + code] for name, code in CLIENTS.items()}
