@@ -201,7 +201,7 @@ def clients(request: Any, cluster: Cluster, modules: Path) -> Iterator[dict[str,
         user = {"user": OTHER_USER, "group": OTHER_USER, "extra_groups": []}
         # If the user may not run the interpreter, `env` gives an exit code, whereas a direct start raises an error.
         import_command = ["env", sys.executable, "-c", "import raftchaos"]
-        import_check = subprocess.run(import_command, cwd=PROJECT, check=False, **user)
+        import_check = subprocess.run(import_command, cwd=PROJECT, timeout=60, check=False, **user)
         require(import_check.returncode == 0, "a project folder and a Python interpreter that all users may read")
     java = Path("/tmp") / f"raftchaos-test-{os.getpid()}.java"
     java.write_text(JAVA)
