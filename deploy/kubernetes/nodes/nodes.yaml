@@ -68,7 +68,7 @@ spec:
       dnsPolicy: ClusterFirstWithHostNet
       containers:
         - name: peer
-          image: raftchaos:0.1.0
+          image: raftchaos:0.2.0
           command: [/bin/sh, -c]
           args:
             - |

@@ -44,7 +44,7 @@ from raftchaos.probes.results.probe_failures import ProbeFailure
 from raftchaos.probes.results.response_shapes import TaskBaselines
 from raftchaos.proxy.results.scan_obstacles import ScanObstacle
 
-VERSION = 14
+VERSION = 15
 """The format version of commands; see `raftchaos.common.records.formats` for when to raise it."""
 FIRST_RELEASE = "0.1.0"
 """The first release of raftchaos. Every release supports the commands of this one."""

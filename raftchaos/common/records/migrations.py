@@ -108,17 +108,35 @@ def _snapshot_from_13(snapshot: list[Any]) -> list[Any]:
     return [magic, 14, *content]
 
 
+# ---- The changes of release 0.2.0
+
+
+def _command_from_14(command: list[Any]) -> list[Any]:
+    _version, *content = command
+    return [15, *content]
+
+
+def _snapshot_from_14(snapshot: list[Any]) -> list[Any]:
+    magic, _version, *content = snapshot
+    return [magic, 15, *content]
+
+
 MIGRATIONS: Final[dict[tuple[str, int], Migration]] = {
     ("backup", 12): _unchanged,
     ("backup", 13): _unchanged,
+    ("backup", 14): _unchanged,
     ("commands", 12): lambda data: _rewrite(data, _command_from_12),
     ("commands", 13): lambda data: _rewrite(data, _command_from_13),
+    ("commands", 14): lambda data: _rewrite(data, _command_from_14),
     ("data-directory", 11): _unchanged,
     ("data-directory", 12): _unchanged,
+    ("data-directory", 13): _unchanged,
     ("snapshot", 12): lambda data: _rewrite(data, _snapshot_from_12),
     ("snapshot", 13): lambda data: _rewrite(data, _snapshot_from_13),
+    ("snapshot", 14): lambda data: _rewrite(data, _snapshot_from_14),
     ("task-report", 13): lambda data: _rewrite(data, _task_report_from_13),
     ("task-report", 14): _unchanged,
+    ("task-report", 15): _unchanged,
 }
 """The migrations, by the name of the format and the version that they read."""
 
