@@ -327,6 +327,8 @@ MAX_EVENT_STATUSES: Final = 31
 """The maximum number of statuses whose events are counted separately. The rest share one counter."""
 EVENT_NAME_IDLE_TIMEOUT: Final = 3600.0
 """A name that has had no events for this long can lose its separate counter to a new name."""
+MAX_EVENT_PROXIES: Final = 31
+"""The maximum number of proxies whose traffic is recorded separately. The rest are recorded as one."""
 MAX_LATENCY_ENDPOINTS: Final = 20
 """The number of endpoints that get a latency histogram. The busiest are chosen; more would not fit into memory."""
 MAX_EVENT_CLOCK_SKEW: Final = 300.0

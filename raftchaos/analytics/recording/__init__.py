@@ -12,6 +12,7 @@ particular endpoint. Each name has two counters, called *columns*: one for its e
 - `buckets` implements the rings, and `columns` assigns the columns to names.
 - `cardinality` bounds the number of names, and chooses the endpoints that get their own histograms.
 - `latencies` stores the histograms of a ring, and `histogram` computes and compresses them.
+- `proxies` knows which proxies are open, and the proxy of each endpoint.
 - `metrics` parses metric names and computes each metric's values from buckets.
 - `uptime` tracks when recording was active, so that a count of zero can be distinguished from missing data.
 - `faults` records when faults were active, and `recovery` measures how long they affected the traffic.

@@ -14,12 +14,12 @@ import numpy as np
 import numpy.typing as npt
 
 from raftchaos.analytics.recording.histogram import Ints
-from raftchaos.analytics.recording.latencies import LatencyStore
+from raftchaos.analytics.recording.latencies import FIRST_PROXY_OWNER, LatencyStore
 from raftchaos.analytics.recording.packing import compress_array, decompress_into
 from raftchaos.analytics.series import Floats
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import MAX_COUNT, LogHistogram
-from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
+from raftchaos.probes.traffic.traffic_bucket import PendingRequests, RequestTotals, TrafficBucket
 
 GAUGES: Final = ("cpu_percent", "memory_percent", "disk_percent", "open_files", "oldest_request_seconds")
 """The metrics that are sampled instead of counted. A bucket reports the mean of their samples."""
@@ -145,7 +145,7 @@ class Ring:
             slot: The position of the time bucket in the ring.
             names: One (dimension, name, column) tuple for each counted name, such as `("endpoint", "/cart", 4)`.
                 `column` holds the name's event count, and `column + 1` holds its error count.
-            owners: Endpoint names, keyed by serial number. A histogram's `owner` is the serial number of its endpoint.
+            owners: The names of endpoints and proxies, keyed by the `owner` of their histograms.
         """
         number = int(self.numbers[slot])
         traffic = TrafficBucket(number * self.step, self.step)
@@ -153,10 +153,16 @@ class Ring:
         for dimension, name, column in names:
             if counts[column]:
                 traffic.counts.setdefault(dimension, {})[name] = (counts[column], counts[column + 1])
+        latencies_by_proxy: dict[str, LogHistogram] = {}
         for histogram in self.latencies.histograms(number):
             if histogram.owner in owners:
                 pairs = zip(histogram.buckets.tolist(), histogram.counts.tolist(), strict=True)
-                traffic.latencies[owners[histogram.owner]] = LogHistogram(dict(pairs))
+                latencies = latencies_by_proxy if histogram.owner >= FIRST_PROXY_OWNER else traffic.latencies
+                latencies[owners[histogram.owner]] = LogHistogram(dict(pairs))
+        traffic.proxies = {
+            name: RequestTotals(requests, errors, latencies_by_proxy.get(name, LogHistogram()), PendingRequests())
+            for name, (requests, errors) in traffic.counts.pop("proxy", {}).items()
+        }
         return traffic
 
     def snapshot(self) -> dict[str, Any]:

@@ -79,7 +79,8 @@ class Columns:
         """Return the columns to increment for the aggregated counts in `traffic`, and the amount for each column."""
         errors = sum(errors for _, errors in traffic.counts.get("type", {}).values())
         amounts = {EVENTS: traffic.events, ERRORS: errors}
-        for dimension_key, counts in traffic.counts.items():
+        counts_by_proxy = {name: (totals.requests, totals.errors) for name, totals in traffic.proxies.items()}
+        for dimension_key, counts in (traffic.counts | {"proxy": counts_by_proxy}).items():
             dimension = self.dimensions[dimension_key]
             for name, (events, name_errors) in counts.items():
                 name_id = dimension.names.id_for(name)

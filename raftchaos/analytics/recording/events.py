@@ -39,12 +39,13 @@ class ChaosEvent(NamedTuple):
     status: int = 0
     latency_ms: float = math.nan
     error: bool = False
+    proxy: str = ""
 
     def validated(self) -> Self:
         """Return this event if it is valid, and raise UsageError otherwise."""
-        at, event_type, fault, endpoint, protocol, node, status, latency, _ = self
+        at, event_type, fault, endpoint, protocol, node, status, latency, _, proxy = self
         try:
-            names = (event_type, fault, endpoint, protocol, node)
+            names = (event_type, fault, endpoint, protocol, node, proxy)
             joined_names = "".join(names)  # `join` accepts only strings, and is faster than checking each type.
             names_fit = (
                 len(joined_names) <= limits.MAX_EVENT_NAME_LENGTH
@@ -76,7 +77,7 @@ def _describe_invalid_event(event: ChaosEvent) -> str:
     numeric_types = (int, float)
     if not isinstance(event.at, numeric_types) or not 0 <= event.at < MAX_TIMESTAMP:
         return f"found {event.at!r:.40} as the time of an event, expected seconds since the epoch"
-    for field_name in ("type", "fault", "endpoint", "protocol", "node"):
+    for field_name in ("type", "fault", "endpoint", "protocol", "node", "proxy"):
         value = getattr(event, field_name)
         if (
             not isinstance(value, str)
@@ -104,12 +105,12 @@ class Batch(NamedTuple):
     @classmethod
     def from_events(cls, events: Sequence[ChaosEvent]) -> Batch:
         """Convert validated events to a batch."""
-        at, event_type, fault, endpoint, protocol, node, status, latency, error = zip(*events, strict=True)
+        at, event_type, fault, endpoint, protocol, node, status, latency, error, proxy = zip(*events, strict=True)
         statuses = np.array(status, dtype=np.int64)
         return cls(
             np.array(at, dtype=np.float64),
             {"type": event_type, "fault": fault, "endpoint": endpoint, "protocol": protocol, "node": node}
-            | {"status": status_names(statuses)},
+            | {"status": status_names(statuses), "proxy": proxy},
             np.array(latency, dtype=np.float64),
             np.array(error, dtype=np.bool_) | (statuses >= _MIN_ERROR_STATUS),
         )
@@ -141,6 +142,14 @@ class Batch(NamedTuple):
             names["status"] = status_names(status)
         error = _numeric_column(columns.get("error"), False, count, np.bool_)
         return cls(times, names, latency, error | (status >= _MIN_ERROR_STATUS))
+
+    def distinct_pairs(self, first: str, second: str) -> list[tuple[str, str]]:
+        """Return the combinations of names that occur in two dimensions. There are none if either is not in use."""
+        columns = [self.names.get(dimension, "") for dimension in (first, second)]
+        if any(isinstance(column, str) and not column for column in columns):
+            return []
+        firsts, seconds = ([column] * len(self.at) if isinstance(column, str) else column for column in columns)
+        return list(dict.fromkeys(zip(firsts, seconds, strict=True)))
 
     def rows(self, begin: int, end: int) -> Batch:
         """Return the events from index `begin` up to, but not including, `end`."""

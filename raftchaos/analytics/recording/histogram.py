@@ -54,8 +54,7 @@ def quantile(counts: Ints, q: float) -> float:
 class SparseHistogram(NamedTuple):
     """A histogram that stores only the ascending indices of its nonempty buckets, and their counts.
 
-    `owner` identifies the endpoint whose latencies the histogram holds, by the endpoint's serial number. It is 0 for
-    the histogram of all events.
+    `owner` identifies the endpoint or proxy whose latencies the histogram holds; see the module `latencies`.
     """
 
     owner: int

@@ -4,8 +4,8 @@ The input is either a *batch* of individual events or a *traffic bucket*, which 
 *increment* is what such input adds to the metrics of one time interval. It is computed once, and then applied to the
 stored metrics at every time resolution.
 
-Each counter is a *column*. Each latency histogram is a *row*: row 0 covers all events, and each of the busiest
-endpoints has a row of its own.
+Each counter is a *column*. Each latency histogram is a *row*: row 0 covers all events, and each proxy and
+each of the busiest endpoints has a row of its own.
 
 Events are counted by *dimensions*, such as endpoint or status. A *name* is a value of a dimension, and has an integer
 ID. The ID `NO_NAME` (-1) means that an event has no value. All names beyond a dimension's capacity share the ID 0.
@@ -55,14 +55,21 @@ def traffic_bucket_increment(traffic: TrafficBucket, columns: Columns, busiest: 
         # `max` maps NO_NAME to ID 0, which never has a histogram row of its own.
         endpoint_events[max(endpoint_names.id_for(name), 0)] += events
     busiest.add(endpoint_events, traffic.at)
-    counts_by_index: dict[int, int] = {}
+    histograms_by_row = [
+        (_first_proxy_row(busiest) + columns.dimensions["proxy"].names.id_for(name), totals.latencies)
+        for name, totals in traffic.proxies.items()
+        if name
+    ]
     for name, histogram in traffic.latencies.items():
         row = 0 if name == ALL_ENDPOINTS else int(busiest.rows[max(endpoint_names.id_for(name), 0)])
         # Skip endpoints without a row of their own. The ALL_ENDPOINTS histogram includes their latencies.
         if row or name == ALL_ENDPOINTS:
-            for bucket, count in histogram.counts.items():
-                index = row * BUCKET_COUNT + bucket
-                counts_by_index[index] = counts_by_index.get(index, 0) + count
+            histograms_by_row.append((row, histogram))
+    counts_by_index: dict[int, int] = {}
+    for row, histogram in histograms_by_row:
+        for bucket, count in histogram.counts.items():
+            index = row * BUCKET_COUNT + bucket
+            counts_by_index[index] = counts_by_index.get(index, 0) + count
     histogram_indices = np.fromiter(counts_by_index, np.int64, len(counts_by_index))
     histogram_counts = np.fromiter(counts_by_index.values(), np.int64, len(counts_by_index))
     return Increment(
@@ -83,7 +90,7 @@ def batch_increments(batch: Batch, columns: Columns, busiest: BusiestEndpoints) 
     histogram rows.
     """
     seconds = np.floor(batch.at).astype(np.int64)
-    event_columns, endpoint_ids = _event_columns(batch, columns)
+    event_columns, endpoint_ids, proxy_ids = _event_columns(batch, columns)
     is_error = batch.error
     latency = batch.latency_ms
     has_latency = ~np.isnan(latency)
@@ -94,6 +101,7 @@ def batch_increments(batch: Batch, columns: Columns, busiest: BusiestEndpoints) 
         seconds = seconds[order]
         event_columns = event_columns[:, order]
         endpoint_ids = endpoint_ids[order]
+        proxy_ids = proxy_ids[order]
         is_error = is_error[order]
         has_latency = has_latency[order]
         latency_buckets = latency_buckets[order]
@@ -114,7 +122,10 @@ def batch_increments(batch: Batch, columns: Columns, busiest: BusiestEndpoints) 
         endpoint_events = np.bincount(endpoint_ids[begin:end] + 1, minlength=len(busiest.weights) + 1)[1:]
         busiest.add(endpoint_events, int(seconds[begin]))
         histogram_indices, histogram_counts = _histogram_increments(
-            endpoint_ids[begin:end][slice_has_latency], latency_buckets[begin:end][slice_has_latency], busiest
+            endpoint_ids[begin:end][slice_has_latency],
+            proxy_ids[begin:end][slice_has_latency],
+            latency_buckets[begin:end][slice_has_latency],
+            busiest,
         )
         yield Increment(
             at=int(seconds[begin]),
@@ -127,15 +138,15 @@ def batch_increments(batch: Batch, columns: Columns, busiest: BusiestEndpoints) 
         )
 
 
-def _event_columns(batch: Batch, columns: Columns) -> tuple[Ints, Ints]:
-    """Return the columns in which each event is counted, and the endpoint ID of each event.
+def _event_columns(batch: Batch, columns: Columns) -> tuple[Ints, Ints, Ints]:
+    """Return the columns in which each event is counted, and the endpoint ID and the proxy ID of each event.
 
-    For n events, the shapes are (1 + dimensions in use, n) and (n,). An event without a name in a dimension gets the
-    out-of-range column `columns.count`.
+    For n events, the shapes are (1 + dimensions in use, n), (n,) and (n,). An event without a name in a dimension gets
+    the out-of-range column `columns.count`.
     """
     count = len(batch.at)
     column_arrays = [np.full(count, EVENTS, dtype=np.int64)]
-    endpoint_ids = np.full(count, NO_NAME, dtype=np.int64)
+    ids_by_dimension = dict.fromkeys(("endpoint", "proxy"), np.full(count, NO_NAME, dtype=np.int64))
     for dimension_key, names in batch.names.items():
         if names == "":
             continue
@@ -145,22 +156,30 @@ def _event_columns(batch: Batch, columns: Columns) -> tuple[Ints, Ints]:
         else:
             name_ids = dimension.names.ids_for(names, count)
         column_arrays.append(np.where(name_ids == NO_NAME, columns.count, dimension.first_column + 2 * name_ids))
-        if dimension_key == "endpoint":
-            endpoint_ids = name_ids
-    return np.stack(column_arrays), endpoint_ids
+        ids_by_dimension[dimension_key] = name_ids
+    return np.stack(column_arrays), ids_by_dimension["endpoint"], ids_by_dimension["proxy"]
 
 
-def _histogram_increments(endpoints: Ints, buckets: Ints, busiest: BusiestEndpoints) -> tuple[Ints, Ints]:
+def _first_proxy_row(busiest: BusiestEndpoints) -> int:
+    """Return the histogram row of the proxy with the ID 0, which follows the rows of the endpoints."""
+    return 1 + len(busiest.selected)
+
+
+def _histogram_increments(
+    endpoints: Ints, proxies: Ints, buckets: Ints, busiest: BusiestEndpoints
+) -> tuple[Ints, Ints]:
     """Return the `histogram_indices` and `histogram_counts` of an `Increment`.
 
-    `endpoints` holds the endpoint ID of each event, and `buckets` the histogram bucket of its latency. Each event is
-    counted in row 0, and also in its endpoint's row if there is one.
+    `endpoints` and `proxies` hold the IDs of each event, and `buckets` the histogram bucket of its latency. Each event
+    is counted in row 0, and also in the rows of its endpoint and its proxy if there are any.
     """
     if not len(buckets):
         return _EMPTY_ARRAY, _EMPTY_ARRAY
     rows = busiest.rows[np.maximum(endpoints, 0)]
     has_own_row = rows > 0
-    indices = np.concatenate([buckets, rows[has_own_row] * BUCKET_COUNT + buckets[has_own_row]])
+    endpoint_indices = (rows * BUCKET_COUNT + buckets)[has_own_row]
+    proxy_indices = ((_first_proxy_row(busiest) + proxies) * BUCKET_COUNT + buckets)[proxies != NO_NAME]
+    indices = np.concatenate([buckets, endpoint_indices, proxy_indices])
     if len(indices) < _MAX_SPARSE_VALUES:
         return np.unique(indices, return_counts=True)
     counts = np.bincount(indices, minlength=HISTOGRAM_ROWS * BUCKET_COUNT)

@@ -4,8 +4,8 @@ A *ring* is a circular buffer of *time buckets*. Each time bucket covers one int
 *number*. It is *open* while it is being written, and *packed* (compressed) otherwise. Time buckets are unrelated to
 *histogram buckets*, each of which covers a range of latencies.
 
-A histogram's *owner* is the serial number of the endpoint whose latencies it holds. The histogram of all events has the
-owner 0.
+A histogram's *owner* is the serial number of the endpoint whose latencies it holds, or that of a proxy plus
+`FIRST_PROXY_OWNER`. The histogram of all events has the owner 0.
 """
 
 from __future__ import annotations
@@ -20,17 +20,20 @@ from raftchaos.analytics.recording.histogram import Ints, SparseHistogram, pack,
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import BUCKET_COUNT
 
-HISTOGRAM_ROWS: Final = 1 + limits.MAX_LATENCY_ENDPOINTS
+HISTOGRAM_ROWS: Final = 1 + limits.MAX_LATENCY_ENDPOINTS + limits.MAX_EVENT_PROXIES + 1
 """The number of histograms per time bucket.
 
-Row 0 covers all events. Each of the other rows covers one of the busiest endpoints.
+Row 0 covers all events. The next rows cover one of the busiest endpoints each. Those after them cover one proxy each,
+in the order of the proxies' IDs.
 """
+FIRST_PROXY_OWNER: Final = 2**31
+"""Owners from this number on are proxies. The serial numbers of endpoints never get this high."""
 _MAX_OPEN_BUCKETS: Final = 2
 """The current time bucket is kept open, and so is the previous one, which may still receive late events."""
-_MAX_CACHED_BUCKETS: Final = 60
+_MAX_CACHED_BUCKETS: Final = 96
 """The maximum number of time buckets in the cache of decompressed histograms.
 
-Anomaly detection reads the same 60 one-minute time buckets repeatedly, once for each owner.
+Insights and anomaly detection read the same one-minute time buckets, up to 90 of them, once for each owner.
 """
 _ENTRY_OVERHEAD_BYTES: Final = 150
 """The memory that a packed time bucket needs in addition to its compressed bytes."""
@@ -67,9 +70,10 @@ class LatencyStore:
         self._owners: tuple[int, ...] = (0,)
 
     def set_owners(self, owners: Sequence[int]) -> None:
-        """Set the endpoints that own the rows after row 0, in row order."""
-        self.pack_open_buckets()
-        self._owners = (0, *owners)
+        """Set the owners of the rows after row 0, in row order."""
+        if self._owners != (0, *owners):
+            self.pack_open_buckets()
+            self._owners = (0, *owners)
 
     def add(self, number: int, flat_indices: Ints, counts: Ints) -> None:
         """Add counts to the histograms of a time bucket.
@@ -129,17 +133,17 @@ class LatencyStore:
         self._enforce_budget()
 
     def _sparse_histograms(self, bucket: _OpenBucket) -> list[SparseHistogram]:
-        """Return the histogram of all events, followed by those of the busiest endpoints in this time bucket."""
+        """Return the histograms of all events, of the proxies, and of the busiest endpoints in this time bucket."""
         by_owner = dict(bucket.former_owners)
         for owner, row in zip(self._owners, bucket.rows, strict=False):
             (nonzero,) = np.nonzero(row)
             if len(nonzero):
                 by_owner[owner] = SparseHistogram(owner, nonzero, row[nonzero])
         overall = [by_owner.pop(0)] if 0 in by_owner else []
-        endpoint_histograms = sorted(
-            by_owner.values(), key=lambda histogram: (-int(histogram.counts.sum()), histogram.owner)
-        )
-        return overall + endpoint_histograms[: limits.MAX_LATENCY_ENDPOINTS]
+        busiest_first = sorted(by_owner.values(), key=lambda histogram: (-int(histogram.counts.sum()), histogram.owner))
+        of_proxies = [histogram for histogram in busiest_first if histogram.owner >= FIRST_PROXY_OWNER]
+        of_endpoints = [histogram for histogram in busiest_first if histogram.owner < FIRST_PROXY_OWNER]
+        return overall + of_proxies[: limits.MAX_EVENT_PROXIES + 1] + of_endpoints[: limits.MAX_LATENCY_ENDPOINTS]
 
     def _reopen(self, number: int) -> None:
         """Open a time bucket for writing, starting from its packed histograms if it has any."""

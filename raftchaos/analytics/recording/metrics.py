@@ -27,6 +27,7 @@ import numpy as np
 from raftchaos.analytics.recording.buckets import GAUGES, Ring
 from raftchaos.analytics.recording.columns import ERRORS, EVENTS, Columns
 from raftchaos.analytics.recording.histogram import Ints, quantile
+from raftchaos.analytics.recording.latencies import FIRST_PROXY_OWNER
 from raftchaos.analytics.series import Floats
 from raftchaos.common.errors import NotFound
 from raftchaos.common.events import EventType
@@ -83,8 +84,8 @@ def _parse_source(name: str) -> MetricSource | None:
 def locate_source(key: str, columns: Columns) -> int | None:
     """Return where the data for a `MetricSource.key` is stored, or None if the key is unknown.
 
-    For counts, the result is the column that counts the events. For latencies, it is the serial number of the endpoint
-    whose histograms to read, or 0 for the histograms of all events.
+    For counts, the result is the column that counts the events. For latencies, it is the owner of the histograms to
+    read; see the module `latencies`.
     """
     match = _METRIC_PATTERN.fullmatch(key)
     if match is None:
@@ -133,7 +134,9 @@ def metric_names(columns: Columns) -> list[str]:
     event_type_metrics = [f"events.{event_type}" for event_type in columns.dimensions["type"].names.names]
     unlabeled = [*_COUNT_METRICS, *_QUANTILE_METRICS, *GAUGES, *event_type_metrics]
     return unlabeled + [
-        f'{metric}{{{dimension}="{label_value}"}}' for dimension, label_value in labels for metric in _COUNT_METRICS
+        f'{metric}{{{dimension}="{label_value}"}}'
+        for dimension, label_value in labels
+        for metric in (_EVENT_METRICS if dimension == "proxy" else _COUNT_METRICS)
     ]
 
 
@@ -147,7 +150,11 @@ def _event_column(dimension: str, value: str, columns: Columns) -> int | None:
 
 
 def _histogram_owner(dimension: str, value: str, columns: Columns) -> int | None:
-    """Return the serial number that identifies an endpoint's histograms, or None for an unknown endpoint."""
+    """Return the number that identifies the histograms of an endpoint or a proxy, or None if it is unknown."""
+    if dimension == "proxy":
+        proxy_names = columns.dimensions["proxy"].names
+        proxy_id = proxy_names.find(value)
+        return None if proxy_id is None or proxy_id < 0 else FIRST_PROXY_OWNER + proxy_names.serials[proxy_id]
     endpoint_names = columns.dimensions["endpoint"].names
     endpoint_id = endpoint_names.find(value) if dimension == "endpoint" and value != ALL_ENDPOINTS else None
     return None if not endpoint_id else endpoint_names.serials[endpoint_id]

@@ -26,7 +26,9 @@ from raftchaos.analytics.recording.events import Batch, ChaosEvent, NameColumn
 from raftchaos.analytics.recording.faults import FaultHistory, KnownFault, TimeRange
 from raftchaos.analytics.recording.histogram import Ints
 from raftchaos.analytics.recording.ingest import Increment, batch_increments, traffic_bucket_increment
-from raftchaos.analytics.recording.uptime import MAX_DELAY_SECONDS, Uptime
+from raftchaos.analytics.recording.latencies import FIRST_PROXY_OWNER
+from raftchaos.analytics.recording.proxies import ProxyDirectory
+from raftchaos.analytics.recording.uptime import Uptime
 from raftchaos.analytics.results.recorded_metrics import PER_MINUTE, unit_of
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.common import limits
@@ -34,7 +36,7 @@ from raftchaos.common.errors import DataCorrupt, UsageError
 from raftchaos.common.records import formats
 from raftchaos.common.records.record import from_plain, to_plain
 from raftchaos.common.system.clock import Clock, SystemClock
-from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
+from raftchaos.probes.traffic.traffic_bucket import OTHER, TrafficBucket
 
 _MAX_PENDING_EVENTS: Final = 8_192
 """Events that are recorded individually are buffered, and counted in batches of this size."""
@@ -75,6 +77,8 @@ class ChaosAnalytics:
         self._uptime = Uptime()
         self._columns = Columns(self._move_column)
         self._endpoints = self._columns.dimensions["endpoint"].names
+        self._proxies = self._columns.dimensions["proxy"].names
+        self._directory = ProxyDirectory()
         self._busiest = BusiestEndpoints(limits.MAX_EVENT_ENDPOINTS + 1, self._update_histogram_owners, self._present)
         self._rings = [Ring(resolution, self._columns.count) for resolution in RESOLUTIONS]
         self._columns_used = 0
@@ -104,6 +108,7 @@ class ChaosAnalytics:
         status: int = 0,
         latency_ms: float = math.nan,
         error: bool = False,
+        proxy: str = "",
     ) -> None:
         """Record one event (see `ChaosEvent`), by default at the current time. Raises UsageError if it is invalid."""
         timestamp = self._clock.wall() if at is None else at
@@ -117,6 +122,7 @@ class ChaosAnalytics:
             status=status,
             latency_ms=latency_ms,
             error=error,
+            proxy=proxy,
         ).validated()
         self._pending.append(event)
         if len(self._pending) >= _MAX_PENDING_EVENTS:
@@ -138,7 +144,8 @@ class ChaosAnalytics:
     def record_bucket(self, traffic: TrafficBucket, node: str = "") -> None:
         """Record a traffic bucket that was aggregated elsewhere.
 
-        If the bucket has no counts by node, its events are attributed to `node`.
+        If the bucket has no counts by node, its events are attributed to `node`. The data plane sends a bucket for
+        every second, so once one of those has been recorded, the seconds without one are unknown instead of empty.
 
         Raises:
             UsageError: A sample in the bucket is invalid. Nothing is recorded in that case.
@@ -151,6 +158,10 @@ class ChaosAnalytics:
             traffic_bucket_increment(traffic, self._columns, self._busiest), traffic.at + traffic.step - 1
         )
         self._columns.replace_idle_names(traffic.at)
+        if traffic.endpoints_by_proxy is not None:
+            self._directory.update(traffic.at, traffic.endpoints_by_proxy)
+            if not self._is_in_future(traffic.at):
+                self._uptime.advance_watermark(traffic.at, traffic.at + traffic.step)
         self.dropped["unsampled"] += traffic.unsampled
         self.recent.extend(samples)
 
@@ -212,7 +223,7 @@ class ChaosAnalytics:
 
         A count is 0 where nothing happened, and NaN where nothing was being recorded or the bucket has expired. Ratios,
         quantiles and gauges are NaN where there was nothing to measure. If `complete_steps_only` is true, steps that
-        were only partly recorded are NaN too, since their counts would be too low.
+        were only partly recorded are NaN too, since their counts would be too low. That does not apply to gauges.
 
         The `excluded` periods, which must be sorted and disjoint, are left out at the finest resolution that is still
         stored. Counts are scaled up to the whole step. A step is NaN if less than a third of it is left.
@@ -236,11 +247,11 @@ class ChaosAnalytics:
         if is_affected.any():
             event_counts = metrics.column_sums(ring, EVENTS, step_slots[is_affected])
             values[is_affected] = self._read_outside(metric, step_starts[is_affected], step, event_counts, excluded)
-        is_bucket_known = was_recorded | (slots >= 0)
-        is_step_known = is_bucket_known.reshape(-1, buckets_per_step).any(axis=1)
-        values[~is_step_known] = np.nan
-        if complete_steps_only:
-            values[~self._uptime.covers_completely(step_starts, step, present)] = np.nan
+        if metric not in GAUGES:
+            has_events = metrics.column_sums(ring, EVENTS, step_slots) > 0
+            values[~(was_recorded.reshape(-1, buckets_per_step).any(axis=1) | has_events)] = np.nan
+            if complete_steps_only:
+                values[~self._uptime.covers_completely(step_starts, step, present)] = np.nan
         return Series.regular(float(bucket_numbers[0] * ring.step) if len(bucket_numbers) else start, step, values)
 
     def traffic_buckets(self, start: float, end: float, step: int = 60) -> list[TrafficBucket]:
@@ -252,9 +263,10 @@ class ChaosAnalytics:
         if ring.step != step:
             raise UsageError(f"found a step of {step} s, expected one of {', '.join(str(r.step) for r in self._rings)}")
         named_columns = list(self._columns.named_columns())
-        endpoints_by_serial = dict(zip(self._endpoints.serials, self._endpoints.names, strict=True)) | {0: ""}
+        owners = dict(zip(self._endpoints.serials, self._endpoints.names, strict=True)) | {0: ""}
+        owners |= dict(zip(self._proxy_owners(), self._proxies.names, strict=True))
         slots = ring.find_slots(bucket_numbers, present)
-        return [ring.to_traffic_bucket(int(slot), named_columns, endpoints_by_serial) for slot in slots[slots >= 0]]
+        return [ring.to_traffic_bucket(int(slot), named_columns, owners) for slot in slots[slots >= 0]]
 
     def mark_gap(self) -> None:
         """Mark the time since the last event as unrecorded, so that its buckets count as unknown instead of empty."""
@@ -314,7 +326,7 @@ class ChaosAnalytics:
 
         The result is in seconds since the epoch.
         """
-        return math.floor((self.present - MAX_DELAY_SECONDS) / step) * step
+        return math.floor(self._uptime.complete_until(self.present) / step) * step
 
     @property
     def start_time(self) -> float:
@@ -333,6 +345,30 @@ class ChaosAnalytics:
         names = self._endpoints.names
         endpoint_ids = sorted(self._busiest.selected, key=lambda endpoint_id: -self._busiest.weights[endpoint_id])
         return [names[endpoint_id] for endpoint_id in endpoint_ids]
+
+    def proxies(self) -> list[str]:
+        """Return the proxies that have had traffic and have not been removed, sorted by name.
+
+        Those beyond `limits.MAX_EVENT_PROXIES` are recorded together, and are listed as `other`.
+        """
+        self._count_pending()
+        names = [name for name in self._proxies.names[1:] if not self._directory.is_removed(name)]
+        other_seen_at = self._proxies.last_event_times[0]
+        if other_seen_at and self._present() - other_seen_at < limits.EVENT_NAME_IDLE_TIMEOUT:
+            names.append(OTHER)
+        return sorted(names)
+
+    @property
+    def is_split_by_proxy(self) -> bool:
+        """Whether any traffic was recorded with the name of its proxy."""
+        self._count_pending()
+        return len(self._proxies) > 1 or bool(self._proxies.last_event_times[0])
+
+    def proxy_of(self, endpoint: str) -> str | None:
+        """Return the proxy under which an endpoint's traffic was last recorded, or None if that is unknown."""
+        self._count_pending()
+        proxy = self._directory.proxy_of(endpoint)
+        return OTHER if proxy is not None and not self._proxies.find(proxy) else proxy
 
     # ---- Internals
 
@@ -386,6 +422,7 @@ class ChaosAnalytics:
             self._count_batch(Batch.from_events(pending))
 
     def _count_batch(self, batch: Batch) -> None:
+        self._directory.assign(batch.distinct_pairs("endpoint", "proxy"))
         for increment in batch_increments(batch, self._columns, self._busiest):
             self._apply_increment(increment, increment.at)
         self._columns.replace_idle_names(self._uptime.newest)
@@ -397,6 +434,7 @@ class ChaosAnalytics:
             return
         self._note_arrival(increment.at)
         present = self._note_arrival(last_second)
+        self._update_histogram_owners()  # The increment may be the first of a proxy.
         is_stored = False
         for ring in self._rings:
             slot = ring.claim_slot(increment.at, present) if ring.step % increment.step == 0 else None
@@ -420,10 +458,14 @@ class ChaosAnalytics:
                 ring.latencies.set_budget(int(histogram_bytes * ring.memory_share))
 
     def _update_histogram_owners(self) -> None:
-        """Tell every ring which endpoints have their own latency histograms. Endpoints are given by serial number."""
+        """Tell every ring which endpoints and proxies have their own latency histograms."""
         owners = [self._endpoints.serials[endpoint_id] for endpoint_id in self._busiest.selected]
+        owners += self._proxy_owners()
         for ring in self._rings:
             ring.latencies.set_owners(owners)
+
+    def _proxy_owners(self) -> list[int]:
+        return [FIRST_PROXY_OWNER + serial for serial in self._proxies.serials]
 
     def _move_column(self, column: int, into: int) -> None:
         """Move the counts of `column` to the column `into`, because `column` is about to be reused for another name."""

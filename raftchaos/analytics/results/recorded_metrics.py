@@ -19,6 +19,7 @@ MAX_OBJECTIVES: Final = 16
 """The number of objectives is bounded because each costs a model fit every five minutes."""
 
 _ENDPOINT_LABEL: Final = re.compile(r'\w+\{endpoint="(.+)"\}', re.DOTALL)
+_PROXY_LABEL: Final = re.compile(r'\w+\{proxy="(.+)"\}', re.DOTALL)
 _UNITS: Final = {
     "error_ratio": "ratio",
     "open_files": "files",
@@ -58,6 +59,17 @@ def with_endpoint(metric: str, endpoint: str) -> str:
 def endpoint_of(metric: str) -> str | None:
     """Return the endpoint to which a metric is restricted, if any."""
     match = _ENDPOINT_LABEL.fullmatch(metric)
+    return match[1] if match else None
+
+
+def with_proxy(metric: str, proxy: str | None) -> str:
+    """Return the name of a metric that is restricted to one proxy. None means all of them."""
+    return f'{metric}{{proxy="{proxy}"}}' if proxy else metric
+
+
+def proxy_of(metric: str) -> str | None:
+    """Return the proxy to which a metric is restricted, if any."""
+    match = _PROXY_LABEL.fullmatch(metric)
     return match[1] if match else None
 
 

@@ -134,7 +134,7 @@ CLUSTER_SERVERS: Final = Format("cluster-servers", 1, "move the file away; the s
 TASK_REPORT: Final = Format(
     "task-report", 16, "do without this node's observations in the report", header_checksum_since=14
 )
-RECORDING: Final = Format("recording", 1, "start a new recording")
+RECORDING: Final = Format("recording", 2, "start a new recording", header_checksum_since=2)
 """The metrics that this peer has recorded."""
 UNDO_JOURNAL: Final = Format("undo", 1, "revert its faults with that build and then move the file away")
 """The journal that records how to revert each fault.

@@ -121,6 +121,13 @@ def _snapshot_from_14(snapshot: list[Any]) -> list[Any]:
     return [magic, 15, *content]
 
 
+# ---- The addition of counts and latencies by proxy, which follow those of the other dimensions
+
+
+def _recording_from_1(recording: dict[str, Any]) -> dict[str, Any]:
+    return {**recording, "version": 2, "names": {**recording["names"], "proxy": []}}
+
+
 MIGRATIONS: Final[dict[tuple[str, int], Migration]] = {
     ("backup", 12): _unchanged,
     ("backup", 13): _unchanged,
@@ -131,6 +138,7 @@ MIGRATIONS: Final[dict[tuple[str, int], Migration]] = {
     ("data-directory", 11): _unchanged,
     ("data-directory", 12): _unchanged,
     ("data-directory", 13): _unchanged,
+    ("recording", 1): lambda data: _rewrite(data, _recording_from_1),
     ("snapshot", 12): lambda data: _rewrite(data, _snapshot_from_12),
     ("snapshot", 13): lambda data: _rewrite(data, _snapshot_from_13),
     ("snapshot", 14): lambda data: _rewrite(data, _snapshot_from_14),

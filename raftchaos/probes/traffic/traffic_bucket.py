@@ -38,8 +38,13 @@ DIMENSIONS: Final = {
     "protocol": _MAX_PROTOCOL_NAMES,
     "node": _MAX_NODE_NAMES,
     "status": limits.MAX_EVENT_STATUSES,
+    "proxy": limits.MAX_EVENT_PROXIES,
 }
-"""The dimensions by which events are counted, each with its limit of distinct names. Further names count as OTHER."""
+"""The dimensions by which events are counted, each with its limit of distinct names. Further names count as OTHER.
+
+A recording stores its counts in this order, so a new dimension goes at the end. In a bucket, the counts by proxy are in
+`proxies` instead of `counts`.
+"""
 OTHER: Final = "other"
 ALL_ENDPOINTS: Final = ""
 """The pseudo-endpoint that stands for all endpoints together."""
@@ -168,6 +173,7 @@ connections is omitted, because attempts to connect to it cannot be observed.
 
 
 _CallUnits = Annotated[dict[_Name, CallUnit], Meta(max_length=limits.MAX_PROXIES)]
+_EndpointsByProxy = Annotated[dict[_Name, Annotated[list[_Name], _ENDPOINT_LIMIT]], Meta(max_length=limits.MAX_PROXIES)]
 
 
 class TrafficBucket(Struct):
@@ -208,6 +214,11 @@ class TrafficBucket(Struct):
     """What the requests of each entry of `proxies` are."""
     failures: FailureCounts = ()
     """In a load's bucket, how its requests failed."""
+    endpoints_by_proxy: _EndpointsByProxy | None = None
+    """Every open proxy, even an idle one, with its endpoints in `counts`. Only the buckets of the data plane have this.
+
+    An endpoint that several proxies share is listed under the one that had most of its requests.
+    """
 
     @property
     def events(self) -> int:

@@ -15,7 +15,7 @@ does not parse. A fault's *effect* is a set of named counters that report what i
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Final
 
@@ -89,6 +89,7 @@ class TrafficAggregator:
         endpoints: dict[str, OutcomeCounts] = {}
         outcomes_by_membership: dict[bool, OutcomeCounts] = {}
         operations: list[Operation] = []
+        requests_by_endpoint_and_proxy: dict[str, Counter[str]] = defaultdict(Counter)
         for name, counts in self._counters_by_proxy.items():
             self._add_proxy(bucket, name, counts, (pending_ages or {}).get(name, ()))
             opaque_outcomes = {
@@ -96,6 +97,7 @@ class TrafficAggregator:
             }
             for endpoint, outcomes in (counts.by_endpoint | opaque_outcomes).items():
                 _merge_outcomes(endpoints.setdefault(endpoint, defaultdict(int)), outcomes)
+                requests_by_endpoint_and_proxy[endpoint][name] = sum(outcomes.values())
             for is_in_sample, outcomes in counts.by_sample_membership.items():
                 _merge_outcomes(outcomes_by_membership.setdefault(is_in_sample, defaultdict(int)), outcomes)
             for endpoint, count in counts.affected_by_endpoint.items():
@@ -109,6 +111,10 @@ class TrafficAggregator:
             self._counters_by_proxy.pop(name, None)
         self._removed_proxies.clear()
         _add_endpoints(bucket, endpoints)
+        bucket.endpoints_by_proxy = {name: [] for name in list(self._counters_by_proxy)[: limits.MAX_PROXIES]}
+        for endpoint in bucket.counts.get("endpoint", {}):
+            for name, _ in requests_by_endpoint_and_proxy[endpoint].most_common(1):
+                bucket.endpoints_by_proxy.get(name, []).append(endpoint)
         self._add_fault_events(bucket, effects)
         self._update_totals(bucket)
         self._add_operations(bucket, sort_by_requests(operations))

@@ -32,6 +32,7 @@ def record_traffic(
     traffic_at: Callable[[float], Traffic] = lambda minute: Traffic(),
     *,
     endpoint: str = "GET /cart",
+    proxy: str = "",
     latency_sigma: float = 0.2,
     seed: int = 0,
 ) -> ChaosAnalytics:
@@ -45,6 +46,7 @@ def record_traffic(
         np.repeat(START + seconds, counts),
         "request",
         endpoint=endpoint,
+        proxy=proxy,
         latency_ms=np.repeat([burst.latency_p95 for burst in bursts], counts) * noise,
         error=generator.random(counts.sum()) < np.repeat([burst.error_ratio for burst in bursts], counts),
     )
