@@ -77,6 +77,14 @@ def _halt_parts(response: HaltResponse) -> list[str]:
     halt_id = escape(response.id)
     if response.committed:
         return [*parts, f"{halt_id} is in the log, so nothing starts until `raftchaos resume`."]
+    if response.disk_full:
+        full_peers = escape(format_names(response.disk_full))
+        return [
+            *parts,
+            f"[yellow]The disk is full at {full_peers}, so {halt_id} is not known to be in the log.[/] It binds the "
+            f"peers that it has reached: {escape(format_names(response.notified_peers))}. A peer that is restarted "
+            "while its disk is full may forget it.",
+        ]
     return [
         *parts,
         f"[yellow]{halt_id} is not in the log yet, because no quorum has accepted it.[/] Until then, it binds only the "

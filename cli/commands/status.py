@@ -84,6 +84,8 @@ def _with_warnings_of(node: str, status: ClusterStatus) -> ClusterStatus:
 
 def status_parts(status: ClusterStatus) -> list[Any]:
     """Return the table and the notes that describe the cluster as one peer sees it."""
+    from raftchaos.cluster.no_quorum import full_disk_remedy
+
     quorum = status.quorum
     voters_text = f"{len(quorum.reachable)} of {len(quorum.voters)} voters reachable"
     if unreachable_voters := sorted(set(quorum.voters) - set(quorum.reachable)):
@@ -99,6 +101,9 @@ def status_parts(status: ClusterStatus) -> list[Any]:
     rows.add_row("quorum", voters_text + quorum_warning)
     if quorum.recovering:
         rows.add_row("restored", f"{escape(', '.join(quorum.recovering))}: no vote until caught up with a leader")
+    if quorum.disk_full:
+        full_peers = ", ".join(quorum.disk_full)
+        rows.add_row("disk full", f"[red]{escape(full_peers)}[/]: {escape(full_disk_remedy(full_peers))}")
     if status.observers:
         rows.add_row("observers", str(len(status.observers)))
     rows.add_row("tasks", f"{status.tasks_unfinished} unfinished, {status.tasks_finished} finished")

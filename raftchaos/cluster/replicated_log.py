@@ -84,6 +84,13 @@ class ReplicaStatus(Struct, frozen=True):
     """The sorted names of the members that receive the log but do not vote."""
     last_term: int = 0
     """The term of the last entry in the log."""
+    stopped: bool = False
+    """Whether the replica was closed or has failed. `quorum` then lists nobody as reachable."""
+
+    @property
+    def disk_full(self) -> bool:
+        """Whether this peer takes no part in Raft because its own disk is full. It then knows no leader."""
+        return self.name in self.quorum.disk_full
 
 
 def needs_new_cluster(voter_count: int, recovering_count: int) -> bool:

@@ -204,6 +204,12 @@ class DataCorrupt(HostEnvironmentError):
     )
 
 
+class DiskFull(HostEnvironmentError):
+    """A file cannot be written, because its disk has no free blocks or inodes, or a quota is exhausted."""
+
+    spec = ErrorSpec("disk-full", 507, 5, True, "free some space on that disk, then try again")
+
+
 class UnsupportedFormat(HostEnvironmentError):
     """This build of raftchaos cannot read the format version of some stored data. The data is intact and unchanged."""
 

@@ -26,7 +26,7 @@ import msgspec
 
 from raftchaos.cluster.messages.access import AuditGap, AuditLine
 from raftchaos.common.errors import HostEnvironmentError
-from raftchaos.common.system.files import write_all, write_atomically
+from raftchaos.common.system.files import DISK_FULL_ERRNOS, write_all, write_atomically
 
 MAX_AUDIT_FILE_BYTES: Final = 8 * 1024 * 1024
 """The maximum size of one audit file. A line takes about 400 bytes, or 60 to 110 bytes when compressed."""
@@ -68,10 +68,11 @@ class AuditFile:
         self._size = 0
         self._last_written_index = 0
         try:
-            self._folder.mkdir(mode=0o700, exist_ok=True)
             self._open()
         except OSError as error:
-            raise HostEnvironmentError(f"cannot write the audit trail in {self._folder}: {error.strerror}") from error
+            if error.errno not in DISK_FULL_ERRNOS:  # Otherwise the first write opens the file.
+                message = f"cannot write the audit trail in {self._folder}: {error.strerror}"
+                raise HostEnvironmentError(message) from error
         self._last_queued_index = self._last_written_index
 
     def enqueue(self, previous_index: int, record: AuditLine) -> None:
@@ -116,7 +117,8 @@ class AuditFile:
         """Write the queued records and close the file."""
         self._report_losses(*self._write_queued())
         with self._lock:
-            os.close(self._fd)
+            if self._fd >= 0:
+                os.close(self._fd)
 
     def _report_losses(self, lost_lines: int, error: OSError | None) -> None:
         if lost_lines:
@@ -147,6 +149,8 @@ class AuditFile:
         return lost_lines, last_error
 
     def _append(self, batch: list[tuple[int, AuditLine]]) -> None:
+        if self._fd < 0:
+            self._open()
         if self._size >= MAX_AUDIT_FILE_BYTES:
             # Rotation fails if no file descriptor is available. In that case, keep writing to the current file.
             with contextlib.suppress(OSError):
@@ -179,6 +183,7 @@ class AuditFile:
 
     def _open(self) -> None:
         """Open the newest file for appending, and remove any incomplete line that a crash has left at its end."""
+        self._folder.mkdir(mode=0o700, exist_ok=True)
         for path in reversed(self._files()):
             with _open_for_reading(path) as file:
                 data = file.read()

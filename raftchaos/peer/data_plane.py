@@ -48,14 +48,14 @@ class DataPlane:
         agent: Callable[[], Agent],
         own_pids: Callable[[], frozenset[int]],
         cluster_addresses: Callable[[], tuple[str, ...]],
-        raise_if_halted: Callable[[], None],
+        raise_if_faults_forbidden: Callable[[], None],
         proxies_changed: Callable[[], None],
     ) -> None:
         """Create the components.
 
         Args:
             agent: Returns the agent. This is a function because the agent is created after these components.
-            raise_if_halted: Raises an exception while an emergency stop is in effect.
+            raise_if_faults_forbidden: Raises `Refused` during an emergency stop, and while the disk is full.
 
         Raises:
             DataCorrupt: If the undo journal, which records how to revert faults, is damaged.
@@ -89,7 +89,7 @@ class DataPlane:
             host, node=settings.name, clock=clock, reaper=self.reaper, proxies=lambda: self.proxies.names()
         )
         self.toxics = UnmanagedFaults(
-            self.executor, self.proxy, clock, incarnation=identity.incarnation, check=raise_if_halted
+            self.executor, self.proxy, clock, incarnation=identity.incarnation, check=raise_if_faults_forbidden
         )
         self.proxies = ProxyManager(
             data_dir,

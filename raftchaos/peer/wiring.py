@@ -20,9 +20,10 @@ import psutil
 
 from raftchaos._version import VERSION
 from raftchaos.cluster.log_clock import LogClock
+from raftchaos.cluster.no_quorum import full_disk_remedy
 from raftchaos.cluster.state_machine.commands import RegisterNode
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.common.errors import Halted, HostEnvironmentError
+from raftchaos.common.errors import Halted, HostEnvironmentError, Refused
 from raftchaos.common.identity.unix_socket import describe_peer, server_socket_path
 from raftchaos.common.identity.usage_lock import TaskOwners
 from raftchaos.common.network.address import parse_address
@@ -118,7 +119,7 @@ class Peer:
             agent=lambda: self.agent,
             own_pids=lambda: self.processes.pids(),
             cluster_addresses=self._cluster_addresses,
-            raise_if_halted=lambda: self._raise_if_halted(),
+            raise_if_faults_forbidden=self._raise_if_faults_forbidden,
             proxies_changed=lambda: self.registration.proxies_changed(),
         )
         self.executor = data_plane.executor
@@ -163,7 +164,7 @@ class Peer:
         self.membership = MembershipManager(peer_context)
         self.capability_checker = CapabilityChecker(peer_context, self.executor)
         self.readiness = ReadinessMonitor(
-            data_dir,
+            directory,
             peer_context,
             replica=replica,
             agent=self.agent,
@@ -275,9 +276,12 @@ class Peer:
             if node.incarnation and name != self._settings.name:
                 self.replica.set_address(name, node.raft_address)
 
-    def _raise_if_halted(self) -> None:
+    def _raise_if_faults_forbidden(self) -> None:
         if self.halts.halted or self.machine.state.halted:
             raise Halted("the cluster is halted: no fault is injected until the halt is lifted")
+        if self.replica.disk_full:
+            name = self._settings.name
+            raise Refused(f"the disk of {name} is full, so it accepts no faults", hint=full_disk_remedy(name))
 
     # ---- Life cycle
 

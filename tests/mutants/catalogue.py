@@ -38,6 +38,7 @@ CORRECTIONS = "unit/cluster/consensus/test_corrections.py"
 ELECTIONS = "unit/cluster/consensus/test_elections.py"
 FLOW_CONTROL = "unit/cluster/consensus/test_flow_control.py"
 STORAGE = "unit/cluster/consensus/test_wal.py"
+FULL_DISK = "unit/cluster/consensus/test_full_disk.py"
 RECOVERY = "unit/cluster/consensus/test_data_loss_recovery.py"
 TRANSCRIPT = "simulation/test_transcripts.py::test_transcript_reproduces_its_output"
 JUDGED = "unit/experiments/evaluation/test_steady_state.py unit/experiments/evaluation/test_traffic_verdicts.py"
@@ -326,7 +327,49 @@ MUTANTS = (
         STORAGE,
         "pass",
     ),
-    Mutant("the log is synced", "cluster.consensus.storage.wal:DurableJournal._write", "fdatasync", STORAGE, "pass"),
+    Mutant(
+        "the log is synced",
+        "cluster.consensus.storage.wal:DurableJournal._append_to_file",
+        "fdatasync",
+        STORAGE,
+        "pass",
+    ),
+    # ---- a full disk
+    Mutant("no vote is sent that is not stored", "cluster.consensus.raft.state:RaftState.send", "disk_full", FULL_DISK),
+    Mutant(
+        "a leader with a full disk steps down",
+        "cluster.consensus.raft.full_disk:FullDisk.follow_journal",
+        "step_down",
+        FULL_DISK,
+        "pass",
+    ),
+    Mutant(
+        "a write that found no space does not count as stored",
+        "cluster.consensus.storage.wal:DurableJournal._finish_write",
+        "complete",
+        STORAGE,
+    ),
+    Mutant(
+        "a batch whose sync failed is cut off",
+        "cluster.consensus.storage.wal:DurableJournal._append_to_file",
+        "ftruncate",
+        STORAGE,
+        "pass",
+    ),
+    Mutant(
+        "a log whose sync failed is written anew",
+        "cluster.consensus.storage.wal:DurableJournal.rewrite",
+        "_checkpoint_required",
+        STORAGE,
+        "pass",
+    ),
+    Mutant(
+        "space is reserved to record a revert",
+        "faults.journal.store:UndoJournal._append",
+        "reserve",
+        "unit/faults/test_journal_full_disk.py",
+        "pass",
+    ),
     # ---- the corrections of PySyncObj
     correction("earlier terms are rejected", "is_from_earlier_term", "return False"),
     correction("later terms are adopted", "adopt_later_term", "pass"),

@@ -41,6 +41,12 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} of {{ $labels.job }} does not answer."
           runbook_url: https://raftchaos.example/docs/guides/runbooks/node-failed.md
+      - alert: RaftchaosDiskFull
+        expr: raftchaos_raft_disk_full == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full: its proxies relay, but it does not vote or run faults."
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/disk-full.md
       - alert: RaftchaosRevertFailed
         expr: sum by (job, instance, fault) (increase(raftchaos_revert_failures_total[5m])) > 0
         labels: {severity: critical}

@@ -143,6 +143,21 @@ tests:
             exp_annotations:
               summary: "Node n3 of j does not answer."
               runbook_url: https://raftchaos.example/docs/guides/runbooks/node-failed.md
+  - name: a disk is full for a minute
+    interval: 5s
+    input_series:
+      - {series: 'raftchaos_raft_disk_full{job="j", instance="a"}', values: "0x5 1x11 0x30"}
+      - {series: 'raftchaos_raft_disk_full{job="j", instance="b"}', values: "0x48"}
+    alert_rule_test:
+      - {eval_time: 15s, alertname: RaftchaosDiskFull, exp_alerts: []}
+      - eval_time: 60s
+        alertname: RaftchaosDiskFull
+        exp_alerts:
+          - exp_labels: {severity: warning, job: j, instance: a}
+            exp_annotations:
+              summary: "The disk of a is full: its proxies relay, but it does not vote or run faults."
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/disk-full.md
+      - {eval_time: 180s, alertname: RaftchaosDiskFull, exp_alerts: []}
   - name: a node is only degraded
     interval: 5s
     input_series:

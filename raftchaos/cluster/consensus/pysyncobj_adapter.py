@@ -236,6 +236,12 @@ class PySyncObjRaft:
         request = {"type": "request_vote", "term": term, "last_log_term": -1, "last_log_index": 0}
         self._transport._onMessageReceived(self._syncobj.selfNode, request)
 
+    def step_down(self) -> None:
+        """Become a follower in the current term. Unlike `adopt_term`, this stores nothing."""
+        # The library has no method for this, so pass it a heartbeat without entries, to which it does not reply.
+        heartbeat = {"type": "append_entries", "term": self._syncobj.raftCurrentTerm, "commit_index": 0}
+        self._transport._onMessageReceived(self._syncobj.selfNode, heartbeat)
+
     def start_election(self) -> Outgoing:
         """Become a candidate in the next term, and tick."""
         # The library campaigns when it gets `timeout_now` from its leader, provided that some node is connected.

@@ -180,7 +180,7 @@ class Replica:
         self.stopped.set()
 
     def on_failure(self, error: Exception) -> None:
-        """Stop permanently, because this replica's disk failed or an invariant was violated."""
+        """Stop permanently, because this replica's disk is broken or an invariant was violated."""
         if self.failure is not None:
             return
         is_self_explanatory = isinstance(error, OSError | HostEnvironmentError)
@@ -199,6 +199,8 @@ class Replica:
             raise NoQuorum(f"this peer's replica has stopped ({self.failure})")
         if self.stopped.is_set():
             raise NoQuorum("this peer is stopping")
+        if self.disk_full:
+            raise self._no_quorum("the request was refused")
 
     # Status
 
@@ -250,6 +252,25 @@ class Replica:
     def report_data_loss(self, evidence: str) -> None:
         """Stop voting until this peer has caught up. `evidence` is logged as the reason to suspect data loss."""
         self.node.report_data_loss(evidence)
+
+    @property
+    def disk_full(self) -> bool:
+        """Whether this peer takes no part in Raft, because a write or `report_full_disk` has found its disk full."""
+        return self._journal.disk_full
+
+    def report_full_disk(self) -> None:
+        """Take no part in Raft until `retry_storage` succeeds. This may be called before `start`."""
+        if not self.stopped.is_set():
+            self.node.report_full_disk()
+
+    def retry_storage(self) -> None:
+        """Start storing the log anew if `disk_full` is set. When that succeeds, this peer takes part in Raft again."""
+        if self.stopped.is_set():
+            return
+        try:
+            self.node.retry_storage()
+        except OSError as error:
+            self.on_failure(error)
 
     def status(self) -> ReplicaStatus:
         """Return the role, the log positions and the quorum."""

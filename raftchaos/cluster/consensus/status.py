@@ -41,6 +41,7 @@ def replica_status(node: RaftNode, *, stopped: bool, removed: bool) -> ReplicaSt
         # Queued entries have been accepted by the leader, but not yet appended to its log.
         last_index=state.journal.last_index + node.leader.queued_entries,
         last_term=last_term,
+        stopped=stopped,
         quorum=_quorum(node, stopped=stopped),
         ready=node.caught_up and leader is not None and not removed,
         leader_ready=state.leader_ready and not stopped,
@@ -53,13 +54,22 @@ def _quorum(node: RaftNode, *, stopped: bool) -> Quorum:
     voters = tuple(sorted(state.configuration.voters))
     reachable: tuple[str, ...] = ()
     recovering: tuple[str, ...] = ()
+    disk_full: tuple[str, ...] = ()
     if not stopped:
         reachable = tuple(name for name in voters if name in state.connected or name == state.name)
         if state.recovering_peers or state.journal.recovering:
             recovering = tuple(sorted(node.recovery.recovering_voters()))
-    available_count = len(reachable) - len(recovering)
+        disk_full = tuple(sorted(state.full_disk_peers | ({state.name} if state.journal.disk_full else set())))
+    available_count = len(set(reachable).difference(recovering, disk_full))
     missing_count = max(0, state.configuration.majority - available_count)
-    return Quorum(voters, reachable, has_quorum=missing_count == 0, missing=missing_count, recovering=recovering)
+    return Quorum(
+        voters=voters,
+        reachable=reachable,
+        has_quorum=missing_count == 0,
+        missing=missing_count,
+        recovering=recovering,
+        disk_full=disk_full,
+    )
 
 
 def replica_metrics(node: RaftNode) -> ReplicaMetrics:

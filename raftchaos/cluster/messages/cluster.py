@@ -39,11 +39,13 @@ class Quorum(ApiObject, frozen=True, omit_defaults=True):
     reachable: tuple[str, ...]
     """The sorted names of the voters with a live connection, including the peer itself if it is a voter."""
     has_quorum: bool
-    """Whether a majority of the voters is reachable and not recovering."""
+    """Whether a majority of the voters is reachable, not recovering, and has disk space."""
     missing: int
     """The number of additional voters that are needed for a majority, or 0 if a majority is reachable."""
     recovering: tuple[str, ...] = ()
     """The reachable voters that do not count yet, because they were restored from a backup and have not caught up."""
+    disk_full: tuple[str, ...] = ()
+    """The reachable members that do not count because their disk is full. The responding peer may be one of them."""
 
 
 class NodeCounts(ApiObject, frozen=True):
@@ -286,6 +288,11 @@ class HaltResponse(ApiResponse, frozen=True):
     """
     reverts: RevertConfirmation | None = None
     """Which nodes have confirmed that their faults are reverted. It is omitted if the request has `confirm: false`."""
+    disk_full: tuple[str, ...] = ()
+    """The responding peers whose disk is full.
+
+    They obey the halt, but may be unable to store it, and do not learn whether the others have committed it.
+    """
 
 
 class ResumeBody(ApiRequestBody, frozen=True):

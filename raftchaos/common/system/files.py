@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.common import limits
-from raftchaos.common.errors import DataCorrupt, HostEnvironmentError, UsageError
+from raftchaos.common.errors import DataCorrupt, DiskFull, HostEnvironmentError, UsageError
 from raftchaos.common.hints import RunCommand
 
 DISK_FULL_ERRNOS: Final = (errno.ENOSPC, errno.EDQUOT)
@@ -45,7 +45,8 @@ def write_atomically(path: Path, data: bytes) -> None:
     When this returns, the content and the directory entry are on stable storage. Only the owner can read the file.
 
     Raises:
-        HostEnvironmentError: The file cannot be written.
+        DiskFull: There is no space for the file.
+        HostEnvironmentError: The file cannot be written for another reason.
     """
     temporary = path.with_name(path.name + ".new")
     try:
@@ -57,7 +58,8 @@ def write_atomically(path: Path, data: bytes) -> None:
     except OSError as error:
         with contextlib.suppress(OSError):
             temporary.unlink(missing_ok=True)  # The disk may be full, so free the space.
-        raise HostEnvironmentError(f"cannot write {path}: {error.strerror}") from error
+        error_class = DiskFull if error.errno in DISK_FULL_ERRNOS else HostEnvironmentError
+        raise error_class(f"cannot write {path}: {error.strerror}") from error
 
 
 def write_synced(path: Path, data: bytes, flags: int = os.O_TRUNC) -> None:

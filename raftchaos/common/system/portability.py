@@ -10,6 +10,7 @@ Short commands and the reaper import this module, so psutil and tempfile are imp
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import resource
 import signal
@@ -61,6 +62,21 @@ def allocate(fd: int, size_bytes: int) -> None:
         return
     with open(fd, "wb", closefd=False) as file:
         file.write(bytes(size_bytes))
+
+
+def reserve(fd: int, offset: int, size_bytes: int) -> None:
+    """Allocate disk space for later appends to a file, without changing its size.
+
+    This does nothing on other systems than Linux, and on file systems that do not support it. Raises OSError, for
+    example if the disk is full.
+    """
+    if not IS_LINUX:
+        return
+    try:
+        syscalls.fallocate(fd, syscalls.FALLOC_FL_KEEP_SIZE, offset, size_bytes)
+    except OSError as error:
+        if error.errno != errno.EOPNOTSUPP:
+            raise
 
 
 def open_unnamed_file(directory: Path) -> int:

@@ -18,6 +18,7 @@ _SYS_PIDFD_SEND_SIGNAL: Final = 424
 _SYS_PIDFD_OPEN: Final = 434
 _SYS_PIDFD_GETFD: Final = 438
 _MFD_CLOEXEC: Final = 1
+FALLOC_FL_KEEP_SIZE: Final = 1
 _MAX_C_INT: Final = 2**31 - 1
 
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
@@ -50,7 +51,14 @@ def memfd_create(name: str) -> int:
     return _call("memfd_create", name.encode(), _MFD_CLOEXEC)
 
 
-def _call(function_name: str, *arguments: int | bytes | None) -> int:
+def fallocate(fd: int, mode: int, offset: int, size_bytes: int) -> None:
+    """Allocate disk space like `os.posix_fallocate`, but with a mode such as `FALLOC_FL_KEEP_SIZE`. Raises OSError."""
+    # With musl, offsets always have 64 bits, and there is no separate function for them.
+    name = "fallocate64" if hasattr(_LIBC, "fallocate64") else "fallocate"
+    _call(name, fd, mode, ctypes.c_int64(offset), ctypes.c_int64(size_bytes))
+
+
+def _call(function_name: str, *arguments: int | ctypes.c_int64 | bytes | None) -> int:
     if sys.platform != "linux":  # The same numbers mean other calls elsewhere.
         raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
     result: int = getattr(_LIBC, function_name)(*arguments)

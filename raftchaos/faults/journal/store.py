@@ -28,10 +28,10 @@ from collections.abc import Iterable, Iterator, Mapping, Set
 from pathlib import Path
 from typing import Final
 
-from raftchaos.common.errors import DataCorrupt, HostEnvironmentError
+from raftchaos.common.errors import DataCorrupt, DiskFull, HostEnvironmentError
 from raftchaos.common.identity.private_files import check_directory_writers
 from raftchaos.common.system import portability
-from raftchaos.common.system.files import open_lock, sync_directory, write_synced
+from raftchaos.common.system.files import DISK_FULL_ERRNOS, open_lock, sync_directory, write_synced
 from raftchaos.faults.journal.mirror import JournalMirror
 from raftchaos.faults.journal.records import (
     MAGIC,
@@ -48,6 +48,8 @@ from raftchaos.faults.journal.records import (
 MAX_DONE_RECORDS: Final = 200
 """The number of done records that a compaction keeps. Their effects might not have been reported to the cluster yet."""
 _MIN_COMPACTION_BYTES: Final = 256 * 1024
+_RESERVED_BYTES_PER_OPEN_RECORD: Final = 16 * 1024
+"""The disk space reserved for the done mark of each open record. A mark takes about 100 bytes for each fault."""
 _EPOCH_DIGITS: Final = 20
 _LOCK_POLL_SECONDS: Final = 0.01
 
@@ -77,6 +79,7 @@ class UndoJournal:
         self._read_inode = 0
         """The inode number of the file that was last read. The file stays open, so that its number is not reused."""
         self._epoch_fd = -1
+        self._has_sync_failed = False
         self._compacted_bytes = 0
         """The size of the file after the last compaction."""
         if data_dir.exists():
@@ -188,18 +191,21 @@ class UndoJournal:
     def record_open(self, run: str, kind: str, plan: Iterable[UndoStep], holder: str = "") -> None:
         """Append the undo record of a run, and sync it to disk.
 
+        Space for the record's done mark is reserved first, so that the revert can be recorded even on a full disk.
+
         Args:
             holder: The PID and start time of a process whose exit ends the run's faults, or "" if there is none. A
                 record with a holder only has to be visible to other processes, because its faults cannot outlive the
                 holder. Such a record is therefore neither synced nor copied to the mirror (see `recover`).
 
         Raises:
+            DiskFull: If there is no space for the record and its done mark.
             ValueError: If the run already has a record. A run is injected only once.
         """
         record = UndoRecord(run, self.epoch, kind, tuple(plan), holder=holder)
         if run in self.records():
             raise ValueError(f"the run {run} is already in the undo journal")
-        self._append(encode_open_entry(record), sync=not holder)
+        self._append(encode_open_entry(record), sync=not holder, open_records=len(self.scan().unfinished) + 1)
         if not holder:
             self._mirror.add(record)
 
@@ -315,21 +321,31 @@ class UndoJournal:
         self._read_fd = -1
         self._read_inode = 0
 
-    def _append(self, entry: bytes, *, sync: bool) -> None:
+    def _append(self, entry: bytes, *, sync: bool, open_records: int = 0) -> None:
+        """Append an entry, after reserving space for it and for the done marks of `open_records` records."""
         self._require_lock()
         end = self.scan().end
         if end == 0:
             self._replace(MAGIC)
-            end = self.scan().end
+        elif self._has_sync_failed:
+            # The kernel may have dropped the data, and a later sync would not say so. So write a new file.
+            self._replace(os.pread(self._read_fd, end, 0))
+        self._has_sync_failed = False
+        end = self.scan().end
         try:
             fd = os.open(self._journal_path, os.O_RDWR | os.O_CLOEXEC)
             try:
                 if os.fstat(fd).st_size > end:
                     os.ftruncate(fd, end)  # Remove the remains of a torn write.
-                if os.pwrite(fd, entry, end) != len(entry):
-                    raise OSError("only part of the record was written")
+                if open_records:
+                    portability.reserve(fd, end, len(entry) + open_records * _RESERVED_BYTES_PER_OPEN_RECORD)
+                written_bytes = 0
+                while written_bytes < len(entry):  # After a partial write, the next one raises the reason.
+                    written_bytes += os.pwrite(fd, entry[written_bytes:], end + written_bytes)
                 if sync:
+                    self._has_sync_failed = True
                     portability.fdatasync(fd)
+                    self._has_sync_failed = False
             finally:
                 os.close(fd)
         except OSError as error:
@@ -337,8 +353,12 @@ class UndoJournal:
 
     def _replace(self, content: bytes) -> None:
         temporary = self.directory / "journal.new"
+        reserved_bytes = len(self._contents.unfinished) * _RESERVED_BYTES_PER_OPEN_RECORD
         try:
             write_synced(temporary, content)
+            if reserved_bytes:
+                with temporary.open("r+b") as file:
+                    portability.reserve(file.fileno(), len(content), reserved_bytes)
             os.replace(temporary, self._journal_path)
             sync_directory(self.directory)
         except OSError as error:
@@ -349,10 +369,10 @@ class UndoJournal:
             raise RuntimeError("writing to the undo journal requires its lock")
 
     def _io_error(self, operation: str, error: OSError) -> HostEnvironmentError:
-        return HostEnvironmentError(
-            f"cannot {operation} the undo journal in {self.directory}: {error.strerror or error}",
-            hint="make the folder writable for this user and make sure that its disk is not full",
-        )
+        message = f"cannot {operation} the undo journal in {self.directory}: {error.strerror or error}"
+        if error.errno in DISK_FULL_ERRNOS:
+            return DiskFull(message)
+        return HostEnvironmentError(message, hint="make the folder writable for this user, and check its disk")
 
     def _corruption_error(self, path: Path, problem: str) -> DataCorrupt:
         return DataCorrupt(

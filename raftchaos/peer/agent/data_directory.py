@@ -6,6 +6,7 @@ takes part in Raft elections, or an *observer*, which only receives the log.
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import os
 import secrets
@@ -16,7 +17,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.common import limits
-from raftchaos.common.errors import Conflict, DataCorrupt, HostEnvironmentError
+from raftchaos.common.errors import Conflict, DataCorrupt, DiskFull, HostEnvironmentError
 from raftchaos.common.identity.private_files import check_directory_writers
 from raftchaos.common.records import formats
 from raftchaos.common.records.files import check_format_versions, read_record, write_record
@@ -94,6 +95,8 @@ class DataDirectory:
                 hint="stop that peer, or give this one its own folder with --data-dir",
             ) from None
         self.identity = self._read()
+        self.is_identity_stored = True
+        """False if `identity` is only in memory because the disk was full. `store_identity` then makes up for that."""
         self.previous_incarnation = 0
         """The incarnation of the previous start, according to this directory."""
 
@@ -107,9 +110,11 @@ class DataDirectory:
     def begin_incarnation(self, name: str, clock: Clock) -> StoredIdentity:
         """Create and store a new incarnation, and return the updated identity.
 
-        The incarnation is stored first, so that no other peer can learn of one that is not on disk.
+        The cluster must not record an incarnation that is not on disk. If the disk of a peer that has started before is
+        full, `is_identity_stored` becomes false, and the peer must stay out of Raft until `store_identity` succeeds.
 
         Raises:
+            DiskFull: If there is no space for the identity of a new peer.
             Conflict: If the directory belongs to a peer with another name.
         """
         previous = self.identity
@@ -133,7 +138,7 @@ class DataDirectory:
             )
         else:
             incremented_incarnation = previous.incarnation + 1 + secrets.randbelow(_MAX_INCARNATION_STEP)
-            self._write(
+            self._write_or_defer(
                 replace(previous, incarnation=now_ms if now_ms > previous.incarnation else incremented_incarnation)
             )
         assert self.identity is not None
@@ -169,11 +174,24 @@ class DataDirectory:
         """Record that this peer has become a voter or an observer."""
         assert self.identity is not None
         if not self.identity.was_admitted:
-            self._write(replace(self.identity, was_admitted=True))
+            self._write_or_defer(replace(self.identity, was_admitted=True))
+
+    def store_identity(self) -> None:
+        """Store the identity if a full disk has prevented that so far. Raises `HostEnvironmentError`."""
+        assert self.identity is not None
+        if not self.is_identity_stored:
+            self._write(self.identity)
+
+    def _write_or_defer(self, identity: StoredIdentity) -> None:
+        self.identity = identity
+        self.is_identity_stored = False
+        with contextlib.suppress(DiskFull):
+            self.store_identity()
 
     def _write(self, identity: StoredIdentity) -> None:
         write_record(self.path / "identity.msgpack", formats.DATA_DIRECTORY, identity)
         self.identity = identity
+        self.is_identity_stored = True
 
     def close(self) -> None:
         """Release the lock."""

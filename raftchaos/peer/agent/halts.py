@@ -64,6 +64,7 @@ class LocalHalts:
         self._request_ids: dict[str, str] = {}
         self._callers: dict[str, Caller | None] = {}  # Who requested each halt. This is not stored on disk.
         self._persisted_ids = set(self._halts)
+        self._last_write_failed = False
         self._listeners: list[Callable[[], None]] = []
         self._wake = asyncio.Event()
         self._durability_changed = asyncio.Event()  # Set when a halt may have been committed or stored.
@@ -110,7 +111,12 @@ class LocalHalts:
         self._obey(halt, CALLER.get())
         notified_peers = self._broadcast(effective_id)
         await self._wait_until_durable(effective_id)
-        return HaltResponse(effective_id, self._is_committed(effective_id), notified_peers)
+        return HaltResponse(
+            id=effective_id,
+            committed=self._is_committed(effective_id),
+            notified_peers=notified_peers,
+            disk_full=(self._peer.name,) if self._peer.log.status().disk_full else (),
+        )
 
     async def run(self) -> None:
         """Store new halts, and broadcast and propose the uncommitted ones, until cancelled."""
@@ -121,7 +127,8 @@ class LocalHalts:
             for halt_id in uncommitted_ids:
                 self._broadcast(halt_id)
                 await self._propose(halt_id)
-            await wait_for_event(self._wake, _RETRY_INTERVAL_SECONDS if uncommitted_ids else None)
+            must_retry = uncommitted_ids or self._last_write_failed
+            await wait_for_event(self._wake, _RETRY_INTERVAL_SECONDS if must_retry else None)
 
     # ---- Adding and lifting halts
 
@@ -172,6 +179,7 @@ class LocalHalts:
     async def _persist(self) -> None:
         """Write the current halts to disk if they have changed. Halts are obeyed even if the write fails."""
         if self._persisted_ids == set(self._halts):
+            self._last_write_failed = False
             return
         halts = dict(self._halts)
         write = asyncio.ensure_future(asyncio.to_thread(write_record, self._file, formats.HALTS, list(halts.values())))
@@ -181,8 +189,11 @@ class LocalHalts:
             await asyncio.wait([write])
             raise
         except (RaftchaosError, OSError) as error:
-            log.error("cannot store this peer's halts for its next start: %s", error)
+            if not self._last_write_failed:
+                log.error("cannot store this peer's halts for its next start: %s", error)
+            self._last_write_failed = True
         else:
+            self._last_write_failed = False
             self._persisted_ids = set(halts)
             self._durability_changed.set()
 

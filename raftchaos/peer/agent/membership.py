@@ -168,7 +168,7 @@ class MembershipManager:
                     await asyncio.wait([future], timeout=_RETRY_INTERVAL_SECONDS)
         except TimeoutError:
             status = self._peer.log.status()
-            if not status.quorum.has_quorum:
+            if not status.quorum.has_quorum or status.disk_full:
                 raise NoQuorum(no_quorum_message(status), hint=no_quorum_hint(status)) from None
             raise OutcomeUnknown(f"the leader did not respond within {limits.MEMBERSHIP_TIMEOUT:.0f} s") from None
         finally:

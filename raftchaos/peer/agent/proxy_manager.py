@@ -30,7 +30,15 @@ from typing import Final
 from msgspec import structs
 
 from raftchaos.common import limits
-from raftchaos.common.errors import Conflict, HostEnvironmentError, NotFound, RaftchaosError, Refused, UsageError
+from raftchaos.common.errors import (
+    Conflict,
+    DiskFull,
+    HostEnvironmentError,
+    NotFound,
+    RaftchaosError,
+    Refused,
+    UsageError,
+)
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.network.address import HTTPS_PREFIX, parse_address, parse_service
 from raftchaos.common.records import formats
@@ -194,7 +202,10 @@ class ProxyManager:
                     sock.close()
                     if name not in self._sockets:
                         await self._control.remove_proxy(name)
-            await self._write()
+            try:
+                await self._write()
+            except DiskFull as error:
+                log.warning("a proxy whose port was chosen freely may get another one at the next start: %s", error)
 
     def _configure(self, new_config: ProxyConfig) -> None:
         """Put a proxy of the config file in the place of the stored proxy with its name, if there is one."""
@@ -307,6 +318,7 @@ class ProxyManager:
         async with self._lock:
             previous = self._require(name)
             await asyncio.to_thread(validate_proxy, replace(previous, listen=listen, upstream=upstream))
+            await self._write()  # A full disk must refuse the change before the proxy's connections are closed.
             if listen == previous.listen:
                 requested_listen = previous.requested_listen
                 actual_listen = previous.listen
@@ -354,10 +366,11 @@ class ProxyManager:
         return self._configs[name]
 
     async def remove(self, name: str) -> None:
-        """Stop and delete a proxy. Raises `NotFound`, or `Refused` while an experiment uses it."""
+        """Stop and delete a proxy. Raises `NotFound`, `DiskFull`, or `Refused` while an experiment uses it."""
         async with self._lock:
-            if self._unavailable_configs.pop(name, None):
-                await self._write()
+            if name in self._unavailable_configs:
+                await self._write(without=name)
+                del self._unavailable_configs[name]
                 return
             config = self._require(name)
             if any(self._in_use(f"proxy:{proxy_name}") for proxy_name in (name, *config.server_proxies)):
@@ -367,11 +380,15 @@ class ProxyManager:
                         "raftchaos fault list", "active faults", advice="cancel its task, or remove the toxic"
                     ),
                 )
-            await self._stop_or_restore(config)
+            await self._write(without=name)  # This comes first, so that the proxy keeps relaying if it fails.
+            try:
+                await self._stop_or_restore(config)
+            except RaftchaosError:
+                await self._write()
+                raise
             await self._forget_servers(config)
             self._drop(name)
             self._from_config_file.pop(name, None)
-            await self._write()
         self._on_change()
 
     async def records(self) -> tuple[ProxyRecord, ...]:
@@ -526,9 +543,9 @@ class ProxyManager:
     def _read(self) -> dict[str, ProxyConfig]:
         return {config.name: config for config in read_record(self._file, formats.PROXIES, list[ProxyConfig]) or ()}
 
-    async def _write(self) -> None:
+    async def _write(self, *, without: str | None = None) -> None:
         stored_configs = {**self._configs, **self._from_config_file, **self._unavailable_configs}
-        configs = [config for _, config in sorted(stored_configs.items()) if config is not None]
+        configs = [config for name, config in sorted(stored_configs.items()) if config is not None and name != without]
         await asyncio.to_thread(write_record, self._file, formats.PROXIES, configs)
 
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from raftchaos.cluster.messages.reverts import RevertConfirmation, UnrevertedFault
+from raftchaos.cluster.replicated_log import ReplicaStatus
 from raftchaos.cluster.reverts.confirmation import NodeReport, decide
 from raftchaos.cluster.state_machine.open_reverts import is_stopped, nodes_to_confirm
 from raftchaos.common.records.record import PeerMessage
@@ -32,6 +33,8 @@ class RevertRequest(PeerMessage, frozen=True):
     requester: str
     to: str
     task: str | None
+    needs_nodes: bool = False
+    """Whether the requester cannot follow the log, and so asks which nodes must confirm."""
 
 
 class RevertResponse(PeerMessage, frozen=True):
@@ -41,6 +44,8 @@ class RevertResponse(PeerMessage, frozen=True):
     node: str
     to: str
     report: NodeReport
+    nodes: tuple[str, ...] | None = None
+    """The nodes that must confirm, if the request asks for them and the state of `node` is up to date."""
 
 
 @dataclass(slots=True)
@@ -51,6 +56,8 @@ class _Check:
     """The latest report of each node."""
     awaited: set[str] = field(default_factory=set)
     """The nodes that have not confirmed, but still may."""
+    reported_nodes: set[str] | None = None
+    """The nodes that must confirm according to other peers, or None if none with an up-to-date state has named them."""
     complete: asyncio.Event = field(default_factory=asyncio.Event)
 
 
@@ -91,13 +98,19 @@ class RevertChecker:
                 # Earlier entries stay, because the state forgets the faults of a task that ends meanwhile.
                 for name, faults in nodes_to_confirm(peer.state, task).items():
                     known_faults[name] = faults or known_faults.get(name, [])
+                for name in check.reported_nodes or ():
+                    known_faults.setdefault(name, [])
                 check.reports[peer.name] = self._report(task)
-                is_current = status.ready and status.quorum.has_quorum
-                result = decide(known_faults, check.reports, knows_all_nodes=is_current)
+                knows_all_nodes = _knows_all_nodes(status) or check.reported_nodes is not None
+                result = decide(known_faults, check.reports, knows_all_nodes=knows_all_nodes)
                 check.awaited = {
                     node.name for node in result.unconfirmed_nodes if self._request_report(check_id, node.name, task)
                 }
-                expects_leader = status.quorum.has_quorum and not status.ready
+                expects_leader = status.quorum.has_quorum and not knows_all_nodes
+                if expects_leader and status.disk_full:
+                    # This peer will not learn of a leader, so it asks the voters again, even those that have confirmed.
+                    for name in set(status.quorum.reachable) - check.awaited:
+                        self._request_report(check_id, name, task)
                 if loop.time() >= deadline or not (check.awaited or expects_leader):
                     return result
                 check.complete.clear()
@@ -109,7 +122,7 @@ class RevertChecker:
         """Request a node's report, and return whether one can be expected."""
         if name == self._peer.name:
             return True
-        request = RevertRequest(check_id, self._peer.name, name, task)
+        request = RevertRequest(check_id, self._peer.name, name, task, needs_nodes=self._peer.log.status().disk_full)
         node = self._peer.state.nodes.get(name)
         if node is None or node.status is NodeStatus.FAILED:
             return self._peer.bus.send(name, request)  # The leader would have no one to relay it to.
@@ -126,7 +139,10 @@ class RevertChecker:
         if request.to != self._peer.name:
             self._peer.bus.relay(request.to, request)
             return
-        response = RevertResponse(request.id, self._peer.name, request.requester, self._report(request.task))
+        nodes = None
+        if request.needs_nodes and _knows_all_nodes(self._peer.log.status()):
+            nodes = tuple(nodes_to_confirm(self._peer.state, request.task))
+        response = RevertResponse(request.id, self._peer.name, request.requester, self._report(request.task), nodes)
         self._peer.bus.send(sender, response)  # It returns the way the request came.
 
     def _on_response(self, sender: str, response: RevertResponse) -> None:
@@ -134,7 +150,17 @@ class RevertChecker:
             self._peer.bus.relay(response.to, response)
         elif check := self._checks.get(response.id):
             check.reports[response.node] = response.report
-            if response.report.obstacle is None:
-                check.awaited.discard(response.node)
-            if not check.awaited:
-                check.complete.set()
+            if response.nodes is not None:
+                check.reported_nodes = {*(check.reported_nodes or ()), *response.nodes}
+            if response.report.obstacle is None and response.node in check.awaited:
+                check.awaited.remove(response.node)
+                if not check.awaited:
+                    check.complete.set()
+
+
+def _knows_all_nodes(status: ReplicaStatus) -> bool:
+    """Return whether a peer's own state lists every node that may have faults."""
+    if status.disk_full:
+        # No node can have joined without the only member.
+        return status.quorum.voters == (status.name,) and not status.observers
+    return status.ready and status.quorum.has_quorum

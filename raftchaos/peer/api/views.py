@@ -107,8 +107,11 @@ def _unsafe_reasons(
 ) -> Iterator[str]:
     """Yield the reasons not to start an experiment now."""
     has_quorum = replica.leader is not None and replica.quorum.has_quorum
+    if replica.quorum.disk_full:
+        yield f"the disk is full at {format_names(replica.quorum.disk_full)}"
     if not has_quorum:
-        yield "there is no quorum"
+        if not replica.disk_full:
+            yield "there is no quorum"
     elif not replica.ready:
         yield "this peer has not caught up with the cluster yet"
     if halted:

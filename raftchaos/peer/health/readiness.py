@@ -4,25 +4,32 @@ A *degraded* peer gets no new runs. The checks cover the event loop, the disk, t
 One child process is the *reaper*, the watchdog that reverts faults if the main process dies.
 
 `DiskHealth` makes test writes to detect a full, failing or slow disk before a Raft write is affected.
+`ReadinessMonitor` suspends the replica while the disk is full, and resumes it when there is space.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import os
+import tempfile
 import time
 from collections import deque
 from pathlib import Path
 from typing import Final
 
 from raftchaos.cluster.consensus.replica import Replica
+from raftchaos.cluster.no_quorum import full_disk_remedy
+from raftchaos.common import limits
+from raftchaos.common.errors import DiskFull
 from raftchaos.common.system import portability
+from raftchaos.common.system.files import DISK_FULL_ERRNOS
 from raftchaos.faults.reaper.supervisor import ReaperSupervisor
 from raftchaos.monitoring.peer_health import PeerHealth
 from raftchaos.peer.agent.agent import Agent
 from raftchaos.peer.agent.context import PeerContext
-from raftchaos.peer.agent.data_directory import disk_space_problems
+from raftchaos.peer.agent.data_directory import DataDirectory, disk_space_problems
 from raftchaos.peer.agent.proxy_manager import ProxyManager
 from raftchaos.peer.agent.registration import Registration
 from raftchaos.proxy.control.supervisor import ProxySupervisor
@@ -70,6 +77,20 @@ class DiskHealth:
                 "new data will be lost when the peer exits"
             ]
         return disk_space_problems(self._data_dir) or self._test_write()
+
+    def is_full(self) -> bool:
+        """Return whether a small file finds no space, or exceeds a quota. This blocks."""
+        try:
+            with tempfile.TemporaryFile(dir=self._data_dir) as file:
+                portability.allocate(file.fileno(), _TEST_ALLOCATION_BYTES)
+        except OSError as error:
+            return error.errno in DISK_FULL_ERRNOS  # `problems` reports the other errors.
+        return False
+
+    def has_space_to_resume(self) -> bool:
+        """Return whether a disk that was full has enough space again. This blocks, and may raise `OSError`."""
+        stats = os.statvfs(self._data_dir)
+        return stats.f_bavail * stats.f_frsize >= limits.FREE_DISK_BYTES_TO_RESUME and not self.is_full()
 
     def _test_write(self) -> list[str]:
         """Write and sync a file, and return a message for each problem.
@@ -130,7 +151,7 @@ class ReadinessMonitor:
 
     def __init__(
         self,
-        data_dir: Path,
+        directory: DataDirectory,
         peer: PeerContext,
         *,
         replica: Replica,
@@ -146,7 +167,8 @@ class ReadinessMonitor:
             proxy: The supervisor of the child process that runs all proxies.
             proxies: The manager of the individual proxies.
         """
-        self._disk = DiskHealth(data_dir)
+        self._directory = directory
+        self._disk = DiskHealth(directory.path)
         self._peer = peer
         self._replica = replica
         self._agent = agent
@@ -187,6 +209,12 @@ class ReadinessMonitor:
             reasons.insert(0, self._peer.machine.incompatibility_reason)
         elif not is_live:
             reasons.insert(0, f"the Raft replica has stopped: {self._replica.failure}")
+        elif status.disk_full:
+            reasons.insert(
+                0,
+                "the disk is full: this peer keeps its proxies relaying, but reverts its faults, accepts no new ones, "
+                f"and does not vote; {full_disk_remedy(status.name)}",
+            )
         elif status.leader is None:
             reasons.insert(0, "the peer knows no leader")
             refusals = self._replica.network.refused_by
@@ -217,10 +245,23 @@ class ReadinessMonitor:
             self._disk_check_started_at = self._peer.clock.boot()
             try:
                 self._disk_problems = await asyncio.to_thread(self._disk.problems)
+                await self._suspend_or_resume()
             except OSError as error:
                 self._disk_problems = [f"the data directory's disk is failing: {error.strerror}"]
             self._disk_check_started_at = float("inf")
             await asyncio.sleep(_DISK_CHECK_INTERVAL_SECONDS)
+
+    async def _suspend_or_resume(self) -> None:
+        """Suspend the replica on a full disk, even if Raft has nothing to write. Resume it when there is space."""
+        if self._replica.disk_full or not self._directory.is_identity_stored:
+            if await asyncio.to_thread(self._disk.has_space_to_resume):
+                with contextlib.suppress(DiskFull):  # The next check tries again.
+                    await asyncio.to_thread(self._directory.store_identity)
+                    self._replica.retry_storage()
+        elif self._disk_problems:
+            is_full = await asyncio.to_thread(self._disk.is_full)
+            if is_full:
+                self._replica.report_full_disk()
 
     async def _watch_loop(self) -> None:
         expected_at = self._peer.clock.boot() + _LAG_PROBE_INTERVAL_SECONDS

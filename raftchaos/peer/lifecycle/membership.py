@@ -161,6 +161,8 @@ async def open_replica(
         )
         LOGGER.info("founded the cluster %s", cluster_id)
     directory.mark_raft_files_created()
+    if not directory.is_identity_stored:
+        replica.report_full_disk()
     return replica
 
 

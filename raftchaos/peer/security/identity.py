@@ -14,7 +14,7 @@ from typing import Final
 
 from cryptography import x509
 
-from raftchaos.common.errors import DataCorrupt, HostEnvironmentError, Refused
+from raftchaos.common.errors import DataCorrupt, DiskFull, HostEnvironmentError, Refused
 from raftchaos.common.identity.certificates import (
     CertificateAuthority,
     Validity,
@@ -157,7 +157,12 @@ class PeerIdentity:
         if certificate is not None:
             self._verify_own_certificate()
         if authority is not None and (certificate is None or validity_of(certificate).is_renewal_due(self.now())):
-            self._sign_own_certificate(authority)
+            try:
+                self._sign_own_certificate(authority)
+            except DiskFull as error:
+                if certificate is None:
+                    raise
+                LOGGER.warning("the certificate will be renewed when there is space: %s", error)
 
     def _verify_own_certificate(self) -> None:
         """Raise `DataCorrupt` if the stored certificate is not for this peer or has a bad signature.

@@ -76,6 +76,8 @@ class Disk:
     voted_for: str | None = None
     commit_index: int = 1
     recovering: bool = False
+    is_full: bool = False
+    """Whether every write fails, even that of the vote, as on a copy-on-write file system."""
 
 
 class VirtualJournal(MemoryJournal):
@@ -98,21 +100,41 @@ class VirtualJournal(MemoryJournal):
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
         super().setCurrentTerm(term, votedForNodeId)
-        self.disk.term = term
-        self.disk.voted_for = votedForNodeId
+        self._store_hard_state()
 
     def set_recovering(self, recovering: bool) -> None:
         super().set_recovering(recovering)
-        self.disk.recovering = recovering
+        self._store_hard_state()
+
+    def _store_hard_state(self) -> None:
+        if self.disk.is_full:
+            self.disk_full = True
+            return
+        self.disk.term = self.term
+        self.disk.voted_for = self.voted_for
+        self.disk.recovering = self.recovering
+
+    def rewrite(self) -> None:
+        def finish() -> None:
+            self.disk_full = False
+            self._store_hard_state()
+            self.sync()
+
+        if not self._sync_scheduled:
+            self._sync_scheduled = True
+            self._schedule_sync(finish)
 
     def flush(self) -> None:
         has_changes = not self.is_synced or self.snapshot is not self.disk.snapshot
-        if has_changes and not self.stalled and not self._sync_scheduled:
+        if has_changes and not self.stalled and not self._sync_scheduled and not self.disk_full:
             self._sync_scheduled = True
             self._schedule_sync(self.sync)
 
     def sync(self) -> None:
         self._sync_scheduled = False
+        if self.disk.is_full or self.disk_full:
+            self.disk_full = True
+            return
         self.disk.entries = self.entries[self.snapshot_index + 1 - self.first_index :]
         self.disk.snapshot = self.snapshot
         self.disk.commit_index = self.commit_index

@@ -1,20 +1,14 @@
-"""Tests that follow the procedures of docs/guides/operations.md for a lost majority, backups and full disks."""
+"""Tests that follow the procedures of docs/guides/operations.md for a lost majority and for backups."""
 
 from __future__ import annotations
 
-import contextlib
 import json
 import re
 import shutil
-import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 from tests.support.processes.cluster_driver import (
-    ApiError,
     Cluster,
     PeerProcess,
     Shop,
@@ -24,8 +18,6 @@ from tests.support.processes.cluster_driver import (
     wait_until,
 )
 from tests.support.processes.http_traffic import Sampler
-
-FULL_DISK_MIB = 96  # Large enough not to count as nearly full at the start.
 
 
 def run_json(*arguments: str) -> dict[str, Any]:
@@ -161,64 +153,3 @@ def test_a_damaged_backup_is_refused(cluster: Cluster, tmp_path: Path) -> None:
         assert refused.returncode == 5, refused.stderr
         assert str(file) in refused.stderr
         assert not (tmp_path / "new").exists()
-
-
-# ---- a full disk
-
-
-@pytest.fixture
-def small_disk(tmp_path: Path) -> Iterator[Path]:
-    """Provide a folder on a small disk of its own."""
-    folder = tmp_path / "node-2"
-    folder.mkdir(mode=0o700)
-    size = f"size={FULL_DISK_MIB}m,mode=0700"
-    mount = subprocess.run(["mount", "-t", "tmpfs", "-o", size, "tmpfs", str(folder)], capture_output=True, text=True)
-    if mount.returncode != 0:
-        pytest.skip(f"this machine lets nobody mount a tmpfs (run as root): {mount.stderr.strip()}")
-    yield folder
-    subprocess.run(["umount", "-l", str(folder)], check=True)
-
-
-@pytest.mark.root
-def test_a_peer_whose_disk_is_nearly_full_is_degraded_and_one_whose_disk_is_full_ends(
-    small_disk: Path, cluster: Cluster
-) -> None:
-    cluster.start(3)
-    peer = cluster["node-2"]
-    other = cluster["node-3"]
-    filler = small_disk / "filler"
-    filler.write_bytes(bytes((FULL_DISK_MIB // 2) * 2**20))
-    node = wait_until(lambda: _node_with_status(other, "node-2", "degraded"), 15, "node-2 is degraded")
-    assert "free on the disk" in " ".join(node["reasons"])
-    with contextlib.suppress(OSError), filler.open("ab", buffering=0) as file:
-        while True:
-            file.write(bytes(64))
-    ids = [_submit(other, number) for number in range(200) if peer in cluster.running()]
-    assert peer.wait_exit() == 5, peer.output()
-    output = peer.output()
-    assert f"{peer.data}" in output
-    assert "No space left" in output
-    assert len(cluster.leader(among=[cluster["node-1"], other]).status()["quorum"]["reachable"]) == 2
-
-    filler.unlink()
-    peer.start()
-    cluster.wait_ready()
-    stored_ids = {task["id"] for task in peer.get("/api/v1/tasks?limit=200")["tasks"]}
-    assert {task for task in ids if task} <= stored_ids, "what was answered is there"
-
-
-def _node_with_status(peer: PeerProcess, name: str, status: str) -> dict[str, Any] | None:
-    node: dict[str, Any] = peer.get(f"/api/v1/nodes/{name}")
-    return node if node["status"] == status else None
-
-
-def _submit(peer: PeerProcess, number: int) -> str:
-    """Submit a task and return its ID, or "" if the outcome is unknown."""
-    targets = {"selector": {"no": "node"}, "onNoTargets": "skip"}
-    document = orchestration("parallel", [outage("one", 1)], targets)
-    try:
-        return str(peer.post("/api/v1/tasks", {"document": document, "id": f"task-{number}"}, timeout=30)["id"])
-    except ApiError as error:
-        if error.status != 503:
-            raise
-        return ""

@@ -160,11 +160,6 @@ class Machine:
         """Whether the main process of its peer has ended by SIGKILL."""
         return self.process is not None and self.process.poll() == -signal.SIGKILL
 
-    @property
-    def failing(self) -> bool:
-        """Whether the peer has logged that it cannot continue. It then reverts its faults and exits eventually."""
-        return "the replica stops" in self.output().rpartition(STARTED)[2]
-
     def processes(self) -> list[psutil.Process]:
         """Return all processes of the machine except zombies."""
         alive = []

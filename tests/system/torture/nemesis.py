@@ -23,8 +23,6 @@ LEADER_TIMEOUT_SECONDS = 2.0
 CROWD_COUNT_DELAY_SECONDS = 5.0
 """The seconds after which a crowd's runs are counted, which is before the halt."""
 RETRY_SECONDS = 0.5
-NOTICE_SECONDS = 3.0
-"""The seconds within which a peer that hit a full disk at the last moment has logged it or exited."""
 
 
 class Nemesis:
@@ -179,9 +177,6 @@ class Nemesis:
         elif disturbance.kind == "fill disk":
             self.record(f"{victim.name} is {'alive' if victim.running else 'dead'} with a full disk")
             victim.free_disk()
-            until = now() + NOTICE_SECONDS
-            while victim.running and now() < until + limits.SHUTDOWN_TIMEOUT * victim.failing:
-                time.sleep(0.1)
         elif disturbance.kind == "step clock":
             victim.set_clock(0)
         elif disturbance.kind == "hang disk":

@@ -103,9 +103,9 @@ async def test_concurrent_marks_are_written_in_batches(
     writes: list[object] = []
     append = UndoJournal._append
 
-    def counting_append(self: UndoJournal, entry: bytes, *, sync: bool) -> None:
+    def counting_append(self: UndoJournal, entry: bytes, **options: Any) -> None:
         writes.append(entry)
-        append(self, entry, sync=sync)
+        append(self, entry, **options)
 
     monkeypatch.setattr(UndoJournal, "_append", counting_append)
     runs = [f"many/{number}" for number in range(50)]

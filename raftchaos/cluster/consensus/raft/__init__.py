@@ -10,6 +10,7 @@ library do its pending work. The other modules are:
 - `election_timer`, `leader`, `membership` and `snapshots`: the decisions about when the library should campaign,
   append, change the members and compact the log.
 - `read_index` and `data_loss_recovery`: linearizable reads and recovery from a backup, which the library lacks.
+- `full_disk`: the suspension of a peer that cannot store anything.
 
 No code in this package blocks on the network or sleeps, so tests can drive it message by message on a virtual clock.
 """

@@ -109,7 +109,7 @@ class ElectionTimer:
 
     def _may_campaign(self) -> bool:
         state = self._state
-        if not state.is_voter or state.journal.recovering:
+        if not state.is_voter or state.journal.recovering or state.journal.disk_full:
             return False
         # If an outdated configuration lists this peer as the only voter, the peer would elect itself without asking the
         # real voters.

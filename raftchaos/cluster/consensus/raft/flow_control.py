@@ -214,7 +214,7 @@ class FlowControl:
             due_followers.update(self._start_observer_round(current_time))
         if not due_followers:
             return
-        recipients = self._admit(sorted(due_followers & state.connected), current_time)
+        recipients = self._admit(sorted(due_followers & state.connected - state.full_disk_peers), current_time)
         chunk_number = 0
         for name, message in state.library.append_entries(recipients):
             progress = self.progress[name]

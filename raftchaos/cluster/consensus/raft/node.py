@@ -19,6 +19,7 @@ from raftchaos.cluster.consensus.raft.data_loss_recovery import DataLossRecovery
 from raftchaos.cluster.consensus.raft.election_timer import ElectionTimer
 from raftchaos.cluster.consensus.raft.flow_control import FlowControl
 from raftchaos.cluster.consensus.raft.follower import Follower
+from raftchaos.cluster.consensus.raft.full_disk import FullDisk
 from raftchaos.cluster.consensus.raft.leader import Leader
 from raftchaos.cluster.consensus.raft.membership import Membership
 from raftchaos.cluster.consensus.raft.read_index import ReadIndex
@@ -83,6 +84,7 @@ class RaftNode:
         self.election_timer = ElectionTimer(state)
         self.read_index = ReadIndex(state)
         self.recovery = DataLossRecovery(state, self._propose_recovery_confirmation)
+        self._full_disk = FullDisk(state)
         self._votes = corrections.VoteTally()
         self._handled_role = Role.FOLLOWER
         self._handled_term = journal.term
@@ -117,6 +119,7 @@ class RaftNode:
     def tick(self) -> None:
         """Do all work that is due, for all messages and commands since the last tick."""
         state = self.state
+        self._follow_disk()
         if state.is_leader:
             self._tick_as_leader()
         else:
@@ -127,9 +130,10 @@ class RaftNode:
         state.journal.flush()
         if not state.is_leader:
             self.follower.acknowledge()
-        if state.journal.recovering:
+        if state.journal.recovering and not state.journal.disk_full:
             self.recovery.advance()
             self.election_timer.expire_if_only_voter()
+        self._follow_disk()
         state.owner.on_tick()
 
     def next_tick_at(self) -> float:
@@ -231,6 +235,37 @@ class RaftNode:
         self.recovery.report_data_loss(evidence)
         self._handle_role_change()
 
+    # A full disk
+
+    def report_full_disk(self) -> None:
+        """Take no part in Raft until `retry_storage` succeeds; see `raft.full_disk`."""
+        self.state.journal.disk_full = True
+        self._follow_disk()
+
+    def retry_storage(self) -> None:
+        """Start storing everything anew, if the disk was full. When that succeeds, this peer takes part again."""
+        if self.state.journal.disk_full and self._snapshots.restore_working_file():
+            self.state.journal.rewrite()
+
+    def _follow_disk(self) -> None:
+        if not self._full_disk.follow_journal():
+            return
+        self._handle_role_change()
+        self.follower.reset()
+        self.election_timer.restart()
+        self.election_timer.expire_if_only_voter()
+        self.state.owner.wake()
+
+    def _on_disk_status(self, peer: str, message: Message) -> None:
+        state = self.state
+        if message["full"]:
+            state.full_disk_peers.add(peer)
+            self._forget_if_leader(peer)
+        else:
+            state.full_disk_peers.discard(peer)
+            self._begin_exchange(peer)
+        state.owner.on_status_change()
+
     # Commands
 
     def append_command(self, request_id: str, command: bytes) -> bool:
@@ -293,28 +328,43 @@ class RaftNode:
         state = self.state
         state.connected.add(peer)
         state.owner.on_peer_connected(peer)
+        self._full_disk.on_connected(peer)
+        self._begin_exchange(peer)
+        state.owner.on_status_change()
+
+    def _begin_exchange(self, peer: str) -> None:
+        """Start over with a peer, because earlier Raft messages to it may have been lost."""
         self.recovery.on_connected(peer, self.flow_control.highest_acknowledged.get(peer, 0))
         self.flow_control.on_connected(peer)
-        state.owner.on_status_change()
 
     def on_disconnected(self, peer: str) -> None:
         """Handle the end of a connection."""
         state = self.state
         state.connected.discard(peer)
         state.recovering_peers.discard(peer)
+        state.full_disk_peers.discard(peer)
+        self._forget_if_leader(peer)
+        state.owner.on_status_change()
+
+    def _forget_if_leader(self, peer: str) -> None:
+        state = self.state
         if peer == state.leader:
             state.leader = None
             state.leader_disconnects += 1
             self.follower.reset()
             self.election_timer.on_leader_disconnected(peer)
             state.owner.wake()
-        state.owner.on_status_change()
 
     def on_message(self, sender: str, message: Message) -> None:
         """Handle a message that has passed `transport.messages.validate`."""
         kind = message["type"]
+        self._follow_disk()
         if kind in self._handlers:
-            self._on_message_with_term(sender, message)
+            if not self.state.journal.disk_full:
+                self._on_message_with_term(sender, message)
+                self._follow_disk()
+        elif kind == "disk_status":
+            self._on_disk_status(sender, message)
         elif kind == "apply_command":
             self._on_forwarded_command(sender, message)
         elif kind == "recovery_status":
@@ -339,10 +389,9 @@ class RaftNode:
     def _on_append_entries(self, leader: str, message: Message) -> None:
         state = self.state
         if state.role is Role.CANDIDATE:
-            # The library would step down while handling this message. Deliver an empty heartbeat to make it step down
-            # earlier, so that `self.follower` is reset before the real message is handled.
-            heartbeat = {"type": "append_entries", "term": state.term, "commit_index": 0}
-            state.library.deliver(leader, heartbeat)
+            # The library would step down while handling this message. Make it step down earlier, so that
+            # `self.follower` is reset before the message is handled.
+            state.library.step_down()
             self._handle_role_change()
         state.set_leader(leader)
         self.election_timer.on_leader_heard()

@@ -7,7 +7,6 @@ which it never syncs to disk. The durable copy of the snapshot is kept by the *j
 
 from __future__ import annotations
 
-import errno
 import logging
 from pathlib import Path
 from typing import Final
@@ -47,13 +46,36 @@ class Snapshots:
         journal = state.journal
         # The journal keeps this many entries in memory after a snapshot, for followers that lag slightly.
         journal.trailing_entries = min(journal.trailing_entries, max_entries // 2)
-        working_file.unlink(missing_ok=True)
-        if journal.snapshot is not None:
-            _write_private(working_file, journal.snapshot.encode())
+        self._incoming_file = working_file.with_name(working_file.name + ".1.tmp")
+        """The file in which the library assembles the leader's snapshot."""
+        self._initial_snapshot = journal.snapshot
+        """The snapshot that the library loads in its first tick, or None once it has done so."""
+        self._is_working_file_incomplete = journal.snapshot is not None
+        if journal.snapshot is None:
+            working_file.unlink(missing_ok=True)
+        else:
+            working_file.touch(mode=0o600)  # The library calls `read` only if the file exists.
+        if not self.restore_working_file():
+            journal.disk_full = True
+
+    def restore_working_file(self) -> bool:
+        """Copy the journal's snapshot to the working file if that is still to do. Return False if the disk is full."""
+        snapshot = self._state.journal.snapshot
+        if snapshot is not None and self._is_working_file_incomplete:
+            try:
+                _write_private(self._working_file, snapshot.encode())
+            except OSError as error:
+                if error.errno not in files.DISK_FULL_ERRNOS:
+                    raise
+                return False
+            self._is_working_file_incomplete = False
+        return True
 
     def request_if_due(self) -> None:
         """Ask the library for a snapshot in the coming tick if the log has grown enough."""
         journal = self._state.journal
+        if journal.disk_full:
+            return
         new_entry_count = self._state.library.applied_index - max(journal.snapshot_index, 1)
         has_grown_enough = new_entry_count >= self._max_entries or journal.bytes_since_snapshot >= self._max_bytes
         # The library stores the last two applied entries in each snapshot, so at least two must be new.
@@ -80,7 +102,9 @@ class Snapshots:
     def read(self, path: Path) -> tuple[LogEntry, LogEntry]:
         """Parse a snapshot and return the last two entries it covers. This is the library's `deserializer` callback."""
         try:
-            self._loaded = Snapshot.decode(path.read_bytes())
+            # The working file is incomplete if the peer has started on a full disk.
+            self._loaded = self._initial_snapshot or Snapshot.decode(path.read_bytes())
+            self._initial_snapshot = None
         except ValueError as error:
             self._error = files.corruption_error(path, str(error))
             raise
@@ -111,7 +135,7 @@ class Snapshots:
 
         Raises:
             DataCorrupt: The snapshot is damaged, or the state machine cannot read it.
-            OSError: The library could not store the snapshot.
+            OSError: The snapshot cannot be stored or read, for another reason than a full disk.
         """
         state = self._state
         chunk = message.pop("serialized")
@@ -126,16 +150,22 @@ class Snapshots:
         # The commit index is 0 on purpose. Given the leader's commit index, the library would commit the entries that
         # the snapshot is about to replace.
         request = {"type": "append_entries", "term": state.term, "commit_index": 0, "serialized": chunk}
-        state.library.deliver(leader, request)
+        try:
+            state.library.deliver(leader, request)
+        except OSError as error:  # The library lets an error escape when it closes the file.
+            if error.errno not in files.DISK_FULL_ERRNOS:
+                raise
         _, _, is_last = chunk
-        if is_last:
-            self._install_loaded_snapshot(leader)
-        return bool(is_last)
+        return bool(is_last) and self._install_loaded_snapshot(leader)
 
-    def _install_loaded_snapshot(self, leader: str) -> None:
+    def _install_loaded_snapshot(self, leader: str) -> bool:
+        """Restore the state from the snapshot that the library has loaded. Return False if it could not store it."""
         self.raise_swallowed_error()
         if self._loaded is None:
-            raise OSError(errno.EIO, f"the leader's snapshot could not be stored in {self._working_file}")
+            # The library only logs the cause. If that was not a full disk, the journal's rewrite runs into it too.
+            self._incoming_file.unlink(missing_ok=True)
+            self._state.journal.disk_full = True
+            return False
         try:
             self._state.owner.restore(self._loaded.state)
         except ValueError as error:
@@ -144,6 +174,7 @@ class Snapshots:
                 hint="the peers may run different versions of raftchaos: install the same version on all of them",
             ) from error
         self._state.journal.set_snapshot(self._loaded)
+        return True
 
 
 def _write_private(path: Path, data: bytes) -> None:

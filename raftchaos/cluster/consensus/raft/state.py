@@ -88,6 +88,8 @@ class RaftState:
     """The names of the peers to which this peer has a connection."""
     recovering_peers: set[str] = field(default_factory=set)
     """Connected peers that have reported that they are recovering from a loss of data."""
+    full_disk_peers: set[str] = field(default_factory=set)
+    """Connected peers that have reported that their disk is full."""
     newest_committed_configuration: int = 0
     """The highest index of a committed configuration that another peer has reported."""
 
@@ -146,9 +148,9 @@ class RaftState:
         return len(names.intersection(configuration.voters)) >= configuration.majority
 
     def available_voters(self) -> set[str]:
-        """Return the voters that are reachable and not recovering, which may include this peer."""
-        names = {name for name in self.configuration.voters if name in self.connected} - self.recovering_peers
-        if self.is_voter and not self.journal.recovering:
+        """Return the reachable voters that are not recovering and have disk space, which may include this peer."""
+        names = self.connected.intersection(self.configuration.voters) - self.recovering_peers - self.full_disk_peers
+        if self.is_voter and not self.journal.recovering and not self.journal.disk_full:
             names.add(self.name)
         return names
 
@@ -159,7 +161,12 @@ class RaftState:
             self.owner.on_status_change()
 
     def send(self, recipient: str, message: Message) -> bool:
-        """Add the current term to a message and send it. Some of the library's messages do not include the term."""
+        """Add the current term to a message and send it. Some of the library's messages do not include the term.
+
+        While the disk is full, the message is dropped, because it may depend on something that is not stored.
+        """
+        if self.journal.disk_full:
+            return False
         message["term"] = self.journal.term
         return self.network.send(recipient, message)
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from raftchaos.cluster.consensus.entries import VOTER_CHANGE, MemberChange
 from raftchaos.cluster.consensus.storage import bootstrap
 from raftchaos.cluster.consensus.storage.wal import DurableJournal
-from raftchaos.common.errors import HostEnvironmentError, Refused
+from raftchaos.common.errors import DiskFull, HostEnvironmentError, Refused
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +48,8 @@ def force_new_cluster(data_dir: Path, *, name: str, cluster_id: str) -> None:
     """Make a stopped peer the only member of the new cluster `cluster_id`, keeping all entries of its log.
 
     Even entries that this peer does not know to be committed are kept, because another peer may have reported them to a
-    client as committed. The operation can be repeated after an interruption. Raises the errors of `summarize_log`.
+    client as committed. The operation can be repeated after an interruption. Raises the errors of `summarize_log`,
+    and `DiskFull`.
     """
     with _member_journal(data_dir, name) as journal:
         configuration = journal.configuration
@@ -62,9 +63,16 @@ def force_new_cluster(data_dir: Path, *, name: str, cluster_id: str) -> None:
         journal.setRaftCommitIndex(journal.last_index)
         journal.move_to_cluster(cluster_id)
         journal.sync()
+        _raise_if_disk_full(journal)
         # If the peer was recovering from a loss of data, the lost data belonged to the old cluster and no longer
         # matters.
         journal.set_recovering(False)
+        _raise_if_disk_full(journal)
+
+
+def _raise_if_disk_full(journal: DurableJournal) -> None:
+    if journal.disk_full:
+        raise DiskFull(f"cannot write {journal.path}: its disk is full")
 
 
 @contextlib.contextmanager

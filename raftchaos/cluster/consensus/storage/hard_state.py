@@ -1,7 +1,7 @@
 """The file `vote`, which stores a peer's Raft term and vote, and detects when it has been restored from a backup.
 
 The file has two *slots* of one disk sector each, and every write overwrites the older slot in place. Such a write needs
-no new disk space, so a peer can vote even when its disk is full. An interrupted write leaves the other slot intact.
+no new disk space, except on a copy-on-write file system. An interrupted or failed write leaves the other slot intact.
 """
 
 from __future__ import annotations
@@ -92,6 +92,8 @@ class HardStateFile:
             UnsupportedFormat: The file has another format version.
         """
         self.path = path
+        self.is_stored = True
+        """Whether `state` is on disk. After a failed `update`, it is not until the next one succeeds."""
         try:
             self._descriptor = os.open(path, os.O_RDWR)
         except FileNotFoundError:
@@ -144,13 +146,19 @@ class HardStateFile:
         self.update(recovering=self.state.recovering or is_copy or log_is_older, file_id=file_id)
 
     def update(self, **changes: Any) -> None:
-        """Change the given fields of the state, and write the result to the older slot."""
-        state = replace(self.state, **changes, write_count=self.state.write_count + 1)
+        """Change the given fields of the state, and write the result to the older slot.
+
+        After a failure, `state` keeps the changes, and the next call writes the same slot again.
+        """
+        self.state = replace(self.state, **changes)
+        self.is_stored = False
+        state = replace(self.state, write_count=self.state.write_count + 1)
         offset = SLOT_DISTANCE * (state.write_count % 2)
         if os.pwrite(self._descriptor, state.encode(), offset) != SLOT_SIZE:
             raise OSError(errno.EIO, "the vote was only partly written", str(self.path))
         portability.fdatasync(self._descriptor)
         self.state = state
+        self.is_stored = True
 
     def close(self) -> None:
         """Release the file. Calling this again has no effect."""

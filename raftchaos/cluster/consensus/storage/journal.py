@@ -43,6 +43,11 @@ class MemoryJournal(Journal):
         """The highest index known to be committed. After a restart it may be lower than it was."""
         self.recovering = False
         """Whether this peer may have lost votes it cast or entries it acknowledged; see `raft.data_loss_recovery`."""
+        self.disk_full = False
+        """Whether the disk has run out of space, so that anything in memory may be unstored; see `raft.full_disk`.
+
+        While this is set, `flush` and `sync` store nothing. Only `rewrite` clears it.
+        """
         self.initial_peers: dict[str, str] = {}
         """The names and addresses of the peers to contact when joining, until the log lists the members."""
         self.trailing_entries = TRAILING_ENTRIES
@@ -143,6 +148,11 @@ class MemoryJournal(Journal):
     def sync(self) -> None:
         """Make all changes durable before returning. This must not be called while a `flush` is in progress."""
         self.stable_index = self.last_index
+
+    def rewrite(self) -> None:
+        """Start storing everything anew after the disk was full. If that succeeds, `disk_full` is cleared."""
+        self.disk_full = False
+        self.sync()
 
     def close(self, *, discard_changes: bool = False) -> None:
         """Store the remaining changes unless `discard_changes` is set, and close any files."""

@@ -7,6 +7,10 @@ event loop never waits for the disk.
 A *checkpoint* stores a new snapshot and replaces the log with the entries after that snapshot. Both files are written
 under temporary names and then renamed, so a crash at any moment leaves every acknowledged entry on disk.
 
+A write that finds the disk full sets `disk_full`, and nothing more is appended to that log file. Repeating the sync
+would prove nothing, because the kernel may have dropped the data and reports a failure only once (Rebello et al., "Can
+Applications Recover from fsync Failures?", 2020). `rewrite` stores the content of memory in new files instead.
+
 The methods with camel-case names are called by the Raft library PySyncObj. A log entry is the tuple (payload, index,
 term). The *hard state* is the current term, the vote, and the flag `recovering`, which says that the peer may have lost
 data. It is stored in the separate file `vote`.
@@ -14,9 +18,10 @@ data. It is stored in the separate file `vote`.
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -134,7 +139,7 @@ class _Checkpoint:
     required: bool
     """Whether the checkpoint must succeed, because new entries cannot be appended to the old log file.
 
-    If the disk is full, a required checkpoint raises an error, whereas an optional one is postponed.
+    If the disk is full, a required checkpoint fails the whole write, whereas an optional one is postponed.
     """
 
 
@@ -147,13 +152,17 @@ class PendingWrite:
     checkpoint: _Checkpoint | None
     last_index: int
     """The index up to which the log will be on disk after this write. Deleting entries meanwhile lowers it."""
+    is_rewrite: bool
+    """Whether this write stores everything anew after the disk was full."""
     complete: bool = False
+    """Whether the write has succeeded."""
 
 
 class DurableJournal(MemoryJournal):
     """A journal that is stored in the files of a folder.
 
-    Methods that write may raise `OSError`, after which the journal must not be used.
+    Methods that write set `disk_full` if there is no space. For any other failure they raise `OSError`, after which the
+    journal must not be used.
     """
 
     def __init__(self, directory: Path, *, cluster_id: str | None, name: str) -> None:
@@ -240,13 +249,25 @@ class DurableJournal(MemoryJournal):
         if torn_bytes:
             logger.warning("%s: truncated an incomplete last record of %d bytes", self.path, torn_bytes)
             os.ftruncate(self._descriptor, valid_bytes)
-        # If the previous process was killed, its last writes may still be only in the page cache, so sync them.
-        portability.fdatasync(self._descriptor)
-        files.sync_directory(self.path.parent)
-        # The marker file holds the number of the last synced batch. A log that ends earlier has been rolled back.
-        self._hard_state.detect_restore(log_is_older=self._sequence < self._marker.highest_sequence)
-        self._marker.move_to(self._sequence)
+        with self._noting_full_disk():
+            # If the previous process was killed, its last writes may still be only in the page cache, so sync them.
+            portability.fdatasync(self._descriptor)
+            files.sync_directory(self.path.parent)
+        with self._noting_full_disk():
+            # The marker file holds the number of the last synced batch. A log that ends earlier has been rolled back.
+            self._hard_state.detect_restore(log_is_older=self._sequence < self._marker.highest_sequence)
+            self._marker.move_to(self._sequence)
         self.recovering = self._hard_state.state.recovering
+
+    @contextlib.contextmanager
+    def _noting_full_disk(self) -> Iterator[None]:
+        """Set `disk_full` instead of raising its error, which would interrupt the library in the middle of a change."""
+        try:
+            yield
+        except OSError as error:
+            if error.errno not in files.DISK_FULL_ERRNOS:
+                raise
+            self.disk_full = True
 
     # Changes
 
@@ -287,12 +308,14 @@ class DurableJournal(MemoryJournal):
 
         This ensures that the peer never sends a message based on a term that it could forget in a crash.
         """
-        self._hard_state.update(term=term, voted_for=votedForNodeId)
+        with self._noting_full_disk():
+            self._hard_state.update(term=term, voted_for=votedForNodeId)
         super().setCurrentTerm(term, votedForNodeId)
 
     def set_recovering(self, recovering: bool) -> None:
         """Store whether this peer is recovering from a loss of data, and sync the flag to disk before returning."""
-        self._hard_state.update(recovering=recovering)
+        with self._noting_full_disk():
+            self._hard_state.update(recovering=recovering)
         super().set_recovering(recovering)
 
     def onOneSecondTimer(self) -> None:
@@ -311,14 +334,27 @@ class DurableJournal(MemoryJournal):
 
     def flush(self) -> None:
         """Start writing and syncing all changes in a thread, unless the previous batch is still being written."""
-        if self.pending_write is None and self._has_changes():
+        if self.pending_write is None and self._has_changes() and not self.disk_full:
             self._write_batch(self.run_in_thread)
 
     def sync(self) -> None:
         """Write and sync all changes in the calling thread. This must not be called while a batch is being written."""
         assert self.pending_write is None
-        if self._has_changes():
+        if self._has_changes() and not self.disk_full:
             self._write_batch(run_inline)
+
+    def rewrite(self) -> None:
+        """Store the term and vote again, and start writing the snapshot and the log to new files in a thread.
+
+        If all of that succeeds, `disk_full` is cleared. Nothing happens while another batch is being written.
+        """
+        if self.pending_write is not None:
+            return
+        with self._noting_full_disk():
+            # This comes first, because a log must not be of a later term than the stored one.
+            self._hard_state.update()
+            self._checkpoint_required = True
+            self._write_batch(self.run_in_thread, is_rewrite=True)
 
     @property
     def is_writing(self) -> bool:
@@ -328,7 +364,7 @@ class DurableJournal(MemoryJournal):
     def _has_changes(self) -> bool:
         return bool(self._unwritten) or self._commit_index_due or self._checkpoint_due or self._checkpoint_required
 
-    def _write_batch(self, run: RunInThread) -> None:
+    def _write_batch(self, run: RunInThread, *, is_rewrite: bool = False) -> None:
         self._sequence += 1
         batch = Batch(self._sequence, self.commit_index, self._unwritten)
         checkpoint = None
@@ -337,7 +373,13 @@ class DurableJournal(MemoryJournal):
             later_entries = self.entries[self.snapshot_index + 1 - self.first_index :]
             log_content = encode_log(header, replace(batch, entries=later_entries))
             checkpoint = _Checkpoint(self.snapshot, log_content, self._checkpoint_required)
-        write = PendingWrite(self._sequence, checksummed.encode_record(pack(batch)), checkpoint, self.last_index)
+        write = PendingWrite(
+            sequence=self._sequence,
+            batch_record=checksummed.encode_record(pack(batch)),
+            checkpoint=checkpoint,
+            last_index=self.last_index,
+            is_rewrite=is_rewrite,
+        )
         self.pending_write = write
         self._unwritten = []
         self._written_commit_index = self.commit_index
@@ -348,13 +390,27 @@ class DurableJournal(MemoryJournal):
 
     def _write(self, write: PendingWrite) -> None:
         """Write and sync a batch. This runs in the writer thread, and no other thread may use the file meanwhile."""
-        if write.checkpoint is not None and self._stage(write.checkpoint):
-            self._switch_files(write.checkpoint)
-        else:
-            files.write_all(self._descriptor, write.batch_record)
-            portability.fdatasync(self._descriptor)
+        try:
+            if write.checkpoint is not None and self._stage(write.checkpoint):
+                self._switch_files(write.checkpoint)
+            else:
+                self._append_to_file(write.batch_record)
+        except OSError as error:
+            if error.errno in files.DISK_FULL_ERRNOS:
+                return  # `_finish_write` finds the write incomplete.
+            raise
         self._marker.move_to(write.sequence)
         write.complete = True
+
+    def _append_to_file(self, record: bytes) -> None:
+        synced_bytes = os.fstat(self._descriptor).st_size
+        try:
+            files.write_all(self._descriptor, record)
+            portability.fdatasync(self._descriptor)
+        except OSError:
+            # Otherwise the next process could read the record from the page cache, and believe that it is on disk.
+            os.ftruncate(self._descriptor, synced_bytes)
+            raise
 
     def _stage(self, checkpoint: _Checkpoint) -> bool:
         """Write a checkpoint's files under temporary names. Return False if a full disk postpones the checkpoint."""
@@ -383,9 +439,15 @@ class DurableJournal(MemoryJournal):
         os.close(old_descriptor)
 
     def _finish_write(self) -> None:
-        assert self.pending_write is not None
-        self.stable_index = max(self.stable_index, self.pending_write.last_index)
+        write = self.pending_write
+        assert write is not None
         self.pending_write = None
+        if not write.complete:
+            self.disk_full = True
+            return
+        self.stable_index = max(self.stable_index, write.last_index)
+        if write.is_rewrite and self._hard_state.is_stored:
+            self.disk_full = False
 
     def close(self, *, discard_changes: bool = False) -> None:
         """Sync the remaining changes and close the files. The writer thread must have ended.

@@ -38,6 +38,7 @@ _OWN_MESSAGES: Final[dict[str, _Fields]] = {
     "read_index": {"id": str},
     "read_index_reply": {"id": str, "index": (int, type(None))},
     "recovery_status": {"recovering": bool},
+    "disk_status": {"full": bool},
     "last_acknowledged": {"term": int, "index": int, "entry_term": int},
     "last_start": {"directory": str, "incarnation": int},
     "remove_me": {},

@@ -23,6 +23,7 @@ METRICS: Final = (
         "Number of reachable voters that this peer can lose and still reach a majority; if negative, the "
         "number of additional voters that a majority needs",
     ),
+    Metric("raftchaos_raft_disk_full", "gauge", "0 or 1", "Whether this peer is out of Raft because its disk is full"),
     Metric("raftchaos_raft_voters", "gauge", "peers", "Voting members of the cluster"),
     Metric("raftchaos_raft_voters_reachable", "gauge", "peers", "Voters that this peer reaches, itself included"),
     Metric("raftchaos_raft_observers", "gauge", "peers", "Members that receive the log and do not vote"),

@@ -1,4 +1,4 @@
-"""Virtual clusters under random partitions, crashes, restores and membership changes.
+"""Virtual clusters under random partitions, crashes, full disks, restores and membership changes.
 
     python -m tests.unit.cluster.consensus.random_faults [--seeds 1000] [--first 0]
 
@@ -56,6 +56,7 @@ class RandomFaults:
         end = cluster.time + SECONDS_OF_FAULTS
         faults = [self._partition, cluster.heal, cluster.heal, self._crash, self._restart, self._restart]
         faults += [self._transfer_leadership, self._special_fault, self._special_fault, self._special_fault]
+        faults += [self._fill_disk, self._free_disks, self._free_disks]
         while cluster.time < end:
             cluster.run(self.rng.expovariate(25))
             self._write()
@@ -63,7 +64,13 @@ class RandomFaults:
                 self.rng.choice(faults)()
         cluster.message_delays = None
         self._restart()
+        # Unlike Raft's messages, the status of a disk is sent only once on a connection, and may have been lost.
+        for name in cluster.peers:
+            cluster.isolate(name)
         cluster.heal()
+        while any(peer.journal.disk.is_full or peer.journal.disk_full for peer in cluster.peers.values()):
+            self._free_disks()
+            cluster.run(0.1)
         cluster.run_until(self._has_converged, SECONDS_TO_CONVERGE)
         applied_anywhere = [entry.request_id for _, entry in sorted(cluster.applied.items())]
         for member in self._members():
@@ -104,6 +111,16 @@ class RandomFaults:
         for name in names if self.rng.random() < 0.1 else self.rng.sample(names, min(1, len(names))):
             self.cluster.crash(name)
             self.counts["crashes"] += 1
+
+    def _fill_disk(self) -> None:
+        self.cluster.disks[self.rng.choice(sorted(self.cluster.disks))].is_full = True
+        self.counts["full disks"] += 1
+
+    def _free_disks(self) -> None:
+        for disk in self.cluster.disks.values():
+            disk.is_full = False
+        for peer in self.cluster.peers.values():
+            peer.node.retry_storage()
 
     def _restart(self) -> None:
         self.cluster.start("".join(name for name in self.cluster.disks if name not in self.cluster.peers))

@@ -254,22 +254,22 @@ async def test_a_peer_that_does_not_read_loses_its_connection(cluster: RealClust
     await cluster.settled()
 
 
-async def test_a_full_disk_stops_the_replica_and_says_so(
+async def test_a_broken_disk_stops_the_replica_and_says_so(
     cluster: RealCluster, caplog: pytest.LogCaptureFixture
 ) -> None:
     await cluster.grow("a", "b", "c")
     leader = await cluster.leader()
 
-    def raise_disk_full(write: object) -> None:
-        raise OSError(28, "No space left on device")
+    def fail(write: object) -> None:
+        raise OSError(5, "Input/output error")
 
-    leader.node.state.journal._write = raise_disk_full  # type: ignore[method-assign]
+    leader.node.state.journal._write = fail  # type: ignore[method-assign]
     with pytest.raises((NoQuorum, OutcomeUnknown)):
         await leader.propose("w:1", b"x")
     await leader.stopped.wait()
     assert isinstance(leader.failure, HostEnvironmentError)
-    assert "No space" in str(leader.failure)
-    assert "the replica stops: [Errno 28] No space left on device" in caplog.text
+    assert "Input/output error" in str(leader.failure)
+    assert "the replica stops: [Errno 5] Input/output error" in caplog.text
     assert "Traceback" not in caplog.text
     assert leader.status().leader is None
     with pytest.raises(NoQuorum, match="stopped"):

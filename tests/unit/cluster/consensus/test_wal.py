@@ -17,7 +17,7 @@ from raftchaos.cluster.consensus.storage.snapshot import Snapshot
 from raftchaos.cluster.consensus.storage.wal import DurableJournal
 from raftchaos.common.errors import Conflict, DataCorrupt, HostEnvironmentError, UnsupportedFormat
 from raftchaos.common.records.formats import RAFT_LOG
-from raftchaos.common.system import files
+from raftchaos.common.system import files, portability
 from tests.support.consensus.virtual_cluster import command_entry
 
 
@@ -228,9 +228,62 @@ def test_a_full_disk_postpones_an_own_snapshot_but_not_the_leader_s(
     journal = peer.restart()
     assert (journal.snapshot, journal.last_index) == (None, 12)
     install(journal, snapshot_at(50))
-    with pytest.raises(OSError, match="No space"):
-        journal.flush()
+    journal.flush()
+    assert (journal.disk_full, journal.stable_index) == (True, 0)
     assert peer.restart().last_index == 12
+
+
+def fail_for_lack_of_space(descriptor: int) -> None:
+    raise OSError(errno.EDQUOT, "Disk quota exceeded")
+
+
+def test_after_a_failed_sync_only_a_new_file_is_trusted(peer: Peer, monkeypatch: pytest.MonkeyPatch) -> None:
+    journal = peer.restart()
+    stored_index = journal.last_index
+    add(journal, 3)
+    with monkeypatch.context() as patch:
+        patch.setattr(portability, "fdatasync", fail_for_lack_of_space)
+        journal.flush()
+    add(journal, 1)
+    journal.flush()
+    journal.sync()
+    assert (journal.disk_full, journal.stable_index) == (True, stored_index)
+
+    with journal.path.open("rb") as old_file:
+        journal.rewrite()
+        assert not journal.path.samefile(f"/proc/self/fd/{old_file.fileno()}")
+    assert (journal.disk_full, journal.stable_index) == (False, stored_index + 4)
+    add(journal, 1)
+    journal.flush()
+    assert peer.restart().last_index == stored_index + 5
+
+
+def test_the_next_process_does_not_find_a_batch_whose_sync_failed(peer: Peer, monkeypatch: pytest.MonkeyPatch) -> None:
+    journal = peer.restart()
+    stored_index = journal.last_index
+    add(journal, 3)
+    with monkeypatch.context() as patch:
+        patch.setattr(portability, "fdatasync", fail_for_lack_of_space)
+        journal.flush()
+    journal = peer.restart()
+    assert (journal.last_index, journal.recovering) == (stored_index, False)
+
+
+def test_a_vote_that_found_no_space_is_stored_by_the_rewrite(peer: Peer, monkeypatch: pytest.MonkeyPatch) -> None:
+    def no_space(descriptor: int, data: bytes, offset: int) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "pwrite", no_space)
+        journal = peer.restart()
+        assert journal.disk_full
+        journal.setCurrentTerm(5, "b")
+        journal.rewrite()
+        assert journal.disk_full
+    journal.rewrite()
+    assert not journal.disk_full
+    journal = peer.restart()
+    assert (journal.term, journal.voted_for, journal.recovering) == (5, "b", False)
 
 
 # Damage
