@@ -77,13 +77,17 @@ def _halt_parts(response: HaltResponse) -> list[str]:
     halt_id = escape(response.id)
     if response.committed:
         return [*parts, f"{halt_id} is in the log, so nothing starts until `raftchaos resume`."]
+    if response.unstored_at:
+        parts.append(
+            f"[yellow]The halt could not be stored at {escape(format_names(response.unstored_at))}.[/] Repeat it if "
+            "that peer restarts before its disk has space."
+        )
     if response.disk_full:
         full_peers = escape(format_names(response.disk_full))
         return [
             *parts,
             f"[yellow]The disk is full at {full_peers}, so {halt_id} is not known to be in the log.[/] It binds the "
-            f"peers that it has reached: {escape(format_names(response.notified_peers))}. A peer that is restarted "
-            "while its disk is full may forget it.",
+            f"peers that it has reached: {escape(format_names(response.notified_peers))}.",
         ]
     return [
         *parts,

@@ -158,6 +158,12 @@ tests:
               summary: "The disk of a is full: its proxies relay, but it does not vote or run faults."
               runbook_url: https://raftchaos.example/docs/guides/runbooks/disk-full.md
       - {eval_time: 180s, alertname: RaftchaosDiskFull, exp_alerts: []}
+  - name: no disk is full
+    interval: 5s
+    input_series:
+      - {series: 'raftchaos_raft_disk_full{job="j", instance="a"}', values: "0x43"}
+    alert_rule_test:
+      - {eval_time: 120s, alertname: RaftchaosDiskFull, exp_alerts: []}
   - name: a node is only degraded
     interval: 5s
     input_series:

@@ -253,6 +253,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
             notified_peers=tuple(sorted(notified_nodes)),
             reverts=await self._confirm_halt(peers_to_ask) if confirm else None,
             disk_full=tuple(sorted({name for response in responses.values() for name in response.disk_full})),
+            unstored_at=tuple(sorted({name for response in responses.values() for name in response.unstored_at})),
         )
 
     async def _confirm_halt(self, peers: Sequence[str]) -> RevertConfirmation | None:

@@ -289,10 +289,9 @@ class HaltResponse(ApiResponse, frozen=True):
     reverts: RevertConfirmation | None = None
     """Which nodes have confirmed that their faults are reverted. It is omitted if the request has `confirm: false`."""
     disk_full: tuple[str, ...] = ()
-    """The responding peers whose disk is full.
-
-    They obey the halt, but may be unable to store it, and do not learn whether the others have committed it.
-    """
+    """The responding peers whose disk is full. They do not learn whether the others have committed the halt."""
+    unstored_at: tuple[str, ...] = ()
+    """The responding peers that have failed to store the halt. They obey it, but would forget it in a restart."""
 
 
 class ResumeBody(ApiRequestBody, frozen=True):

@@ -7,17 +7,34 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from raftchaos.common.errors import HostEnvironmentError
+from raftchaos.common.errors import DiskFull, HostEnvironmentError
 from raftchaos.common.records.formats import DATA_DIRECTORY_FILES, MAX_HEADER_BYTES, Format
 from raftchaos.common.records.record import unpack
-from raftchaos.common.system.files import corruption_error, read_regular_file, write_atomically
+from raftchaos.common.system.files import corruption_error, read_regular_file, replace_from_reserve, write_atomically
 
 T = TypeVar("T")
 
 
-def write_record(path: Path, file_format: Format, value: Any) -> None:
-    """Atomically replace the file's content with `value`, which may consist of records and built-in types."""
-    write_atomically(path, file_format.seal(msgspec.msgpack.encode(value)))
+def write_record(path: Path, file_format: Format, value: Any, *, reserve: Path | None = None) -> None:
+    """Atomically replace the file's content with `value`, which may consist of records and built-in types.
+
+    Args:
+        reserve: A file whose space is used up if the disk is full.
+
+    Raises:
+        DiskFull: If there is no space, and no usable reserve.
+        HostEnvironmentError: If the file cannot be written for another reason.
+    """
+    data = file_format.seal(msgspec.msgpack.encode(value))
+    try:
+        write_atomically(path, data)
+    except DiskFull as disk_full:
+        if reserve is None:
+            raise
+        try:
+            replace_from_reserve(path, data, reserve)
+        except OSError as error:
+            raise disk_full from error
 
 
 def read_record(path: Path, file_format: Format, value_type: type[T]) -> T | None:

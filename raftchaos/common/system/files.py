@@ -62,6 +62,22 @@ def write_atomically(path: Path, data: bytes) -> None:
         raise error_class(f"cannot write {path}: {error.strerror}") from error
 
 
+def replace_from_reserve(path: Path, data: bytes, reserve: Path) -> None:
+    """Replace a file atomically on a full disk, by overwriting and renaming a larger file that exists for this purpose.
+
+    This needs no new space, except on a copy-on-write file system. Raises OSError.
+    """
+    descriptor = os.open(reserve, os.O_WRONLY | os.O_NOFOLLOW)
+    try:
+        write_all(descriptor, data)
+        os.ftruncate(descriptor, len(data))
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+    os.replace(reserve, path)
+    sync_directory(path.parent)
+
+
 def write_synced(path: Path, data: bytes, flags: int = os.O_TRUNC) -> None:
     """Write a file with mode 0600 and sync its content, but not its directory entry. Raises OSError."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | flags, 0o600)

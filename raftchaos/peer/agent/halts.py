@@ -27,6 +27,7 @@ from raftchaos.common.identity.callers import CALLER, Caller, parse_forwarded_ca
 from raftchaos.common.records import formats
 from raftchaos.common.records.files import read_record, write_record
 from raftchaos.common.records.record import PeerMessage, Text
+from raftchaos.common.system.files import write_atomically
 from raftchaos.common.system.threads import shielded
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.agent.wakeups import wait_for_event
@@ -35,8 +36,19 @@ MAX_LOCAL_HALTS: Final = 64
 """The maximum number of halts that a peer keeps on disk until they reach the Raft log."""
 _RETRY_INTERVAL_SECONDS: Final = 0.5  # How often an uncommitted halt is broadcast and proposed again.
 _DURABILITY_TIMEOUT_SECONDS: Final = 1.0  # How long a request waits for its halt to be committed or stored.
+_RESERVE_FILE: Final = "halt.reserve"
+_RESERVE_BYTES: Final = 16 * 1024  # Enough for several halts with the longest reason.
 
 log = logging.getLogger(__name__)
+
+
+def reserve_space_for_halts(data_dir: Path) -> None:
+    """Create the file whose space lets a halt be stored on a full disk, unless it exists.
+
+    This blocks. Raises `HostEnvironmentError` or `OSError`.
+    """
+    if not (data_dir / _RESERVE_FILE).exists():
+        write_atomically(data_dir / _RESERVE_FILE, bytes(_RESERVE_BYTES))
 
 
 class HaltMessage(PeerMessage, frozen=True):
@@ -116,6 +128,7 @@ class LocalHalts:
             committed=self._is_committed(effective_id),
             notified_peers=notified_peers,
             disk_full=(self._peer.name,) if self._peer.log.status().disk_full else (),
+            unstored_at=(self._peer.name,) if self._last_write_failed else (),
         )
 
     async def run(self) -> None:
@@ -182,7 +195,10 @@ class LocalHalts:
             self._last_write_failed = False
             return
         halts = dict(self._halts)
-        write = asyncio.ensure_future(asyncio.to_thread(write_record, self._file, formats.HALTS, list(halts.values())))
+        reserve = self._file.with_name(_RESERVE_FILE)
+        write = asyncio.ensure_future(
+            asyncio.to_thread(write_record, self._file, formats.HALTS, list(halts.values()), reserve=reserve)
+        )
         try:
             await shielded(write)
         except asyncio.CancelledError:

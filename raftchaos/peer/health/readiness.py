@@ -22,7 +22,7 @@ from typing import Final
 from raftchaos.cluster.consensus.replica import Replica
 from raftchaos.cluster.no_quorum import full_disk_remedy
 from raftchaos.common import limits
-from raftchaos.common.errors import DiskFull
+from raftchaos.common.errors import DiskFull, HostEnvironmentError
 from raftchaos.common.system import portability
 from raftchaos.common.system.files import DISK_FULL_ERRNOS
 from raftchaos.faults.reaper.supervisor import ReaperSupervisor
@@ -30,6 +30,7 @@ from raftchaos.monitoring.peer_health import PeerHealth
 from raftchaos.peer.agent.agent import Agent
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.agent.data_directory import DataDirectory, disk_space_problems
+from raftchaos.peer.agent.halts import reserve_space_for_halts
 from raftchaos.peer.agent.proxy_manager import ProxyManager
 from raftchaos.peer.agent.registration import Registration
 from raftchaos.proxy.control.supervisor import ProxySupervisor
@@ -244,7 +245,7 @@ class ReadinessMonitor:
         while True:
             self._disk_check_started_at = self._peer.clock.boot()
             try:
-                self._disk_problems = await asyncio.to_thread(self._disk.problems)
+                self._disk_problems = await asyncio.to_thread(self._check_disk)
                 await self._suspend_or_resume()
             except OSError as error:
                 self._disk_problems = [f"the data directory's disk is failing: {error.strerror}"]
@@ -262,6 +263,12 @@ class ReadinessMonitor:
             is_full = await asyncio.to_thread(self._disk.is_full)
             if is_full:
                 self._replica.report_full_disk()
+
+    def _check_disk(self) -> list[str]:
+        """Return the disk's problems, after replacing any reserve that a halt has used up. This blocks."""
+        with contextlib.suppress(HostEnvironmentError):  # `problems` reports a disk that cannot be written.
+            reserve_space_for_halts(self._directory.path)
+        return self._disk.problems()
 
     async def _watch_loop(self) -> None:
         expected_at = self._peer.clock.boot() + _LAG_PROBE_INTERVAL_SECONDS

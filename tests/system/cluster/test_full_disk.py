@@ -106,6 +106,8 @@ def test_the_only_peer_relays_and_recovers_although_it_is_restarted_on_the_full_
     halted = peer.cli("halt")
     assert halted.returncode == 0, halted.stdout + halted.stderr
     assert "The disk is full at node-1" in halted.stdout
+    assert "could not be stored" not in halted.stdout
+    fill(disk)  # The halt has released the rest of its reserve.
     refused = peer.cli("proxy", "remove", "api")
     assert "No space left" in refused.stderr
     assert probe(stored_port)[2] == 200
@@ -115,6 +117,9 @@ def test_the_only_peer_relays_and_recovers_although_it_is_restarted_on_the_full_
     peer.start()
     wait_until_full(peer)
     assert failures_since(shop, reverted_at) == []
+    assert peer.status()["halted"]
+    fill(disk)
+    assert "could not be stored at node-1" in peer.cli("halt").stdout, "the first halt has used up the reserve"
 
     peer.end()  # No process survives, as in a reboot.
     fill(disk)

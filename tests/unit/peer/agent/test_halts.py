@@ -152,10 +152,10 @@ async def test_a_disk_that_hangs_delays_neither_the_others_nor_the_log(
     second = await cluster.add("b")
     release = threading.Event()
 
-    def write(path: Path, file_format: Format, value: object) -> None:
+    def write(path: Path, file_format: Format, value: object, *, reserve: Path) -> None:
         if path.parent == first.folder:
             release.wait(TIMEOUT_SECONDS)
-        write_record(path, file_format, value)
+        write_record(path, file_format, value, reserve=reserve)
 
     monkeypatch.setattr("raftchaos.peer.agent.halts.write_record", write)
     try:
