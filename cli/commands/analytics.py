@@ -53,6 +53,7 @@ _NO_INSIGHT_EXPLANATIONS = {
     NoInsightReason.TOO_FEW_READINGS: "the first one needs about six minutes of steady traffic without faults",
     NoInsightReason.NO_RECENT_READINGS: "nothing without faults was recorded in the last ten minutes",
     NoInsightReason.UNKNOWN_ENDPOINT: "no request to this endpoint was recorded, so check its name in the objective",
+    NoInsightReason.UNKNOWN_PROXY: "no open proxy of this name has had traffic, so check the name in the objective",
     NoInsightReason.MODEL_PENDING: "the first forecast is being computed",
     NoInsightReason.MODEL_FAILED: "the forecast failed, and the peer's log says why",
 }
@@ -114,6 +115,7 @@ def _show_series_anomalies(source: SeriesSource, peers: str, output: str) -> Non
         {"anomalies": series_anomalies},
         *([rows] if series_anomalies else []),
         summary,
+        *_proxy_note(source, decomposition.metric),
         *_unit_note(decomposition.unit),
     )
 
@@ -207,7 +209,7 @@ def insights(node: str | None, peers: str, output: str) -> None:
 @NODE_OPTION
 @client_options
 def health(node: str | None, peers: str, output: str) -> None:
-    """Show the health score of a peer's node in the last minute, and what lowers it.
+    """Show the health score of a peer's node in the last minute, which is that of its worst proxy, and what lowers it.
 
     \b
     Example:
@@ -222,6 +224,8 @@ def health(node: str | None, peers: str, output: str) -> None:
             rows.add_row(factor.component, format_number(factor.value), points, weight, f"{factor.impact:+z.1f}")
         without_data = ", ".join(_MISSING_DATA_LABELS.get(name, name) for name in health_score.unmeasured_components)
         rows.title = f"{escape(health_score.target)}: {format_health(health_score)}"
+        if health_score.proxy:
+            rows.title += f"; worst proxy: {escape(health_score.proxy)}"
         if without_data:
             rows.title += f"; no data: {without_data}"
     _show_table_or_message(output, response, rows, "no health score yet: nothing is recorded")
@@ -303,6 +307,13 @@ def series_format(values: Iterable[float | None]) -> Callable[[float], str]:
     return lambda value: f"{value:z,.{decimals}f}"
 
 
+def _proxy_note(source: SeriesSource, analyzed_metric: str) -> list[str]:
+    """Return a line that names the proxy, if the peer has chosen one for a metric without a label."""
+    if not source.is_recorded or analyzed_metric == source.name:
+        return []
+    return [escape(f"This is {analyzed_metric}, the worst of the node's proxies. Use that form to select another.")]
+
+
 def _unit_note(unit: str) -> list[str]:
     return [f"Unit: {escape(unit)}"] if unit else []
 
@@ -356,7 +367,7 @@ def forecast(source: SeriesSource, horizon: float | None, peers: str, output: st
     notes.append("The naive forecast, for comparison, repeats the last season or the last value.")
     if stride > 1:
         notes.append(f"These are {rows.row_count} of {len(prediction.points):,} steps. Use -o json for all.")
-    show(output, data, rows, *notes, *_unit_note(prediction.unit))
+    show(output, data, rows, *notes, *_proxy_note(source, prediction.metric), *_unit_note(prediction.unit))
 
 
 @click.command("trend")
@@ -405,6 +416,7 @@ def trend(source: SeriesSource, peers: str, output: str) -> None:
         data,
         *map(escape, (estimate.summary, *changes)),
         *([] if estimate.test == "none" else [rows]),
+        *_proxy_note(source, estimate.metric),
         *_unit_note(unit_of(source.name) if source.is_recorded else ""),
     )
 
@@ -430,7 +442,7 @@ def decompose(source: SeriesSource, output_file: Path | None, peers: str, output
     data, result = _decompose(source, peers)
     if output_file is not None:
         _write_csv(result, output_file)
-    _show_decomposition(output, data, result)
+    _show_decomposition(output, data, result, _proxy_note(source, result.metric))
 
 
 def _decompose(source: SeriesSource, peers: str) -> tuple[object, Decomposition]:
@@ -447,7 +459,7 @@ def _decompose(source: SeriesSource, peers: str) -> tuple[object, Decomposition]
     return {"decomposition": result}, result
 
 
-def _show_decomposition(output: str, data: object, result: Decomposition) -> None:
+def _show_decomposition(output: str, data: object, result: Decomposition, notes: list[str]) -> None:
     """Print the decomposition `result` as a table with a summary, or print `data` if the output is JSON or YAML."""
     columns = _column_names(result)
     rows = table("time", *columns, right=columns)
@@ -470,7 +482,7 @@ def _show_decomposition(output: str, data: object, result: Decomposition) -> Non
             f"These are the last {_MAX_DECOMPOSITION_ROWS} of {len(steps):,} steps. Use --output-file "
             "or -o json for all."
         )
-    show(output, data, rows, *map(escape, summary), *_unit_note(result.unit))
+    show(output, data, rows, *map(escape, summary), *notes, *_unit_note(result.unit))
 
 
 def _write_csv(result: Decomposition, file: Path) -> None:

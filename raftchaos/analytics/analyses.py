@@ -16,6 +16,7 @@ from raftchaos.analytics.forecasts.decomposition import decompose, requested_per
 from raftchaos.analytics.forecasts.model import fit_model
 from raftchaos.analytics.forecasts.results import to_decomposition, to_forecast
 from raftchaos.analytics.forecasts.seasonality import by_cycle
+from raftchaos.analytics.recording.faults import TimeRange
 from raftchaos.analytics.results.recorded_metrics import unit_of, value_bounds
 from raftchaos.analytics.results.views import Decomposition, Forecast, ForecastPoint
 from raftchaos.analytics.series import Floats, Series
@@ -46,10 +47,13 @@ def forecast_metric(
     return replace(forecast, points=points, unit=unit_of(metric))
 
 
-def decompose_metric(metric: str, series: Series, raw: Series, periods: Sequence[float] = ()) -> Decomposition:
+def decompose_metric(
+    metric: str, series: Series, raw: Series, periods: Sequence[float] = (), faults: Sequence[TimeRange] = ()
+) -> Decomposition:
     """Estimate the trend and the seasons from `series`, and report them beside the `raw` values of the same steps.
 
-    The effects of faults, which only `raw` contains, thus appear in the remainder.
+    The effects of faults, which only `raw` contains, thus appear in the remainder. `faults` are the periods that they
+    affected.
 
     Raises:
         UsageError: See `decompose`.
@@ -64,6 +68,7 @@ def decompose_metric(metric: str, series: Series, raw: Series, periods: Sequence
         observed=observed.optional_values(),
         remainder=Series(observed.times, remainder, observed.step).optional_values(),
         unit=unit_of(metric),
+        fault_periods=tuple((since, until) for since, until in faults if until > result.start),
     )
 
 

@@ -9,16 +9,16 @@ from __future__ import annotations
 
 import contextlib
 import math
-import operator
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from functools import partial
+from typing import Final, NamedTuple
 
 import numpy as np
-from msgspec.structs import replace
 
 from raftchaos.analytics.analyses import MIN_FORECAST_READINGS, MIN_FORECAST_STEP, decompose_metric, forecast_metric
+from raftchaos.analytics.anomalies.drift import Degradation
 from raftchaos.analytics.forecasts.decomposition import requested_periods
-from raftchaos.analytics.health import compute_health, slowdown_factor
+from raftchaos.analytics.health import compute_health, latency_factor, lowest_health, slowdown_factor
 from raftchaos.analytics.history import History
 from raftchaos.analytics.impact.baseline import baseline_start, find_disturbances, mask_disturbances
 from raftchaos.analytics.impact.control_groups import ControlGroups
@@ -30,7 +30,7 @@ from raftchaos.analytics.recording.buckets import RESOLUTIONS, retention_seconds
 from raftchaos.analytics.recording.events import MAX_TIMESTAMP
 from raftchaos.analytics.recording.faults import KnownFault, TimeRange
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.analytics.results.recorded_metrics import parse_objectives
+from raftchaos.analytics.results.recorded_metrics import base_name, parse_objectives, with_proxy
 from raftchaos.analytics.results.views import (
     Anomaly,
     Decomposition,
@@ -54,6 +54,7 @@ DEFAULT_HORIZON_MINUTES: Final = 30
 LATENCY_METRICS: Final = ("latency_p50", "latency_p95", "latency_p99")
 DEFAULT_IMPACT_METRICS: Final = ("latency_p95", "error_ratio")
 _TREND_HISTORY_STEPS: Final = 2880  # Two days of minutes, which can show a daily season.
+_COMPARISON_SECONDS: Final = 3600  # Without a warning, the worst proxy is the one with the highest mean in this time.
 _MIN_BASELINE_SECONDS: Final = 600.0
 _MIN_BASELINE_STEPS: Final = 15.0
 _MAX_BASELINE_LOOKBACK_FACTOR: Final = 6
@@ -75,6 +76,12 @@ class AdvancedAnalyticsEngine:
 
     Times are in seconds since the epoch. Trends, decompositions, forecasts and insights leave out the traffic that
     registered faults affected, and report counts per minute.
+
+    Each proxy is judged by itself. If there are several, an analysis of errors or latency without a label describes the
+    worst of them, and names it in its result.
+
+    The methods whose names begin with `plan_` read the recording, and return the slow rest of an analysis as a function
+    that can be pickled and called in another process.
     """
 
     def __init__(
@@ -83,15 +90,14 @@ class AdvancedAnalyticsEngine:
         node: str = "",
         *,
         objectives: Mapping[str, float] | None = None,
-        run_analysis: Callable[..., Any] = operator.call,
     ) -> None:
         """Create the engine of a recording.
 
         Args:
             analytics: The recording.
             node: The name of the node that recorded it, for use in the results.
-            objectives: Upper limits for insights by metric, such as `{"latency_p95": 300}`.
-            run_analysis: Calls a function that needs statsmodels with the given arguments, by default in this process.
+            objectives: Upper limits for insights by metric, such as `{"latency_p95": 300}`. One without a label holds
+                for each proxy.
 
         Raises:
             UsageError: An objective is invalid.
@@ -103,8 +109,7 @@ class AdvancedAnalyticsEngine:
         self.insight_tracker = InsightTracker(parse_objectives(objectives or {}))
         """The current and past insights, and the reason why a metric has none."""
         self._affected_periods = self._incident_detector.affected_periods
-        self._run_analysis = run_analysis
-        self._usual_latency_ms = math.nan
+        self._usual_latency_by_proxy: dict[str | None, float] = {}
         # When the usual latency was last computed, in minutes since the epoch.
         self._usual_latency_minute = -1
 
@@ -160,7 +165,14 @@ class AdvancedAnalyticsEngine:
             NotFound: The metric is unknown. The error lists the known metrics.
             UsageError: The range is invalid, for example because it ends before it starts.
         """
+        return self.plan_trend(metric, start, end, step, periods)()
+
+    def plan_trend(
+        self, metric: str, start: float, end: float, step: int | None = None, periods: Sequence[float] = ()
+    ) -> Callable[[], Trend]:
+        """Return a function that computes the result of `analyze_trend`."""
         history = self.history()
+        metric = self._of_worst_proxy(metric, history)
         # A slope can be estimated across gaps of any length.
         series = history.prepare(metric, self.clamp_start(start, end), end, step, max_missing_share=1.0)
         if len(series):
@@ -170,8 +182,7 @@ class AdvancedAnalyticsEngine:
             stored_since = self.analytics.present - retention_seconds(step)
             history_start = max(self.analytics.start_time, stored_since, series.end - _TREND_HISTORY_STEPS * step)
             series = history.prepare(metric, min(start, history_start), end, step, max_missing_share=1.0)
-        trend: Trend = self._run_analysis(find_trend, series, metric, requested_periods(series, periods), start)
-        return trend
+        return partial(find_trend, series, metric, requested_periods(series, periods), start)
 
     def decompose(
         self, metric: str, start: float, end: float, step: int | None = None, periods: Sequence[float] = ()
@@ -189,13 +200,17 @@ class AdvancedAnalyticsEngine:
             NotFound: The metric is unknown.
             UsageError: The series is too short; the message gives the length that is needed.
         """
+        return self.plan_decomposition(metric, start, end, step, periods)()
+
+    def plan_decomposition(
+        self, metric: str, start: float, end: float, step: int | None = None, periods: Sequence[float] = ()
+    ) -> Callable[[], Decomposition]:
+        """Return a function that computes the result of `decompose`."""
         history = self.history()
+        metric = self._of_worst_proxy(metric, history)
         series = history.prepare(metric, self.clamp_start(start, end), end, step)
-        result: Decomposition = self._run_analysis(
-            decompose_metric, metric, series, history.raw(metric, series), periods
-        )
-        fault_periods = ((since, until) for since, until in history.excluded if until > result.start and since < end)
-        return replace(result, fault_periods=tuple(fault_periods))
+        faults = [(since, until) for since, until in history.excluded if since < end]
+        return partial(decompose_metric, metric, series, history.raw(metric, series), periods, faults)
 
     def forecast(
         self,
@@ -215,12 +230,27 @@ class AdvancedAnalyticsEngine:
             NotFound: The metric is unknown.
             UsageError: There are too few readings, they ended too long ago, or the horizon is invalid.
         """
+        return self.plan_forecast(metric, horizon, start=start, end=end, step=step, periods=periods)()
+
+    def plan_forecast(
+        self,
+        metric: str,
+        horizon: int = DEFAULT_HORIZON_MINUTES,
+        *,
+        start: float | None = None,
+        end: float | None = None,
+        step: int | None = None,
+        periods: Sequence[float] = (),
+    ) -> Callable[[], Forecast]:
+        """Return a function that computes the result of `forecast`."""
         if horizon < 1:
             raise UsageError(f"found a horizon of {horizon} minutes, expected at least 1")
         complete_until = max(0, self.analytics.complete_until(1))
         end = complete_until if end is None else min(_validate_timestamp(end), complete_until)
         start = self.clamp_start(end - limits.DECOMPOSITION_SECONDS if start is None else start, end)
-        series = self.history().prepare(metric, start, end, step, min_step=MIN_FORECAST_STEP)
+        history = self.history()
+        metric = self._of_worst_proxy(metric, history)
+        series = history.prepare(metric, start, end, step, min_step=MIN_FORECAST_STEP)
         if series.reading_count < MIN_FORECAST_READINGS:
             raise UsageError(
                 f"found {series.reading_count} readings of {metric} without faults, "
@@ -233,8 +263,7 @@ class AdvancedAnalyticsEngine:
                 "which is longer than its whole history",
                 hint="try again after five minutes of steady traffic",
             )
-        forecast: Forecast = self._run_analysis(forecast_metric, metric, series, end, horizon * MINUTE, periods)
-        return forecast
+        return partial(forecast_metric, metric, series, end, horizon * MINUTE, periods)
 
     def generate_insights(self) -> list[Insight]:
         """Compare the forecasts of traffic, errors, latency and resources with their limits, most urgent first.
@@ -243,7 +272,7 @@ class AdvancedAnalyticsEngine:
         """
         history = self.history()
         self.insight_tracker.check_due(history)
-        self.insight_tracker.update(self._run_analysis(fit_all, self.insight_tracker.subjects(history)), history)
+        self.insight_tracker.update(fit_all(self.insight_tracker.subjects(history)), history)
         return self.insight_tracker.current
 
     # ---- Impact
@@ -260,7 +289,8 @@ class AdvancedAnalyticsEngine:
         If the faults applied to only a random sample of the requests, that sample is compared with the remaining
         requests (the control group). Otherwise the period of the faults is compared with a baseline, which consists of
         one period before the faults and one after them. Each baseline period is as long as the faults lasted, but at
-        least ten minutes. The step is five or ten seconds, unless only coarser data is still stored.
+        least ten minutes. The step is five or ten seconds, unless only coarser data is still stored. If there are
+        several proxies, this comparison is made for each of them.
 
         Times at which unrelated faults were active are excluded from the comparison. These times come from the
         recording and from the `faults` argument, which lists the intervals of faults on other nodes. A metric is
@@ -271,7 +301,9 @@ class AdvancedAnalyticsEngine:
             return [impact for impact in impact_by_control(*groups, seed=int(start)) if impact.metric in metrics]
         window = self.impact_window(start, end, faults)
         series_by_metric = {
-            metric: self.analytics.series(metric, window.start, window.end, window.step) for metric in metrics
+            name: self.analytics.series(name, window.start, window.end, window.step)
+            for metric in metrics
+            for name in self._by_proxy(metric)
         }
         return impacts_by_time(series_by_metric, start, end, window.disturbances)
 
@@ -300,19 +332,20 @@ class AdvancedAnalyticsEngine:
     # ---- Health
 
     def calculate_health_score(self) -> HealthScore | None:
-        """Return the health score of the last five minutes, or None if nothing was recorded in that time.
+        """Return the health score of the worst proxy in the last five minutes, or None if nothing was recorded.
 
         The score (see `raftchaos.analytics.health`) uses errors, latency, the age of the oldest unanswered request,
         resource saturation, anomalies and a lasting slowdown. Unlike the score that a peer computes for itself, it does
         not cover whether fault targets are reachable or whether faults could be reverted.
         """
+        return lowest_health(self._health_of(proxy) for proxy in self.analytics.traffic_sources() or [None])
+
+    def _health_of(self, proxy: str | None) -> HealthScore | None:
         present = self.analytics.present
-        usual_ms = self.usual_latency()
+        latency_ms = self._mean(with_proxy("latency_p95", proxy), present - HEALTH_WINDOW_SECONDS, present)
         measurements = {
-            "errors": self._error_ratio(present - HEALTH_WINDOW_SECONDS, present),
-            "latency": self._mean("latency_p95", present - HEALTH_WINDOW_SECONDS, present) / usual_ms
-            if usual_ms > 0
-            else math.nan,
+            "errors": self._error_ratio(proxy, present - HEALTH_WINDOW_SECONDS, present),
+            "latency": latency_factor(latency_ms, self.usual_latency(proxy)),
             "waiting": self._mean("oldest_request_seconds", present - HEALTH_WINDOW_SECONDS, present),
             "saturation": max(
                 (
@@ -322,28 +355,29 @@ class AdvancedAnalyticsEngine:
                 key=_nan_as_lowest,
             ),
         }
-        if math.isnan(measurements["errors"]) and measurements["waiting"] >= limits.LATE_REQUEST_SECONDS:
+        has_no_response = math.isnan(self._error_ratio(None, present - HEALTH_WINDOW_SECONDS, present))
+        if has_no_response and measurements["waiting"] >= limits.LATE_REQUEST_SECONDS:
             measurements["availability"] = 0.0  # Requests are waiting, but none has completed.
         known_measurements = {name: value for name, value in measurements.items() if not math.isnan(value)}
         if known_measurements:
             known_measurements["anomalies"] = self.max_severity(expected=False)
-            known_measurements["slowdown"] = self.slowdown()
-        return compute_health(self._incident_detector.node or "recording", known_measurements)
+            known_measurements["slowdown"] = self.slowdown(proxy)
+        return compute_health(self._incident_detector.node or "recording", known_measurements, proxy)
 
-    def slowdown(self) -> float:
-        """Return the factor of a lasting rise in latency that no fault explains, or 1 if there is no such rise.
+    def slowdown(self, proxy: str | None = None) -> float:
+        """Return the factor of a lasting rise in a proxy's latency that no fault explains, or 1 if there is none.
 
-        An anomaly or a current warning confirms a rise. The warning usually comes first.
+        An anomaly or a current warning confirms a rise. The warning usually comes first. `proxy` is one of the
+        recording's `traffic_sources`.
         """
-        self._incident_detector.advance()
         factors = [
             slowdown_factor(insight.current, insight.usual)
             for insight in self.insight_tracker.current
-            if insight.metric == "latency_p95"
+            if insight.metric == with_proxy("latency_p95", proxy)
             and insight.status.is_warning
             and self.analytics.present - insight.made_at <= HEALTH_WINDOW_SECONDS
         ]
-        if degradation := self._incident_detector.latency_degradation:
+        if degradation := self._latency_degradation(proxy):
             factors.append(slowdown_factor(degradation.level, degradation.usual))
         return max(factors, default=1.0)
 
@@ -369,41 +403,73 @@ class AdvancedAnalyticsEngine:
         """
         return max(_validate_timestamp(start), min(self.analytics.start_time, _validate_timestamp(end)))
 
+    def _by_proxy(self, metric: str) -> list[str]:
+        """Return a metric for each proxy if it would mix the errors or latencies of several, or else itself."""
+        proxies = self.analytics.proxies()
+        if len(proxies) > 1 and metric in ("error_ratio", *LATENCY_METRICS):
+            return [with_proxy(metric, proxy) for proxy in proxies]
+        return [metric]
+
+    def _of_worst_proxy(self, metric: str, history: History) -> str:
+        """Narrow a metric that mixes proxies to the one with the worst warning, or else the highest recent values."""
+        candidates = self._by_proxy(metric)
+        if len(candidates) == 1:
+            return metric
+        for insight in self.insight_tracker.current:
+            if insight.status.is_warning and insight.metric in candidates:
+                return insight.metric
+        present = self.analytics.present
+
+        def recent_mean(candidate: str) -> float:
+            readings = history.read(candidate, max(0.0, present - _COMPARISON_SECONDS), present, MINUTE).readings
+            return float(readings.mean()) if len(readings) else -math.inf
+
+        return max(candidates, key=recent_mean)
+
+    def _latency_degradation(self, proxy: str | None) -> Degradation | None:
+        self._incident_detector.advance()
+        is_all_traffic = proxy is None or self.analytics.proxies() == [proxy]
+        return self._incident_detector.latency_degradation if is_all_traffic else None
+
     def _mean(self, metric: str, start: float, end: float) -> float:
         values = self.analytics.series(metric, max(0.0, start), end, MINUTE).values
         finite = values[np.isfinite(values)]
         return float(finite.mean()) if len(finite) else math.nan
 
-    def _error_ratio(self, start: float, end: float) -> float:
-        """Return the fraction of all requests in a range that failed, or NaN if there were none."""
+    def _error_ratio(self, proxy: str | None, start: float, end: float) -> float:
+        """Return the fraction of a proxy's requests in a range that failed, or NaN if there were none."""
         requests, error_ratios = (
-            self.analytics.series(metric, max(0.0, start), end, MINUTE).values for metric in ("requests", "error_ratio")
+            self.analytics.series(with_proxy(metric, proxy), max(0.0, start), end, MINUTE).values
+            for metric in ("requests", "error_ratio")
         )
         total = float(np.nansum(requests))
         return float(np.nansum(requests * error_ratios)) / total if total else math.nan
 
-    def usual_latency(self) -> float:
-        """Return the usual 95th percentile of latency in milliseconds, or NaN if it is unknown.
+    def usual_latency(self, proxy: str | None = None) -> float:
+        """Return the usual 95th percentile of a proxy's latency in milliseconds, or NaN if it is unknown.
 
         This is the median over the day that ended `HEALTH_WINDOW_SECONDS` ago, excluding times with faults. During
         a lasting rise, which that median would follow, it is the latency before the rise.
         """
-        self._incident_detector.advance()
-        degradation = self._incident_detector.latency_degradation
+        degradation = self._latency_degradation(proxy)
         if degradation is not None:
             return degradation.usual
         present = self.analytics.present
         minute = math.floor(present / MINUTE)
         if self._usual_latency_minute != minute:
+            self._usual_latency_by_proxy.clear()
+            self._usual_latency_minute = minute
+        if proxy not in self._usual_latency_by_proxy:
             start = max(self.analytics.start_time, present - HEALTH_WINDOW_SECONDS - DAY)
             end = max(start, present - HEALTH_WINDOW_SECONDS)
             excluded = self._affected_periods.measure()
             # In a short recording, a longer step would reach into the time that is being judged.
             step = MINUTE if end - start < 60 * MINUTE else 5 * MINUTE
-            readings = self.analytics.series("latency_p95", start, end, step, excluded=excluded).readings
-            self._usual_latency_ms = float(np.median(readings)) if len(readings) else math.nan
-            self._usual_latency_minute = minute
-        return self._usual_latency_ms
+            readings = self.analytics.series(
+                with_proxy("latency_p95", proxy), start, end, step, excluded=excluded
+            ).readings
+            self._usual_latency_by_proxy[proxy] = float(np.median(readings)) if len(readings) else math.nan
+        return self._usual_latency_by_proxy[proxy]
 
 
 def _validate_timestamp(at: float) -> float:
@@ -440,7 +506,9 @@ def impacts_by_time(
     for metric, series in series_by_metric.items():
         with contextlib.suppress(UsageError):
             masked = mask_disturbances(series, disturbances, start, end)
-            estimates.append(impact_by_time(metric, "ms" if metric in LATENCY_METRICS else "", masked, start, end))
+            estimates.append(
+                impact_by_time(metric, "ms" if base_name(metric) in LATENCY_METRICS else "", masked, start, end)
+            )
     return estimates
 
 

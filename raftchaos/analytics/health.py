@@ -17,6 +17,9 @@ Latency has a small weight, because the latency of a few seconds is noisy, and b
 A rise that has lasted for minutes without a fault is neither. It is the component `slowdown`, which has a `penalty`
 instead of a weight, so that its absence does not raise the score.
 
+Each proxy is scored by itself, and the node has the lowest of these scores. In a sum, the many calls to a cache would
+hide the failures of the service in front of it.
+
 `HealthTracker` computes a node's own score from its recent traffic, aggregated into *spans* of
 `limits.HEALTH_SAMPLE_SECONDS` seconds. The node reports the score of its newest span to the cluster's leader, which may
 abort experiments if that score is low. Users and metrics see the score of all retained spans, which cover one minute.
@@ -33,6 +36,7 @@ from typing import Annotated, Final, NamedTuple
 
 from msgspec import Meta
 
+from raftchaos.analytics.results.analyst_report import ProxyLatency
 from raftchaos.analytics.results.views import HealthFactor, HealthScore
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
@@ -59,6 +63,8 @@ _WAITING_LATENCY_FACTOR: Final = 5.0
 """A pending request lowers the `waiting` component only if it is older than this multiple of the usual latency."""
 _MIN_SLOWDOWN_BASE_MS: Final = 20.0
 """A rise is measured against at least this latency, since a busy host alone multiplies one of a few milliseconds."""
+_MIN_USUAL_LATENCY_MS: Final = 5.0
+"""The component `latency` is a multiple of at least this. The latency of a cache varies severalfold by chance."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,12 +121,24 @@ def slowdown_factor(latency_ms: float, usual_ms: float) -> float:
     return 1.0 + max(0.0, latency_ms - usual_ms) / max(usual_ms, _MIN_SLOWDOWN_BASE_MS)
 
 
-def compute_health(target: str, measurements: Mapping[str, float]) -> HealthScore | None:
+def latency_factor(latency_ms: float, usual_ms: float) -> float:
+    """Return the measurement of the component `latency`, or NaN if either latency is unknown."""
+    return latency_ms / max(usual_ms, _MIN_USUAL_LATENCY_MS) if usual_ms > 0 else math.nan
+
+
+def lowest_health(scores: Iterable[HealthScore | None]) -> HealthScore | None:
+    """Return the health with the lowest score. One without a score is returned only if none has a score."""
+    known = (health for health in scores if health is not None)
+    return min(known, key=lambda health: math.inf if health.score is None else health.score, default=None)
+
+
+def compute_health(target: str, measurements: Mapping[str, float], proxy: str | None = None) -> HealthScore | None:
     """Return the health of `target`, or None if all of its measurements are unknown.
 
     Args:
         target: The name of the node or service. It is copied into the result.
         measurements: The value of each component, or NaN if it is unknown.
+        proxy: The proxy whose traffic was measured. It is copied into the result.
 
     Raises:
         KeyError: `measurements` names a component that does not exist.
@@ -153,6 +171,7 @@ def compute_health(target: str, measurements: Mapping[str, float]) -> HealthScor
         score=score,
         factors=tuple(sorted(factors, key=lambda factor: (factor.impact, factor.component))),
         unmeasured_components=tuple(name for name in COMPONENT_SCALES if name not in values),
+        proxy=proxy,
     )
 
 
@@ -168,8 +187,8 @@ class HealthReading(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Span:
-    """The traffic of one span, or the sum of several spans."""
+class _Traffic:
+    """The traffic of one proxy in one span, or the sum of several spans."""
 
     requests: int = 0
     errors: int = 0
@@ -177,10 +196,8 @@ class _Span:
     latencies: LogHistogram = field(default_factory=LogHistogram)
     waiting: PendingRequests = field(default_factory=PendingRequests)
     """The requests that were pending at the end of the span."""
-    fault_active: bool = False
-    """Whether a fault was active on the node, which would explain a low score."""
 
-    def add(self, other: RequestTotals | _Span) -> None:
+    def add(self, other: RequestTotals | _Traffic) -> None:
         """Add the traffic of a later period. Its pending requests replace the earlier ones."""
         self.requests += other.requests
         self.errors += other.errors
@@ -194,8 +211,21 @@ class _Span:
         return self.requests > 0 or self.waiting.oldest_age_seconds >= limits.LATE_REQUEST_SECONDS
 
 
+@dataclass(slots=True)
+class _Span:
+    """The traffic of one span, by proxy. Idle proxies are omitted."""
+
+    traffic: dict[str, _Traffic] = field(default_factory=dict)
+    fault_active: bool = False
+    """Whether a fault was active on the node, which would explain a low score."""
+
+
 class HealthTracker:
-    """The recent spans of one node. The tracker has no clock: its caller ends each span."""
+    """The recent spans of one node. The tracker has no clock: its caller ends each span.
+
+    The parameter `latencies` has what the analyst knows about each proxy. `other_components` are the components that
+    the proxies do not measure. In both, NaN or a missing key means unknown.
+    """
 
     def __init__(self, node: str) -> None:
         self._node = node
@@ -204,37 +234,33 @@ class HealthTracker:
         self.reading = HealthReading()
         """The report for the newest span that has ended."""
 
-    def add(self, traffic: RequestTotals) -> None:
+    def add(self, totals_by_proxy: Mapping[str, RequestTotals]) -> None:
         """Add the traffic that the node's proxies relayed in one second."""
-        self._current.add(traffic)
+        for traffic in self._current.traffic.values():
+            traffic.waiting = PendingRequests()
+        for proxy, totals in totals_by_proxy.items():
+            self._current.traffic.setdefault(proxy, _Traffic()).add(totals)
 
-    def close_span(self, usual_ms: float, other_components: Mapping[str, float], *, fault_active: bool = False) -> None:
-        """End the current span, and update `reading` with its score.
-
-        Args:
-            usual_ms: The usual 95th percentile of latency, or NaN if unknown.
-            other_components: The components that the proxies do not measure. NaN or a missing key means unknown.
-            fault_active: Whether a fault was active on the node.
-        """
-        span = self._current
+    def close_span(
+        self,
+        latencies: Mapping[str, ProxyLatency],
+        other_components: Mapping[str, float],
+        *,
+        fault_active: bool = False,
+    ) -> None:
+        """End the current span, and update `reading` with its score. `fault_active` says whether it had a fault."""
+        self._current.fault_active = fault_active
+        self._closed.append(self._current)
         self._current = _Span()
-        span.fault_active = fault_active
-        self._closed.append(span)
-        health = compute_health(self._node, {**other_components, **self._service_components([span], usual_ms)})
+        health = self._lowest(lambda history: history[-1:], latencies, other_components)
         if health is None or health.score is None:
             self.reading = HealthReading(self.reading.number + 1, None, "no request came through its proxies")
         else:
             self.reading = HealthReading(self.reading.number + 1, health.score, _explain_score(health))
 
-    def score(self, usual_ms: float, other_components: Mapping[str, float]) -> HealthScore | None:
-        """Return the health over all retained spans, or None if nothing is known.
-
-        An ongoing outage is an exception. If every request has failed in the newest spans, and at least two of those
-        spans had requests, only those spans are scored. Earlier successes no longer describe the service.
-        """
-        failing_spans = self._trailing_spans(lambda span: span.requests == span.errors)
-        spans = failing_spans if sum(span.has_requests for span in failing_spans) > 1 else self._closed
-        return compute_health(self._node, {**other_components, **self._service_components(spans, usual_ms)})
+    def score(self, latencies: Mapping[str, ProxyLatency], other_components: Mapping[str, float]) -> HealthScore | None:
+        """Return the health of the worst proxy over all retained spans, or None if nothing is known."""
+        return self._lowest(_spans_of_score, latencies, other_components)
 
     def without_faults(self) -> HealthTracker:
         """Return a tracker with only those spans in which no fault was active on the node."""
@@ -242,37 +268,73 @@ class HealthTracker:
         tracker._closed.extend(span for span in self._closed if not span.fault_active)
         return tracker
 
-    def _trailing_spans(self, predicate: Callable[[_Span], bool]) -> list[_Span]:
-        """Return the latest consecutive spans that satisfy `predicate`, newest first.
+    def _lowest(
+        self,
+        select_spans: Callable[[list[_Traffic]], list[_Traffic]],
+        latencies: Mapping[str, ProxyLatency],
+        other_components: Mapping[str, float],
+    ) -> HealthScore | None:
+        """Score each proxy over the spans that `select_spans` takes from its history, and return the lowest score."""
+        idle = _Traffic()
+        proxies = sorted({proxy for span in self._closed for proxy in span.traffic})
+        histories = {proxy: [span.traffic.get(proxy, idle) for span in self._closed] for proxy in proxies}
+        selected = {proxy: select_spans(history) for proxy, history in histories.items()}
+        has_node_answered = any(traffic.answered for spans in selected.values() for traffic in spans)
+        scores = [compute_health(self._node, other_components)]
+        for proxy, history in histories.items():
+            latency = latencies.get(proxy, ProxyLatency())
+            only_waits = not any(traffic.requests for traffic in selected[proxy])
+            if only_waits and has_node_answered and math.isnan(latency.usual_ms):
+                continue  # Until its usual latency is known, a long poll of a queue cannot be told from a hang.
+            components = _service_components(history, selected[proxy], latency.usual_ms)
+            scores.append(
+                compute_health(self._node, {**other_components, **components, "slowdown": latency.slowdown}, proxy)
+            )
+        return lowest_health(scores)
 
-        Spans without requests are trimmed from the old end of the result.
-        """
-        spans = list(takewhile(predicate, reversed(self._closed)))
-        while spans and not spans[-1].has_requests:
-            spans.pop()
-        return spans
 
-    def _service_components(self, spans: Iterable[_Span], usual_p95_ms: float) -> dict[str, float]:
-        """Return the traffic-based components of the score over `spans`, with NaN for unknown values.
+def _spans_of_score(history: list[_Traffic]) -> list[_Traffic]:
+    """Return the spans of a proxy that its score covers, which are normally all of them.
 
-        The `waiting` component does not depend on `spans`. It always comes from the tracker's newest spans.
-        """
-        total = _Span()
-        for span in spans:
-            total.add(span)
-        oldest_age_seconds = self._closed[-1].waiting.oldest_age_seconds if self._closed else 0.0
-        if oldest_age_seconds * 1000 <= _WAITING_LATENCY_FACTOR * usual_p95_ms:
-            oldest_age_seconds = 0.0  # The service is slow, but it still answers.
-        if not total.requests and oldest_age_seconds < limits.LATE_REQUEST_SECONDS:
-            return dict.fromkeys((*SERVICE_COMPONENTS, "waiting"), math.nan)
-        unanswered_seconds = limits.HEALTH_SAMPLE_SECONDS * len(self._trailing_spans(lambda span: not span.answered))
-        return {
-            # If a request is waiting and none has ended, the service hangs.
-            "availability": total.answered / total.requests if total.requests else 0.0,
-            "errors": total.errors / total.requests if total.requests else math.nan,
-            "latency": total.latencies.quantile(0.95) / usual_p95_ms if usual_p95_ms > 0 else math.nan,
-            "waiting": max(oldest_age_seconds, unanswered_seconds),
-        }
+    An ongoing outage is an exception. If every request has failed in the newest spans, and at least two of those
+    spans had requests, only those spans are scored. Earlier successes no longer describe the service.
+    """
+    failing_spans = _trailing_spans(history, lambda span: span.requests == span.errors)
+    return failing_spans if sum(span.has_requests for span in failing_spans) > 1 else history
+
+
+def _trailing_spans(history: list[_Traffic], predicate: Callable[[_Traffic], bool]) -> list[_Traffic]:
+    """Return the latest consecutive spans that satisfy `predicate`, newest first.
+
+    Spans without requests are trimmed from the old end of the result.
+    """
+    spans = list(takewhile(predicate, reversed(history)))
+    while spans and not spans[-1].has_requests:
+        spans.pop()
+    return spans
+
+
+def _service_components(history: list[_Traffic], spans: list[_Traffic], usual_p95_ms: float) -> dict[str, float]:
+    """Return the traffic-based components of a proxy's score over `spans`, with NaN for unknown values.
+
+    The `waiting` component does not depend on `spans`. It always comes from the newest spans of the `history`.
+    """
+    total = _Traffic()
+    for span in spans:
+        total.add(span)
+    oldest_age_seconds = history[-1].waiting.oldest_age_seconds
+    if oldest_age_seconds * 1000 <= _WAITING_LATENCY_FACTOR * usual_p95_ms:
+        oldest_age_seconds = 0.0  # The service is slow, but it still answers.
+    if not total.requests and oldest_age_seconds < limits.LATE_REQUEST_SECONDS:
+        return dict.fromkeys((*SERVICE_COMPONENTS, "waiting"), math.nan)
+    unanswered_seconds = limits.HEALTH_SAMPLE_SECONDS * len(_trailing_spans(history, lambda span: not span.answered))
+    return {
+        # If a request is waiting and none has ended, the service hangs.
+        "availability": total.answered / total.requests if total.requests else 0.0,
+        "errors": total.errors / total.requests if total.requests else math.nan,
+        "latency": latency_factor(total.latencies.quantile(0.95), usual_p95_ms),
+        "waiting": max(oldest_age_seconds, unanswered_seconds),
+    }
 
 
 def _explain_score(health: HealthScore) -> str:
@@ -281,4 +343,4 @@ def _explain_score(health: HealthScore) -> str:
         for factor in health.factors[:_MAX_EXPLAINED_FACTORS]
         if factor.impact
     ]
-    return clip(", ".join(descriptions), _MAX_EXPLANATION_BYTES)
+    return clip(f"{', '.join(descriptions)} at proxy {health.proxy}", _MAX_EXPLANATION_BYTES) if descriptions else ""

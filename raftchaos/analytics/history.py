@@ -16,7 +16,7 @@ import numpy as np
 from raftchaos.analytics.recording.buckets import retention_seconds
 from raftchaos.analytics.recording.faults import TimeRange
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.analytics.results.recorded_metrics import PER_MINUTE, unit_of
+from raftchaos.analytics.results.recorded_metrics import PER_MINUTE, proxy_of, unit_of
 from raftchaos.analytics.series import Series
 
 _MINUTE: Final = 60
@@ -71,6 +71,8 @@ class History:
     ) -> Series:
         """Return a series to analyze, which begins and ends with a reading unless it is empty.
 
+        The counts of a proxy begin with its first complete step of traffic, since it may not have existed before.
+
         Args:
             metric: The name of a recorded metric.
             start: The start of the range in seconds since the epoch.
@@ -83,14 +85,20 @@ class History:
             NotFound: The metric is unknown.
             UsageError: The range or the step is invalid.
         """
+
+        def usable_part(series: Series) -> Series:
+            if proxy_of(metric) and unit_of(metric) == PER_MINUTE:
+                series = _without_leading_zeros(series)
+            return _recent_part(series, max_missing_share)
+
         if step is not None:
-            return _recent_part(self.read(metric, start, end, step), max_missing_share)
+            return usable_part(self.read(metric, start, end, step))
 
         @functools.cache
         def read_at(candidate_step: int) -> Series:
             stored_since = self.recording.present - retention_seconds(candidate_step)
             series = self.read(metric, max(start, min(stored_since, end)), end, candidate_step)
-            return _recent_part(series, max_missing_share)
+            return usable_part(series)
 
         steps = [candidate_step for candidate_step in _MIN_SPAN_BY_STEP if candidate_step >= min_step]
         for candidate_step in steps:
@@ -98,6 +106,13 @@ class History:
             if end - start > min_span and len(read_at(candidate_step)) * candidate_step > min_span:
                 return read_at(candidate_step)
         return max(map(read_at, steps), key=lambda series: series.reading_count)
+
+
+def _without_leading_zeros(series: Series) -> Series:
+    """Drop the zeros at the start of a series of counts, and the step after them, which is only partly filled."""
+    if not series.readings.any() or series.readings[0]:
+        return series
+    return series.between(series.times[np.argmax(series.values > 0)] + series.step, series.end)
 
 
 def _recent_part(series: Series, max_missing_share: float) -> Series:

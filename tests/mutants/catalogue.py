@@ -882,7 +882,7 @@ MUTANTS = (
     ),
     Mutant(
         "earlier successes do not hide an outage",
-        "analytics.health:HealthTracker.score",
+        "analytics.health:_spans_of_score",
         "has_requests",
         "unit/analytics/test_health_spans.py",
     ),

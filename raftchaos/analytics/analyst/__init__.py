@@ -12,5 +12,5 @@ restarts it when it exits. Neither module imports numpy.
 
 In the analyst, `__main__` lowers the priority of the process, `loop` reads the socket and runs the timers, and
 `service` handles the messages. `insight_updater` schedules the forecasts, and `statistics_process` runs statsmodels in
-a short-lived child process.
+short-lived child processes, for which the analyst never waits.
 """

@@ -23,6 +23,8 @@ MIN_UPDATE_INTERVAL_SECONDS: Final = 120.0
 """The models are fitted after this time already if readings have left a forecast."""
 REFRESH_INTERVAL_SECONDS: Final = 30.0
 """The insights are renewed with the latest readings this often, also while models are being fitted."""
+PROMPT_REFRESH_INTERVAL_SECONDS: Final = 10.0
+"""They are renewed this often while a breach may be about to begin or end."""
 _UPDATE_TIMEOUT_SECONDS: Final = 600.0  # On a busy host, the analyst gets only a tenth of a core.
 
 
@@ -44,6 +46,7 @@ class InsightUpdater:
         self._tracker = engine.insight_tracker
         self._running: _Update | None = None
         self._started_at = -math.inf
+        self._checked_at = -math.inf
         self._refreshed_at = -math.inf
         self.components: dict[str, LatestComponents] = {}
         """The components of each metric's latest reading, renewed often enough to show a season of minutes."""
@@ -57,9 +60,12 @@ class InsightUpdater:
         running = self._running
         if running is not None and (running.process.is_done or now - self._started_at > _UPDATE_TIMEOUT_SECONDS):
             self._finish(running)
-        elif now - self._refreshed_at >= REFRESH_INTERVAL_SECONDS:
-            self._refreshed_at = now
+        elif now - self._checked_at >= PROMPT_REFRESH_INTERVAL_SECONDS:
+            self._checked_at = now
             history = self._engine.history()
+            if now - self._refreshed_at < REFRESH_INTERVAL_SECONDS and not self._tracker.may_change_suddenly(history):
+                return
+            self._refreshed_at = now
             self._tracker.check_due(history)
             self._tracker.refresh(history)
             is_outdated = bool(self._tracker.outdated_metrics)

@@ -64,12 +64,14 @@ def serve(service: AnalystService, sock: socket.socket, clock: Clock, sampler: H
     with contextlib.suppress(OSError):  # A socket error means that the main process has exited.
         while True:
             seconds_until_tick = max(0.0, last_tick + TICK_INTERVAL_SECONDS - clock.boot())
-            readable, _, _ = select.select([sock], [], [], seconds_until_tick)
-            if readable:
+            readable, _, _ = select.select([sock, *service.busy_processes], [], [], seconds_until_tick)
+            if sock in readable:
                 data = sock.recv(_READ_BYTES)
                 if not data:
                     return
                 on_data(data)
+            for reply in service.advance_queries():
+                sock.sendall(encode_reply(reply))
             if clock.boot() >= last_sample + HOST_SAMPLE_INTERVAL_SECONDS:
                 last_sample = clock.boot()
                 service.sample_host(sampler)

@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from statistics import median
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -29,11 +29,11 @@ from raftchaos.analytics.analyst.protocol import (
     QueryResult,
     TrafficUpdate,
 )
-from raftchaos.analytics.analyst.statistics_process import OnDemandStatistics
+from raftchaos.analytics.analyst.statistics_process import Job, StatisticsPool, StatisticsProcess
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.host_metrics import HostSampler
-from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.analytics.results.analyst_report import AnalystReport, ProxyLatency
 from raftchaos.analytics.results.recorded_metrics import metric_label
 from raftchaos.analytics.results.views import (
     AnalyticsResponse,
@@ -68,6 +68,15 @@ SEVERITY_LABELS: Final = ((2 / 3, "high"), (1 / 3, "medium"), (0.0, "low"))
 """Pairs of a minimum severity and its label, in descending order of severity."""
 
 
+class _SlowOperation(NamedTuple):
+    """A query whose analysis runs in another process."""
+
+    plan: Callable[..., Callable[[], Any]]
+    """Takes the fields of the query, and returns the analysis."""
+    respond: Callable[[Any], AnalyticsResponse]
+    """Takes the result of the analysis."""
+
+
 class AnalystService:
     """The state and message handlers of one peer's analyst. All methods must be called from the same thread."""
 
@@ -76,10 +85,8 @@ class AnalystService:
         self._folder = folder
         self._clock = clock
         self._recording = storage.load(folder, clock)
-        self._statistics = OnDemandStatistics(clock)
-        self._engine = AdvancedAnalyticsEngine(
-            self._recording, node, objectives=objectives, run_analysis=self._statistics.call
-        )
+        self._statistics: StatisticsPool[Query] = StatisticsPool(clock)
+        self._engine = AdvancedAnalyticsEngine(self._recording, node, objectives=objectives)
         self._insight_updater = InsightUpdater(self._engine)
         self._node = node
         self._started_at = self._last_wall_time = clock.wall()
@@ -100,21 +107,25 @@ class AnalystService:
             ),
             "metrics": self._metrics,
             "series": lambda **arguments: SeriesResponse(series=engine.series(**arguments), **common_fields()),
-            "trend": lambda **arguments: TrendResponse(trend=engine.analyze_trend(**arguments), **common_fields()),
-            "decomposition": lambda **arguments: DecompositionResponse(
-                decomposition=engine.decompose(**arguments), **common_fields()
-            ),
-            "forecast": lambda **arguments: ForecastResponse(forecast=engine.forecast(**arguments), **common_fields()),
             "insights": lambda: Insights(
                 insights=tuple(tracker.current), past=tuple(tracker.past), missing=tracker.missing, **common_fields()
             ),
             "impact": lambda **arguments: ImpactResponse(impact=tuple(engine.impact(**arguments)), **common_fields()),
         }
+        self._slow_operations = {
+            "trend": _SlowOperation(engine.plan_trend, lambda result: TrendResponse(trend=result, **common_fields())),
+            "decomposition": _SlowOperation(
+                engine.plan_decomposition, lambda result: DecompositionResponse(decomposition=result, **common_fields())
+            ),
+            "forecast": _SlowOperation(
+                engine.plan_forecast, lambda result: ForecastResponse(forecast=result, **common_fields())
+            ),
+        }
 
     def handle_message(self, message: FromMain) -> QueryResult | QueryFailure | None:
-        """Handle a message from the main process, and return the reply if it is a query.
+        """Handle a message from the main process, and return the reply if it is a query that is answered at once.
 
-        Invalid data is logged and ignored.
+        The replies to queries that need a model come from `advance_queries`. Invalid data is logged and ignored.
         """
         self._detect_clock_jump()
         try:
@@ -138,6 +149,22 @@ class AnalystService:
         except RaftchaosError as error:
             log.warning("the analyst got an invalid message: %s", error)
         return None
+
+    def advance_queries(self) -> list[QueryResult | QueryFailure]:
+        """Start the analyses that are waiting, and return the replies for those that have ended. This never waits."""
+        return [
+            _failure(query, outcome)
+            if isinstance(outcome, RaftchaosError)
+            else QueryResult(
+                query.query_id, msgspec.json.encode(self._slow_operations[query.operation].respond(outcome))
+            )
+            for query, outcome in self._statistics.advance()
+        ]
+
+    @property
+    def busy_processes(self) -> list[StatisticsProcess]:
+        """The processes that work on queries. Call `advance_queries` when one of them becomes readable."""
+        return self._statistics.busy_processes
 
     def sample_host(self, sampler: HostSampler) -> None:
         """Record the host's current resource usage."""
@@ -179,7 +206,7 @@ class AnalystService:
         return Metrics(metrics=names, labels={name: metric_label(name) for name in names}, **self._common_fields())
 
     def _run_query(self, query: Query) -> QueryResult | QueryFailure | None:
-        """Run a query, or return None if its deadline has passed.
+        """Run a query, or return None if it has been queued or its deadline has passed.
 
         Running an expired query would only delay the queries that are waiting behind it.
         """
@@ -188,12 +215,17 @@ class AnalystService:
         if self._clock.boot() > query.deadline:
             return None
         try:
+            if operation in self._slow_operations:
+                analysis = self._slow_operations[operation].plan(**query.fields)
+                self._statistics.submit(Job(key=query, kind=operation, function=analysis, deadline=query.deadline))
+                return None
             if operation not in self._query_handlers:
-                raise NotFound(f"found the query {operation!r:.40}, expected one of {', '.join(self._query_handlers)}")
+                operations = ", ".join([*self._query_handlers, *self._slow_operations])
+                raise NotFound(f"found the query {operation!r:.40}, expected one of {operations}")
             response = self._query_handlers[operation](**query.fields)
             return QueryResult(query_id, msgspec.json.encode(response))
         except RaftchaosError as error:
-            return QueryFailure(query_id, error.spec.code, error.message, str(error.hint))
+            return _failure(query, error)
         except Exception as error:  # A bug in one analysis must not stop the recording.
             log.exception("the query %r failed", operation)
             return QueryFailure(query_id, "internal", f"{operation} failed: {error!r}")
@@ -201,7 +233,6 @@ class AnalystService:
     def _analyze(self, now: float) -> AnalystReport:
         anomalies = self._engine.get_anomalies(self._started_at - limits.MAX_EVENT_CLOCK_SKEW)
         self._count_new_anomalies(anomalies)
-        self._statistics.close_if_idle()
         self._insight_updater.tick(now)
         unexplained = [anomaly for anomaly in anomalies if not anomaly.expected]
         tracker = self._engine.insight_tracker
@@ -216,8 +247,10 @@ class AnalystService:
                 (anomaly.opened_at, f"{anomaly.type} of {anomaly.metric}")
                 for anomaly in unexplained[:_MAX_REPORTED_ANOMALIES]
             ),
-            usual_latency_ms=self._engine.usual_latency(),
-            slowdown=self._engine.slowdown(),
+            latencies={
+                proxy: ProxyLatency(usual_ms=self._engine.usual_latency(proxy), slowdown=self._engine.slowdown(proxy))
+                for proxy in self._recording.proxies()
+            },
             predictions=self._insight_updater.insight_count,
             forecast_error=median(error_ratios[:_FORECAST_ERROR_WINDOW] or [math.nan]),
             forecast_coverage=sum(error_ratio <= 1 for error_ratio in error_ratios) / len(error_ratios)
@@ -257,3 +290,7 @@ class AnalystService:
             fault_start_times = [fault.start for fault in self._recording.faults if fault.id in anomaly.explained_by]
             if fault_start_times:
                 self._detection_delays.add(1000 * max(0.0, self._clock.wall() - max(fault_start_times)))
+
+
+def _failure(query: Query, error: RaftchaosError) -> QueryFailure:
+    return QueryFailure(query.query_id, error.spec.code, error.message, str(error.hint))

@@ -10,10 +10,10 @@ import logging
 import socket
 import sys
 from collections.abc import Callable
+from dataclasses import dataclass
 from multiprocessing.connection import Connection  # noqa: TID251 - it only frames messages, and starts nothing
-from typing import Any, Final
+from typing import Any, Final, Generic, TypeVar
 
-from raftchaos.common import limits
 from raftchaos.common.errors import AnalystUnavailable, RaftchaosError
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.system import logs
@@ -22,8 +22,11 @@ from raftchaos.common.system.clock import Clock
 log = logging.getLogger("raftchaos.analytics")
 
 IDLE_SECONDS: Final = 20.0
-"""The process that answers queries is kept for this long, because queries come in groups and a start takes seconds."""
+"""A process that answers queries is kept for this long, because queries come in groups and a start takes seconds."""
+_MAX_PROCESSES: Final = 2  # One slow analysis leaves a process for the others. A third would cost another 100 MiB.
 _EXIT_TIMEOUT_SECONDS: Final = 5.0
+
+Key = TypeVar("Key")
 
 
 class StatisticsProcess:
@@ -52,6 +55,10 @@ class StatisticsProcess:
         """Whether `result` would return or raise at once."""
         return self._connection.poll()
 
+    def fileno(self) -> int:
+        """Return a file descriptor that becomes readable when the call is done."""
+        return self._connection.fileno()
+
     def result(self, timeout: float) -> Any:
         """Return the result of the submitted call, or raise its error.
 
@@ -75,38 +82,93 @@ class StatisticsProcess:
         self._process.wait(_EXIT_TIMEOUT_SECONDS)
 
 
-class OnDemandStatistics:
-    """Runs the analyses of queries in a `StatisticsProcess` that is started when needed and ended when idle."""
+@dataclass(frozen=True, kw_only=True, eq=False)
+class Job(Generic[Key]):
+    """An analysis for a `StatisticsPool`."""
+
+    key: Key
+    """What the submitter needs to use the outcome."""
+    kind: str
+    function: Callable[[], Any]
+    deadline: float
+    """When nobody waits for the outcome any longer, in seconds since the host booted."""
+
+
+class StatisticsPool(Generic[Key]):
+    """Runs jobs without waiting for them, in processes that are started when needed and ended when idle.
+
+    Jobs of one kind run one after another, so that slow forecasts never occupy all processes. The queue is bounded by
+    the deadlines, since the main process has a limited number of queries pending.
+    """
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._process: StatisticsProcess | None = None
-        self._used_at = clock.boot()
+        self._queue: list[Job[Key]] = []
+        self._running: dict[StatisticsProcess, Job[Key]] = {}
+        self._idle_since: dict[StatisticsProcess, float] = {}
 
-    def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
-        """Return the result of `function`, or raise its error or AnalystUnavailable."""
-        if self._process is None:
-            self._process = StatisticsProcess()
-        try:
-            self._process.submit(function, *arguments)
-            return self._process.result(limits.ANALYST_QUERY_TIMEOUT)
-        except AnalystUnavailable:
-            self.close()
-            raise
-        finally:
-            self._used_at = self._clock.boot()
+    @property
+    def busy_processes(self) -> list[StatisticsProcess]:
+        """The processes that run a job. Call `advance` when one of them becomes readable."""
+        return list(self._running)
 
-    def close_if_idle(self) -> None:
-        """End the process if it has not been used for `IDLE_SECONDS`."""
-        if self._clock.boot() - self._used_at >= IDLE_SECONDS:
-            self.close()
+    def submit(self, job: Job[Key]) -> None:
+        """Queue a job, which `advance` starts."""
+        self._queue.append(job)
+
+    def advance(self) -> list[tuple[Key, Any]]:
+        """Start and end processes as needed, and return the key and the result or RaftchaosError of each ended job."""
+        now = self._clock.boot()
+        outcomes = [
+            (job.key, self._finish(process))
+            for process, job in list(self._running.items())
+            if process.is_done or now > job.deadline
+        ]
+        for job in list(self._queue):
+            running_kinds = [running.kind for running in self._running.values()]
+            if now > job.deadline:
+                self._queue.remove(job)
+            elif job.kind not in running_kinds and len(running_kinds) < _MAX_PROCESSES:
+                self._queue.remove(job)
+                try:
+                    self._start(job)
+                except AnalystUnavailable as error:
+                    outcomes.append((job.key, error))
+        for process, idle_since in list(self._idle_since.items()):
+            if now - idle_since >= IDLE_SECONDS:
+                del self._idle_since[process]
+                process.close()
+        return outcomes
 
     def close(self) -> None:
-        """End the process, if there is one."""
-        process = self._process
-        self._process = None
-        if process is not None:
+        """Abandon all jobs, and end the processes."""
+        processes = [*self._running, *self._idle_since]
+        self._queue.clear()
+        self._running.clear()
+        self._idle_since.clear()
+        for process in processes:
             process.close()
+
+    def _start(self, job: Job[Key]) -> None:
+        process = self._idle_since.popitem()[0] if self._idle_since else StatisticsProcess()
+        try:
+            process.submit(job.function)
+        except AnalystUnavailable:
+            process.close()
+            raise
+        self._running[process] = job
+
+    def _finish(self, process: StatisticsProcess) -> Any:
+        del self._running[process]
+        try:
+            outcome = process.result(timeout=0)
+        except AnalystUnavailable as error:
+            process.close()
+            return error
+        except RaftchaosError as error:
+            outcome = error
+        self._idle_since[process] = self._clock.boot()
+        return outcome
 
 
 def _serve(connection: Connection) -> None:

@@ -23,7 +23,7 @@ from raftchaos.common.system.clock import Clock
 MAX_ANALYST_QUEUE: Final = 256
 """The maximum number of messages that wait for the analyst.
 
-The queue holds over a minute of traffic buckets while the analyst fits a model.
+The queue holds over a minute of traffic buckets while a busy host starves the analyst.
 """
 MAX_ANALYST_QUERIES: Final = 32
 """The maximum number of queries that wait for a response."""
@@ -32,7 +32,7 @@ ANALYST_EXIT_TIMEOUT: Final = 5.0
 ANALYST_SILENCE_TIMEOUT: Final = 120
 """A silent analyst is replaced after this time.
 
-The analyst normally reports every second, but fitting a model or working through a backlog delays its reports.
+The analyst normally reports every second, but a busy host or a backlog delays its reports.
 """
 _THREAD_LIMIT_VARIABLES: Final = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS")
 """The environment variables that set the number of threads in numpy's math libraries."""
@@ -58,7 +58,7 @@ class AnalystProcess(ChildProcess):
         self._pending_queries: dict[int, asyncio.Future[bytes]] = {}
         self._last_query_number = 0
         self._query_slots = SlotPool()
-        self._caller_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._caller_locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
         self.report = AnalystReport()
         """The analyst's latest report, or an empty one while the analyst is not running."""
         self.is_down = False
@@ -89,14 +89,14 @@ class AnalystProcess(ChildProcess):
     async def query(self, what: str, *, timeout: float = limits.ANALYST_QUERY_TIMEOUT, **fields: Any) -> bytes:
         """Run the operation named `what` with the arguments `fields`, and return its result as JSON.
 
-        `AnalystServices` describes the operations. The analyst gets only one query at a time from each API client; that
-        client's further queries wait.
+        `AnalystServices` describes the operations. The analyst gets only one query of each operation at a time from
+        each API client; that client's further queries wait.
 
         Raises:
             AnalystUnavailable: No reply arrived within `timeout` seconds.
             TooLarge: The query exceeds the message size limit, for example because it carries data from many nodes.
         """
-        caller_lock = self._caller_locks.setdefault(caller_key(), asyncio.Lock())
+        caller_lock = self._caller_locks.setdefault((caller_key(), what), asyncio.Lock())
         query = self._run_query(caller_lock, what, timeout, fields)
         return await self._query_slots.run(MAX_ANALYST_QUERIES, caller_queue_class(), query)
 

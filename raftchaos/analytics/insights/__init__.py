@@ -3,7 +3,8 @@
 - `thresholds` derives a metric's limits from its objective or its history.
 - `models` fits the forecast and the seasons of a metric's whole history, which takes seconds.
 - `extrapolation` continues the current regime of the latest readings, which takes milliseconds.
-- `assessment` decides from both whether a metric is or will be beyond a limit.
+- `transitions` recognizes the start and the end of a sudden breach, from readings of ten seconds.
+- `assessment` decides from all three whether a metric is or will be beyond a limit.
 - `wording` turns that decision into a summary and a recommendation.
-- `tracker` chooses the metrics and endpoints to assess, keeps the current insights, and checks the past ones.
+- `tracker` chooses the proxies and endpoints to assess, keeps the current insights, and checks the past ones.
 """

@@ -1,6 +1,7 @@
 """Decides whether a metric is beyond a limit, or will be within the next half hour.
 
-A warning is about the level of a metric. Single readings beyond a limit are left to the anomaly detectors.
+A warning is about the level of a metric. Single readings beyond a limit are left to the anomaly detectors. The level
+follows a sudden change only after minutes, so until then the short window of the module `transitions` overrides it.
 
 An assessment fits no model, and is repeated for every new reading. The forecast that it uses may be minutes old, so it
 counts only while the newer readings and the current regime agree with it.
@@ -17,12 +18,14 @@ from typing import Final, NamedTuple
 import numpy as np
 from msgspec.structs import replace
 
+from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.insights import wording
 from raftchaos.analytics.insights.extrapolation import Extrapolation, extrapolate
 from raftchaos.analytics.insights.models import MetricModel
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline, current_value
+from raftchaos.analytics.insights.transitions import ShortWindow, reading_noise
 from raftchaos.analytics.results.views import Crossing, Forecast, ForecastPoint, Insight, InsightStatus, Limit
-from raftchaos.analytics.series import Series
+from raftchaos.analytics.series import Floats, Series
 
 
 class _WarningLevel(NamedTuple):
@@ -42,7 +45,6 @@ _MAX_WIDTH_RATIO: Final = 4.0
 """A forecast says nothing useful if its interval is this many times as wide as that of the current regime."""
 _BREACH_STANDARD_ERRORS: Final = 3.5  # This is strict because the test is repeated for every reading.
 _BREACH_WINDOWS: Final = (CURRENT_READINGS, 30)  # A large excess shows in a few readings; a small one needs more.
-_NOISE_QUANTILE: Final = 0.9  # Larger differences between consecutive readings are clipped to estimate the noise.
 _Z_80: Final = NormalDist().inv_cdf(0.9)  # The half-width of an 80 % interval, in standard deviations.
 
 
@@ -61,22 +63,63 @@ class _Present:
         return self.extrapolation.level.value if self.extrapolation.is_moving else current_value(self.recent)
 
 
-def assess(model: MetricModel, recent: Series, now: float, *, has_warning: bool) -> Insight:
+def assess(
+    model: MetricModel, recent: Series, short_window: ShortWindow, now: float, previous_status: InsightStatus | None
+) -> Insight:
     """Compare a metric with the limit that is most at risk.
 
     Args:
         model: The latest model of the metric.
         recent: Its fault-free readings of about the last hour, of which there must be more than ten.
+        short_window: Its newest readings, in short steps.
         now: The time from which to look ahead, in seconds since the epoch.
-        has_warning: Whether the previous insight of the metric was a warning.
+        previous_status: The status of the metric's previous insight, if it had one.
     """
+    usual = model.baseline.usual
+    for limit in model.baseline.limits:
+        remaining = short_window.without_ended_breaches(limit, recent, usual)
+        if remaining.reading_count > MIN_READINGS:
+            recent = remaining
+    insight = _assess_level(model, recent, now, has_warning=previous_status is not None and previous_status.is_warning)
+    if insight.limit.excess(insight.current) > 0 and short_window.shows_recovery(insight.limit, insight.current, usual):
+        insight = _after_sudden_change(insight, insight.limit, short_window.newest_readings())
+    else:
+        for limit in model.baseline.limits:
+            if not short_window.shows_breach(limit, recent, was_breached=previous_status is InsightStatus.BREACHED):
+                continue
+            readings = short_window.newest_readings()
+            has_level_followed = limit.excess(insight.current) >= min(map(limit.excess, readings.tolist()))
+            if not (insight.status is InsightStatus.BREACHED and has_level_followed):
+                insight = _after_sudden_change(insight, limit, readings)
+    return wording.with_wording(insight)
+
+
+def _after_sudden_change(insight: Insight, limit: Limit, readings: Floats) -> Insight:
+    """Return an insight that takes the newest `readings` for the present and, for lack of a model, for the future."""
+    value = float(readings.mean())
+    is_breached = limit.excess(value) > 0
+    return replace(
+        insight,
+        status=InsightStatus.BREACHED if is_breached else InsightStatus.UNCERTAIN,
+        current=value,
+        predicted=value,
+        low=float(readings.min()),
+        high=float(readings.max()),
+        limit=limit,
+        crossing_probability=1.0 if is_breached else _TO_KEEP.probability,
+        crossing=None,
+        is_sudden=True,
+    )
+
+
+def _assess_level(model: MetricModel, recent: Series, now: float, *, has_warning: bool) -> Insight:
     insight = _assess_readings(model, recent, now, _TO_KEEP if has_warning else _TO_RAISE)
     if insight.status is InsightStatus.APPROACHING and not has_warning:
         # Among a day's readings, some run looks like the start of a rise. A real one is still there a reading later.
         earlier = recent.between(0, recent.times[np.isfinite(recent.values)][-1])
         if not _assess_readings(model, earlier, now, _TO_RAISE).status.is_warning:
             insight = replace(insight, status=InsightStatus.UNCERTAIN, crossing_probability=_TO_RAISE.probability)
-    return wording.with_wording(insight)
+    return insight
 
 
 def _assess_readings(model: MetricModel, recent: Series, now: float, warning_level: _WarningLevel) -> Insight:
@@ -121,11 +164,16 @@ def urgency_rank(insight: Insight) -> int:
     return list(InsightStatus).index(insight.status)
 
 
-def _is_breached(present: _Present, limit: Limit) -> bool:
-    """Return whether the current level is beyond a limit by more than the noise of the readings explains.
+def worst_first(insights: Iterable[Insight]) -> list[Insight]:
+    """Sort insights by urgency, and those of equal urgency by how close to their limit, or far beyond it, they are."""
+    return sorted(
+        insights,
+        key=lambda insight: (urgency_rank(insight), -insight.limit.excess(insight.current) / insight.limit.value),
+    )
 
-    The noise is estimated from successive differences (von Neumann et al. 1941), which a trend hardly affects.
-    """
+
+def _is_breached(present: _Present, limit: Limit) -> bool:
+    """Return whether the current level is beyond a limit by more than the noise of the readings explains."""
     excess = limit.excess(present.value)
     # Unlike the means below, the level of the regime ignores a short outage.
     if min(excess, limit.excess(present.extrapolation.level.value)) <= 0:
@@ -133,9 +181,7 @@ def _is_breached(present: _Present, limit: Limit) -> bool:
     if present.extrapolation.is_moving and excess > _BREACH_STANDARD_ERRORS * present.extrapolation.level.error:
         return True
     readings = present.recent.readings
-    differences = np.abs(np.diff(readings))
-    differences = np.minimum(differences, np.quantile(differences, _NOISE_QUANTILE))
-    noise = math.sqrt(np.mean(differences**2) / 2)
+    noise = reading_noise(readings)
     windows = (readings[-count:] for count in _BREACH_WINDOWS)
     return any(
         limit.excess(float(window.mean())) > _BREACH_STANDARD_ERRORS * noise / math.sqrt(len(window))
@@ -161,6 +207,7 @@ def _compare(model: MetricModel, present: _Present, points: Sequence[ForecastPoi
     return Insight(
         metric=model.metric,
         unit=model.forecast.unit,
+        proxy=model.proxy,
         endpoints=model.endpoints,
         status=status,
         made_at=present.at,

@@ -24,6 +24,7 @@ class Subject:
     metric: str
     series: Series
     baseline: Baseline
+    proxy: str | None
     endpoints: tuple[str, ...]
     now: float
 
@@ -36,6 +37,7 @@ class MetricModel:
     forecast: Forecast
     decomposition: Decomposition
     baseline: Baseline
+    proxy: str | None
     endpoints: tuple[str, ...]
     horizon_seconds: float
     """How far the insights look ahead."""
@@ -65,6 +67,7 @@ def _fit(subject: Subject) -> MetricModel:
         forecast=forecast,
         decomposition=decomposition,
         baseline=subject.baseline.allowing_for(seasonal_at(decomposition, series.times)),
+        proxy=subject.proxy,
         endpoints=subject.endpoints,
         horizon_seconds=horizon_seconds,
     )

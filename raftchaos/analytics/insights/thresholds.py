@@ -53,6 +53,13 @@ class Baseline:
                 limits.append(Limit(value, limit.side, limit.source))
         return Baseline(self.usual, self.low, self.high, tuple(limits))
 
+    def tolerating(self, objective: float | None) -> Baseline:
+        """Raise the upper limit to an objective, if there is one. An endpoint is not held to more than its proxy."""
+        upper, *others = self.limits
+        if objective is None or objective < upper.value:
+            return self
+        return Baseline(self.usual, self.low, self.high, (Limit(objective, "upper", "objective"), *others))
+
     def used_headroom(self, value: float, limit: Limit) -> float:
         """Return how far a value has moved from the edge of the usual range (0) to a limit (1)."""
         edge = self.high if limit.side == "upper" else self.low
@@ -72,7 +79,7 @@ def find_baseline(metric: str, series: Series, objective: float | None) -> Basel
     """Return the baseline of a metric from a series with at least two readings.
 
     Args:
-        metric: One of `FORECAST_METRICS`, with or without an endpoint.
+        metric: One of `FORECAST_METRICS`, with or without a label.
         series: The metric's history.
         objective: The configured upper limit, if any.
     """

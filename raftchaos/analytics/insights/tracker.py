@@ -1,5 +1,7 @@
 """Keeps the current insights of a recording, and compares past ones with what happened.
 
+Each proxy is judged by itself, because a sum would let the many calls to a cache hide the failures of the service.
+
 Fitting has three parts, so that the slow one can run in another process: `InsightTracker.subjects` reads the recording,
 `fit_all` fits the models, and `InsightTracker.update` stores them. Between two fits, `InsightTracker.refresh` assesses
 each metric again with its latest readings.
@@ -7,6 +9,7 @@ each metric again with its latest readings.
 
 from __future__ import annotations
 
+import functools
 import math
 from collections import deque
 from collections.abc import Mapping
@@ -18,9 +21,10 @@ from msgspec.structs import replace
 from raftchaos.analytics.analyses import MIN_FORECAST_READINGS, MIN_FORECAST_STEP, seasonal_at
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.history import History
-from raftchaos.analytics.insights.assessment import assess, has_left_interval, urgency_rank
+from raftchaos.analytics.insights.assessment import assess, has_left_interval, worst_first
 from raftchaos.analytics.insights.models import MetricModel, Subject
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, current_value, find_baseline
+from raftchaos.analytics.insights.transitions import SHORT_STEP, ShortWindow
 from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.analytics.results.analyst_report import LatestComponents
 from raftchaos.analytics.results.recorded_metrics import (
@@ -29,12 +33,14 @@ from raftchaos.analytics.results.recorded_metrics import (
     TRAFFIC_METRICS,
     base_name,
     endpoint_of,
+    proxy_of,
     with_endpoint,
+    with_proxy,
 )
-from raftchaos.analytics.results.views import Insight, NoInsightReason
+from raftchaos.analytics.results.views import Insight, InsightStatus, NoInsightReason
 from raftchaos.analytics.series import Series
 from raftchaos.common import limits
-from raftchaos.common.errors import NotFound, RaftchaosError
+from raftchaos.common.errors import AnalystUnavailable, NotFound, RaftchaosError
 
 _MAX_STORED_INSIGHTS: Final = 500
 _MAX_READING_AGE_SECONDS: Final = 600  # Older readings do not describe the present.
@@ -52,8 +58,12 @@ class InsightTracker:
     """The insights of one recording."""
 
     def __init__(self, objectives: Mapping[str, float]) -> None:
-        """Start without insights. `objectives` has the configured upper limits, by metric."""
+        """Start without insights. `objectives` has the configured upper limits, by metric.
+
+        An objective without a label holds for each proxy that has none of its own.
+        """
         self._objectives = objectives
+        # The metrics that always have an insight or a reason for its absence. They change with the proxies.
         self._metrics = list(dict.fromkeys([*FORECAST_METRICS, *objectives]))
         self._pending: deque[Insight] = deque(maxlen=_MAX_STORED_INSIGHTS)
         self._models: dict[str, MetricModel] = {}
@@ -68,8 +78,12 @@ class InsightTracker:
 
     def subjects(self, history: History) -> list[Subject]:
         """Return the metrics that can be modeled now, including those of endpoints that look degraded."""
+        recording = history.recording
+        self._follow_proxies(recording)
         suspects = {metric: self._suspect_endpoints(history, metric) for metric in TRAFFIC_METRICS}
-        suspect_metrics = [with_endpoint(metric, endpoint) for metric in suspects for endpoint in suspects[metric]]
+        suspect_metrics = [
+            with_endpoint(metric, endpoint) for metric in suspects for endpoint in suspects[metric][:_MAX_ENDPOINTS]
+        ]
         # An endpoint keeps being assessed for as long as it has a warning.
         listed_metrics = [insight.metric for insight in self.current]
         subjects = []
@@ -77,8 +91,9 @@ class InsightTracker:
             endpoints = []
             if endpoint := endpoint_of(metric):
                 endpoints = [endpoint]
-            elif metric in suspects:
-                endpoints = suspects[metric] or history.recording.busiest_endpoints()[:_MAX_ENDPOINTS]
+            elif base_name(metric) in suspects:
+                endpoints = _endpoints_of(recording, proxy_of(metric), suspects[base_name(metric)])
+                endpoints = endpoints or _endpoints_of(recording, proxy_of(metric), recording.busiest_endpoints())
             subject = self._subject(history, metric, endpoints)
             if isinstance(subject, NoInsightReason) and metric in EXHAUSTIBLE_RESOURCES:
                 # A long fault must not hide that the host is running out of a resource.
@@ -92,11 +107,17 @@ class InsightTracker:
         return subjects
 
     def update(self, results: Mapping[str, MetricModel | RaftchaosError], history: History) -> None:
-        """Replace the models with the results of `fit_all`, and remember their first insights for `check_due`."""
+        """Replace the models with the results of `fit_all`, and remember their first insights for `check_due`.
+
+        A metric keeps its previous model if the fit could not run to its end, so that a busy host hides no warning.
+        """
+        previous_models = self._models
         self._models = {}
         for metric, result in results.items():
             if isinstance(result, MetricModel):
                 self._models[metric] = result
+            elif isinstance(result, AnalystUnavailable) and metric in previous_models:
+                self._models[metric] = previous_models[metric]
             elif metric in self._metrics:
                 self.missing[metric] = NoInsightReason.MODEL_FAILED
         self.refresh(history)
@@ -104,16 +125,20 @@ class InsightTracker:
 
     def refresh(self, history: History) -> None:
         """Assess each metric with its latest readings. This fits no model, and takes milliseconds for each."""
+        self._follow_proxies(history.recording)
         now = history.recording.complete_until(MIN_FORECAST_STEP)
-        warned_metrics = {insight.metric for insight in self.current if insight.status.is_warning}
+        previous_statuses = {insight.metric: insight.status for insight in self.current}
         insights = {}
         self.outdated_metrics = set()
         for metric, model in self._models.items():
-            recent = _recent_readings(history, model)
+            source = history
+            recent = _recent_readings(source, model)
             if recent is None and metric in EXHAUSTIBLE_RESOURCES:
-                recent = _recent_readings(History(history.recording), model)
+                source = History(history.recording)
+                recent = _recent_readings(source, model)
             if recent is not None:
-                insights[metric] = assess(model, recent, now, has_warning=metric in warned_metrics)
+                short_window = _short_window(source, metric)
+                insights[metric] = assess(model, recent, short_window, now, previous_statuses.get(metric))
                 if has_left_interval(model.forecast, recent):
                     self.outdated_metrics.add(metric)
                 self.missing.pop(metric, None)
@@ -127,18 +152,28 @@ class InsightTracker:
         listed = [
             insight
             for metric, insight in insights.items()
-            if metric in self._metrics or _is_separate_warning(insight, insights.get(base_name(metric)))
+            if metric in self._metrics
+            or _is_separate_warning(insight, insights.get(with_proxy(base_name(metric), insight.proxy)))
         ]
-        self.current = sorted(listed, key=urgency_rank)
+        self.current = worst_first(listed)
+
+    def may_change_suddenly(self, history: History) -> bool:
+        """Return whether a breach could begin or end with the next short reading. This is faster than `refresh`."""
+        return any(insight.status is InsightStatus.BREACHED for insight in self.current) or any(
+            limit.excess(reading) > 0
+            for metric, model in self._models.items()
+            for reading in _short_window(history, metric).read(SHORT_STEP).readings.tolist()
+            for limit in model.baseline.limits
+        )
 
     def latest_components(self, recording: ChaosAnalytics) -> dict[str, LatestComponents]:
         """Split each metric's latest raw reading by the trend and the seasons of the last update."""
         components = {}
-        for metric in self._models.keys() & FORECAST_METRICS:
+        for metric in self._models.keys() & self._metrics:
             decomposition = self._models[metric].decomposition
             step = int(decomposition.step_seconds)
             end = recording.complete_until(step)
-            latest = History(recording).read(metric, end - CURRENT_READINGS * step, end, step)
+            latest = _read_steps(History(recording), metric, end - CURRENT_READINGS * step, step, CURRENT_READINGS)
             if latest.reading_count:
                 observed = float(latest.readings[-1])
                 trend = decomposition.trend[-1]
@@ -157,6 +192,25 @@ class InsightTracker:
             if series.reading_count:
                 self.past.appendleft(with_outcome(insight, float(series.readings[0])))
 
+    def _follow_proxies(self, recording: ChaosAnalytics) -> None:
+        """Add the metrics of new proxies, and forget those of removed ones, whose traffic is expected to stop."""
+        sources = recording.traffic_sources()
+        traffic_metrics = [with_proxy(metric, proxy) for proxy in sources for metric in TRAFFIC_METRICS]
+        labeled_objectives = [metric for metric in self._objectives if metric not in FORECAST_METRICS]
+        self._metrics = list(dict.fromkeys([*traffic_metrics, *EXHAUSTIBLE_RESOURCES, *labeled_objectives]))
+        self._models = {metric: model for metric, model in self._models.items() if not _is_gone(recording, metric)}
+        self.missing = {
+            metric: NoInsightReason.UNKNOWN_PROXY
+            if _is_gone(recording, metric)
+            else self.missing.get(metric, NoInsightReason.TOO_FEW_READINGS)
+            for metric in self._metrics
+            if metric in self.missing or metric not in self._models
+        }
+
+    def _objective_of_proxy(self, metric: str, proxy: str | None) -> float | None:
+        name = base_name(metric)
+        return self._objectives.get(with_proxy(name, proxy), self._objectives.get(name))
+
     def _subject(self, history: History, metric: str, endpoints: list[str]) -> Subject | NoInsightReason:
         series = _read(history, metric, limits.DECOMPOSITION_SECONDS)
         if isinstance(series, NoInsightReason):
@@ -166,10 +220,17 @@ class InsightTracker:
         whole = series
         if series.times[0] - start > _MAX_READING_AGE_SECONDS:
             whole = history.prepare(metric, start, series.end, min_step=MIN_FORECAST_STEP, max_missing_share=1.0)
+        proxy = _proxy_behind(history.recording, metric)
+        objective_of_proxy = self._objective_of_proxy(metric, proxy)
+        if endpoint_of(metric) and metric not in self._objectives:
+            baseline = find_baseline(metric, whole, None).tolerating(objective_of_proxy)
+        else:
+            baseline = find_baseline(metric, whole, self._objectives.get(metric, objective_of_proxy))
         return Subject(
             metric=metric,
             series=series,
-            baseline=find_baseline(metric, whole, self._objectives.get(metric)),
+            baseline=baseline,
+            proxy=proxy,
             endpoints=tuple(endpoints),
             now=history.recording.complete_until(MIN_FORECAST_STEP),
         )
@@ -206,7 +267,7 @@ class InsightTracker:
                 for limit in baseline.limits
             )
         suspects = [endpoint for endpoint, used in used_headroom.items() if used >= _SUSPECT_HEADROOM]
-        return sorted(suspects, key=lambda endpoint: -used_headroom[endpoint])[:_MAX_ENDPOINTS]
+        return sorted(suspects, key=lambda endpoint: -used_headroom[endpoint])
 
 
 def with_outcome(insight: Insight, actual: float) -> Insight:
@@ -221,6 +282,34 @@ def with_outcome(insight: Insight, actual: float) -> Insight:
     return replace(insight, actual=actual, error_ratio=ratio)
 
 
+def _proxy_behind(recording: ChaosAnalytics, metric: str) -> str | None:
+    """Return the proxy that a metric names, or else that of its endpoint."""
+    endpoint = endpoint_of(metric)
+    return recording.proxy_of(endpoint) if endpoint else proxy_of(metric)
+
+
+def _is_gone(recording: ChaosAnalytics, metric: str) -> bool:
+    """Return whether a metric describes traffic that is not among that of the open proxies."""
+    proxy = _proxy_behind(recording, metric)
+    return (proxy is not None or metric in TRAFFIC_METRICS) and proxy not in recording.traffic_sources()
+
+
+def _endpoints_of(recording: ChaosAnalytics, proxy: str | None, endpoints: list[str]) -> list[str]:
+    """Return the first few of `endpoints` that belong to a proxy."""
+    return [endpoint for endpoint in endpoints if recording.proxy_of(endpoint) == proxy][:_MAX_ENDPOINTS]
+
+
+def _short_window(history: History, metric: str) -> ShortWindow:
+    end = history.recording.complete_until(SHORT_STEP)
+
+    @functools.cache
+    def read(seconds: int) -> Series:
+        series = _read_steps(history, metric, max(0, end - seconds), SHORT_STEP, seconds // SHORT_STEP)
+        return series.between(history.recording.seconds_known_since, end)
+
+    return ShortWindow(metric, read)
+
+
 def _lookback_start(history: History, seconds: float) -> float:
     """Return the time `seconds` ago, or the start of the recording if that is later."""
     present = history.recording.present
@@ -229,6 +318,8 @@ def _lookback_start(history: History, seconds: float) -> float:
 
 def _read(history: History, metric: str, seconds: float) -> Series | NoInsightReason:
     """Return the last `seconds` of a metric, or the reason why they are not enough for an insight."""
+    if _is_gone(history.recording, metric):
+        return NoInsightReason.UNKNOWN_PROXY
     present = history.recording.present
     # If the clock was set back before the recording's start, the lookback starts at a later reading of the clock.
     start = min(present, _lookback_start(history, seconds))
@@ -268,12 +359,7 @@ def _read_steps(history: History, metric: str, start: float, step: int, count: i
         return Series.regular(start, step, [])
 
 
-def _is_separate_warning(of_endpoint: Insight, of_all_traffic: Insight | None) -> bool:
-    """Return whether an endpoint has a warning that the insight of all traffic does not already give."""
-    if not of_endpoint.status.is_warning:
-        return False
-    if of_all_traffic is None or of_all_traffic.limit.side != of_endpoint.limit.side:
-        return True
-    limit = of_all_traffic.limit
-    meets_objective = limit.source == "objective" and max(of_endpoint.current, of_endpoint.predicted) <= limit.value
-    return not (of_all_traffic.status.is_warning or meets_objective)
+def _is_separate_warning(of_endpoint: Insight, of_proxy: Insight | None) -> bool:
+    """Return whether an endpoint has a warning that the insight of its proxy does not already give."""
+    is_covered = of_proxy is not None and of_proxy.status.is_warning and of_proxy.limit.side == of_endpoint.limit.side
+    return of_endpoint.status.is_warning and not is_covered

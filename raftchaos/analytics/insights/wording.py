@@ -17,6 +17,11 @@ _HEADLINES: Final = {
     InsightStatus.UNCERTAIN: "Watch",
     InsightStatus.OK: "No action needed",
 }
+_LIMIT_NAMES: Final = {
+    "objective": "its objective",
+    "history": "its history-based limit",
+    "default": "the default limit",
+}
 _NEXT_STEPS: Final = {
     ("requests", "upper"): "Look for a client that retries in a loop; if the demand is real, add capacity.",
     ("requests", "lower"): "Check that the clients are running and can reach the proxy, and that no requests hang.",
@@ -46,19 +51,23 @@ def with_wording(insight: Insight) -> Insight:
 
 def _summary(insight: Insight) -> str:
     current = format_quantity(insight.current, insight.unit)
-    return f"{_HEADLINES[insight.status]}: the {metric_label(insight.metric)} is {current}, {_outlook(insight)}."
+    label = metric_label(insight.metric)
+    if endpoint_of(insight.metric) and insight.proxy:
+        label += f" at proxy {insight.proxy}"
+    return f"{_HEADLINES[insight.status]}: the {label} is {current}, {_outlook(insight)}."
 
 
 def _outlook(insight: Insight) -> str:
     limit = insight.limit
-    noun = "objective" if limit.source == "objective" else "limit"
-    limit_text = f"its {noun} of {format_quantity(limit.value, insight.unit)}"
+    limit_text = f"{_LIMIT_NAMES[limit.source]} of {format_quantity(limit.value, insight.unit)}"
     beyond = "above" if limit.side == "upper" else "below"
     cross = "exceed" if limit.side == "upper" else "fall below"
     if insight.status is InsightStatus.OK:
         return f"within {limit_text}"
     if insight.status is InsightStatus.BREACHED:
         return f"{beyond} {limit_text}"
+    if insight.is_sudden:
+        return f"and has just returned to within {limit_text}"
     if limit.excess(insight.current) > 0:
         return f"and may already be {beyond} {limit_text}"
     if insight.status is InsightStatus.APPROACHING:
@@ -73,10 +82,10 @@ def _details(insight: Insight) -> Iterator[str]:
     if crossing_time := _crossing_time(insight):
         yield f"That may happen {crossing_time}."
     if insight.status.is_warning and insight.limit.source == "history":
-        yield f"The usual value is {quantity(insight.usual)}."
+        yield f"The usual value is {quantity(insight.usual)}, and raftchaos derived the limit from it."
     if insight.status is not InsightStatus.OK and insight.endpoints and not endpoint_of(insight.metric):
         yield f"It mainly concerns {', '.join(insight.endpoints)}."
-    if not insight.is_unforeseen_breach:
+    if not (insight.is_unforeseen_breach or insight.is_sudden):
         yield (
             f"Expect {quantity(insight.predicted)} in {insight.horizon_seconds / 60:.0f} min "
             f"(single readings: {quantity(insight.low)} to {quantity(insight.high)})."

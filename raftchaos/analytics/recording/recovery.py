@@ -7,12 +7,13 @@ the service. A fixed margin would be too short for some services, and would disc
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
 from raftchaos.analytics.recording.faults import TimeRange
 from raftchaos.analytics.recording.store import ChaosAnalytics
+from raftchaos.analytics.results.recorded_metrics import TRAFFIC_METRICS, base_name, with_proxy
 
 MAX_RECOVERY_SECONDS: Final = 300
 """A change that outlasts its fault by this long is the service's new state, which the analyses must show."""
@@ -23,7 +24,13 @@ _NORMAL_SECONDS: Final = 15  # The traffic has recovered once its readings have 
 _BASELINE_QUANTILES: Final = (0.1, 0.9)
 _TOLERANCE_FACTOR: Final = 1.3  # A trend or a season may move a reading this far beyond the baseline's range.
 _NEGLIGIBLE_CHANGES: Final = {"latency_p95": 5.0, "error_ratio": 0.01, "requests": 3.0, "oldest_request_seconds": 1.0}
-"""The metrics that must return to normal, each with a change that is too small to matter, in its unit."""
+"""The metrics that must return to normal at every proxy, each with a change that does not matter, in its unit."""
+
+
+class _Recovery(NamedTuple):
+    at: float
+    is_final: bool
+    """Whether later readings cannot change the time."""
 
 
 class AffectedPeriods:
@@ -41,14 +48,22 @@ class AffectedPeriods:
         next_starts = [*(start for start, _ in faults[1:]), present]
         periods: list[TimeRange] = []
         finished = {}
+        sources = self._recording.traffic_sources()
+        metrics = [
+            "oldest_request_seconds",
+            *(with_proxy(name, proxy) for name in TRAFFIC_METRICS for proxy in sources),
+        ]
         for fault, next_start in zip(faults, next_starts, strict=False):
             start, end = fault
             recovered_at = self._recovered_at.get(fault)
-            if recovered_at is None:
-                recovered_at = max(
-                    self._return_to_normal(metric, fault, next_start, periods) for metric in _NEGLIGIBLE_CHANGES
-                )
-            if present > end + 2 * MAX_RECOVERY_SECONDS:
+            is_final = recovered_at is not None or present > end + 2 * MAX_RECOVERY_SECONDS
+            if end >= present:
+                recovered_at = end  # The fault is still active.
+            elif recovered_at is None:
+                recoveries = [self._return_to_normal(metric, fault, next_start, periods) for metric in metrics]
+                recovered_at = max(recovery.at for recovery in recoveries)
+                is_final = is_final or all(recovery.is_final for recovery in recoveries)
+            if is_final:
                 finished[fault] = recovered_at
             periods.append((start, recovered_at))
         self._recovered_at = finished
@@ -67,7 +82,7 @@ class AffectedPeriods:
 
     def _return_to_normal(
         self, metric: str, fault: TimeRange, observed_until: float, earlier_periods: Sequence[TimeRange]
-    ) -> float:
+    ) -> _Recovery:
         """Return when a metric was back in the range that it had before a fault.
 
         The result is the end of the fault if there is nothing to compare with, or if the change has lasted.
@@ -87,10 +102,11 @@ class AffectedPeriods:
         )
         baseline = series.between(baseline_start, start).values
         if np.isnan(baseline).all():
-            return end
+            return _Recovery(end, is_final=True)
         low, high = np.nanquantile(baseline, _BASELINE_QUANTILES)
-        highest_normal = high * _TOLERANCE_FACTOR + _NEGLIGIBLE_CHANGES[metric]
-        lowest_normal = low / _TOLERANCE_FACTOR - _NEGLIGIBLE_CHANGES[metric] if metric == "requests" else 0.0
+        name = base_name(metric)
+        highest_normal = high * _TOLERANCE_FACTOR + _NEGLIGIBLE_CHANGES[name]
+        lowest_normal = low / _TOLERANCE_FACTOR - _NEGLIGIBLE_CHANGES[name] if name == "requests" else 0.0
 
         afterwards = series.between(end // step * step, deadline)
         recovered_at = end
@@ -99,8 +115,8 @@ class AffectedPeriods:
             if lowest_normal <= value <= highest_normal:
                 normal_seconds += step
                 if normal_seconds >= _NORMAL_SECONDS:
-                    return recovered_at
+                    return _Recovery(recovered_at, is_final=True)
             elif not np.isnan(value):
                 recovered_at = min(time + step, observed_until)
                 normal_seconds = 0
-        return end if recovered_at > deadline - _NORMAL_SECONDS else recovered_at
+        return _Recovery(end if recovered_at > deadline - _NORMAL_SECONDS else recovered_at, is_final=False)

@@ -84,6 +84,8 @@ class ChaosAnalytics:
         self._columns_used = 0
         self._rebalance_memory()
         self._pending: list[ChaosEvent] = []
+        self.seconds_known_since = 0.0
+        """The end of the newest traffic bucket that was longer than a second. The ring of seconds lacks its events."""
         self.faults = FaultHistory()
         self.recent: deque[ChaosEvent] = deque(maxlen=_MAX_RECENT_EVENTS)
         """Recent individual events, newest last: the samples of traffic buckets, and events from `record_event`."""
@@ -158,6 +160,8 @@ class ChaosAnalytics:
             traffic_bucket_increment(traffic, self._columns, self._busiest), traffic.at + traffic.step - 1
         )
         self._columns.replace_idle_names(traffic.at)
+        if traffic.step > 1:
+            self.seconds_known_since = max(self.seconds_known_since, traffic.at + traffic.step)
         if traffic.endpoints_by_proxy is not None:
             self._directory.update(traffic.at, traffic.endpoints_by_proxy)
             if not self._is_in_future(traffic.at):
@@ -358,11 +362,13 @@ class ChaosAnalytics:
             names.append(OTHER)
         return sorted(names)
 
-    @property
-    def is_split_by_proxy(self) -> bool:
-        """Whether any traffic was recorded with the name of its proxy."""
-        self._count_pending()
-        return len(self._proxies) > 1 or bool(self._proxies.last_event_times[0])
+    def traffic_sources(self) -> Sequence[str | None]:
+        """Return the parts of the traffic that are judged separately, as arguments for `with_proxy`.
+
+        They are the `proxies`. Traffic that was recorded without the names of proxies is one part, which is None.
+        """
+        proxies = self.proxies()
+        return proxies if proxies or len(self._proxies) > 1 else [None]
 
     def proxy_of(self, endpoint: str) -> str | None:
         """Return the proxy under which an endpoint's traffic was last recorded, or None if that is unknown."""

@@ -30,6 +30,15 @@ COMPONENTS: Final = LatestComponents.__struct_fields__
 """The field names of `LatestComponents`."""
 
 
+class ProxyLatency(Record, frozen=True):
+    """What the health score needs to know about the history of one proxy. A value of NaN means unknown."""
+
+    usual_ms: float = math.nan
+    """The usual 95th percentile of latency, in milliseconds."""
+    slowdown: float = math.nan
+    """The factor of a lasting rise in latency that no fault explains. It is 1 if there is no such rise."""
+
+
 class AnalystReport(Record, frozen=True, tag=True):
     """The analyst's periodic report. A value of NaN means unknown."""
 
@@ -46,10 +55,8 @@ class AnalystReport(Record, frozen=True, tag=True):
     """The time up to which every minute has been analyzed, in seconds since the epoch."""
     unexplained_incidents: tuple[tuple[float, str], ...] = ()
     """The most severe incidents that no fault explains, each as (start time, description)."""
-    usual_latency_ms: float = math.nan
-    """The usual 95th percentile of latency, in milliseconds."""
-    slowdown: float = math.nan
-    """The factor of a lasting rise in latency that no fault explains. It is 1 if there is no such rise."""
+    latencies: dict[str, ProxyLatency] = field(default_factory=dict)
+    """The usual latency and the slowdown of each proxy."""
     predictions: int = 0
     """The number of insights generated since the analyst started."""
     forecast_error: float = math.nan
@@ -62,7 +69,7 @@ class AnalystReport(Record, frozen=True, tag=True):
     due_insights: dict[str, Insight] = field(default_factory=dict)
     """The newest due insight, by metric."""
     insights: tuple[Insight, ...] = ()
-    """The current insights, most urgent first."""
+    """The current insights, worst first."""
     components: dict[str, LatestComponents] = field(default_factory=dict)
     """The latest decomposition of each metric. A metric that cannot be decomposed is omitted."""
     forecast_failures: dict[str, int] = field(default_factory=dict)

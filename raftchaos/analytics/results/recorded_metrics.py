@@ -19,7 +19,7 @@ MAX_OBJECTIVES: Final = 16
 """The number of objectives is bounded because each costs a model fit every five minutes."""
 
 _ENDPOINT_LABEL: Final = re.compile(r'\w+\{endpoint="(.+)"\}', re.DOTALL)
-_PROXY_LABEL: Final = re.compile(r'\w+\{proxy="(.+)"\}', re.DOTALL)
+_PROXY_LABEL: Final = re.compile(r'\w+\{proxy="([^"]+)"\}')
 _UNITS: Final = {
     "error_ratio": "ratio",
     "open_files": "files",
@@ -124,8 +124,12 @@ def parse_objectives(objectives: Mapping[str, object] | Sequence[str]) -> dict[s
 
 
 def _parse_limit(metric: str, text: str) -> float:
-    hint = "for example latency_p95=300, or 'error_ratio{endpoint=\"GET /cart\"}=0.01'"
-    if metric not in FORECAST_METRICS and not (base_name(metric) in TRAFFIC_METRICS and endpoint_of(metric)):
+    hint = (
+        "for example latency_p95=300 for each proxy, 'latency_p95{proxy=\"redis\"}=5' for one, "
+        "or 'error_ratio{endpoint=\"GET /cart\"}=0.01'"
+    )
+    has_valid_label = base_name(metric) in TRAFFIC_METRICS and (proxy_of(metric) or endpoint_of(metric))
+    if metric not in FORECAST_METRICS and not has_valid_label:
         raise UsageError(
             f"found an objective for {metric!r:.100}, expected one for {', '.join(FORECAST_METRICS)}", hint=hint
         )

@@ -279,6 +279,8 @@ class NoInsightReason(StrEnum):
     """The traffic has stopped, or a fault has been active for a long time."""
     UNKNOWN_ENDPOINT = "unknownEndpoint"
     """An objective names an endpoint that has not been recorded."""
+    UNKNOWN_PROXY = "unknownProxy"
+    """An objective names a proxy that has had no traffic, or has been removed."""
     MODEL_PENDING = "modelPending"
     """There are enough readings, and the first model is about to be fitted, as after a restart."""
     MODEL_FAILED = "modelFailed"
@@ -336,6 +338,13 @@ class Insight(ApiObject, frozen=True):
     """
     crossing: Crossing | None
     """When the limit may be crossed, or null if it already is or probably will not be."""
+    proxy: str | None = None
+    """The proxy whose traffic, or whose endpoint, the metric describes. A metric of the host has none."""
+    is_sudden: bool = False
+    """Whether the metric has just crossed its limit, in either direction.
+
+    `current` and `predicted` are then the mean of its newest readings of ten seconds, and `low` and `high` their range.
+    """
     summary: str = ""
     """One line with the urgency, the current value and the limit."""
     recommendation: str = ""
@@ -409,6 +418,8 @@ class NodeWarnings(AnalyticsResponse, frozen=True, kw_only=True):
     """The health in the last minute, from 0 to 100, or null if there was no traffic."""
     fault_free_health_score: float | None
     """The same without the times at which a fault was active on the node."""
+    fault_free_health_proxy: str | None = None
+    """The proxy that has this score, which is the lowest of the node's proxies."""
 
 
 class Insights(AnalyticsResponse, frozen=True, kw_only=True):
@@ -459,6 +470,8 @@ class HealthScore(ApiObject, frozen=True, omit_defaults=True):
     """The factors, with the most harmful first."""
     unmeasured_components: tuple[str, ...]
     """The components that could not be measured."""
+    proxy: str | None = None
+    """The proxy with the lowest score, whose traffic the factors describe, or null if there is no traffic."""
 
 
 class HealthResponse(AnalyticsResponse, frozen=True, kw_only=True):

@@ -8,15 +8,18 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping
 from itertools import product
+from typing import TypeVar
 
 from raftchaos.analytics.health import TOTAL
 from raftchaos.analytics.results.analyst_report import COMPONENTS, AnalystReport
-from raftchaos.analytics.results.recorded_metrics import FORECAST_METRICS, base_name
+from raftchaos.analytics.results.recorded_metrics import FORECAST_METRICS, base_name, endpoint_of
 from raftchaos.analytics.results.views import AnomalyType, HealthScore, NoInsightReason
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.monitoring.metrics.catalog.analytics import HEALTH_COMPONENTS, INSIGHT_VALUES, SEVERITIES
 from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.monitoring.metrics.families import Family, by_label, family, histogram_from_ms, unlabeled
+
+T = TypeVar("T")
 
 
 def analytics_families(report: AnalystReport, health: HealthScore | None, counts: PeerCounters) -> Iterator[Family]:
@@ -51,7 +54,7 @@ def _forecast_families(report: AnalystReport) -> Iterator[Family]:
         "raftchaos_forecast_failures_total",
         {reason: report.forecast_failures.get(reason, 0) for reason in map(str, NoInsightReason)},
     )
-    due_insights = report.due_insights.items()
+    due_insights = _of_worst_proxy(report, report.due_insights).items()
     yield _by_metric(
         "raftchaos_forecast_predicted",
         {metric: insight.predicted for metric, insight in due_insights},
@@ -68,14 +71,14 @@ def _forecast_families(report: AnalystReport) -> Iterator[Family]:
 
 
 def _insight_family(report: AnalystReport) -> Family:
-    """Return the family with the values of each forecast metric's current insight."""
+    """Return the family with the values of each forecast metric's current insight, at the worst proxy."""
     values: dict[tuple[str, ...], float] = {}
-    for insight in report.insights:
-        values[insight.metric, "current"] = insight.current
-        values[insight.metric, "predicted"] = insight.predicted
-        values[insight.metric, "lower"] = insight.low
-        values[insight.metric, "upper"] = insight.high
-        values[insight.metric, "limit"] = insight.limit.value
+    for metric, insight in _of_worst_proxy(report, {insight.metric: insight for insight in report.insights}).items():
+        values[metric, "current"] = insight.current
+        values[metric, "predicted"] = insight.predicted
+        values[metric, "lower"] = insight.low
+        values[metric, "upper"] = insight.high
+        values[metric, "limit"] = insight.limit.value
     label_sets = product(FORECAST_METRICS, INSIGHT_VALUES)
     return family("raftchaos_insight", [(labels, values.get(labels, math.nan)) for labels in label_sets])
 
@@ -83,10 +86,18 @@ def _insight_family(report: AnalystReport) -> Family:
 def _decomposition_family(report: AnalystReport) -> Family:
     """Return the family that splits the latest value of each forecast metric into trend, season and remainder."""
     samples: list[tuple[tuple[str, ...], float]] = []
+    components = _of_worst_proxy(report, report.components)
     for metric, component in product(FORECAST_METRICS, COMPONENTS):
-        latest = report.components.get(metric)
+        latest = components.get(metric)
         samples.append(((metric, component), math.nan if latest is None else getattr(latest, component)))
     return family("raftchaos_decomposition", samples)
+
+
+def _of_worst_proxy(report: AnalystReport, values: Mapping[str, T]) -> dict[str, T]:
+    """Return the value of each forecast metric, taken from the proxy whose current insight is the worst."""
+    worst_last = (insight.metric for insight in reversed(report.insights) if not endpoint_of(insight.metric))
+    sources = {metric: metric for metric in FORECAST_METRICS} | {base_name(metric): metric for metric in worst_last}
+    return {metric: values[source] for metric, source in sources.items() if source in values}
 
 
 def _by_metric(name: str, values: Mapping[str, float | None]) -> Family:

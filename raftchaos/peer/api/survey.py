@@ -25,7 +25,7 @@ from raftchaos.experiments.state.nodes import NodeStatus
 from raftchaos.peer.api.interface import FanoutResult, PeerServices
 
 _MAX_WARNINGS_PER_NODE: Final = 40
-"""More than a node can have with all its objectives and endpoints. It bounds what a broken peer adds to a response."""
+"""A node's worst warnings come first. The limit bounds what a broken peer adds to a response."""
 
 
 @dataclass
@@ -73,6 +73,7 @@ def own_warnings(services: PeerServices, now_ms: int, insights: Iterable[Insight
         is_analyst_down=insights is None and services.analyst.is_down,
         health_score=None if health is None else health.score,
         fault_free_health_score=None if fault_free_health is None else fault_free_health.score,
+        fault_free_health_proxy=None if fault_free_health is None else fault_free_health.proxy,
     )
 
 

@@ -133,12 +133,13 @@ def _service_problems(survey: Survey) -> Iterator[str]:
         yield f"there is a warning at {nodes}" if len(warnings) == 1 else f"there are warnings at {nodes}"
     # The effects of one experiment must not count against the next.
     low_scores = {
-        answer.node: score
+        answer.node: (score, answer.fault_free_health_proxy)
         for answer in survey.answers
         if (score := answer.fault_free_health_score) is not None and score < MIN_HEALTHY_SCORE
     }
     if len(low_scores) == 1:
-        yield from (f"the health of {name} is {score:.0f} of 100" for name, score in low_scores.items())
+        ((name, (lowest, proxy)),) = low_scores.items()
+        yield f"the health of {name} is {lowest:.0f} of 100" + (f" at proxy {proxy}" if proxy else "")
     elif low_scores:
         yield f"the health of {format_names(sorted(low_scores))} is below {MIN_HEALTHY_SCORE:g} of 100"
 

@@ -15,13 +15,14 @@ from typing import Final, NamedTuple
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.analytics.health import HealthReading, HealthTracker
 from raftchaos.analytics.recording.host_metrics import HostSampler
+from raftchaos.analytics.results.analyst_report import ProxyLatency
 from raftchaos.analytics.results.views import HealthScore
 from raftchaos.common import limits
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.system.clock import Clock
 from raftchaos.experiments.state.runs import ENDED_RUN_STATUSES
-from raftchaos.probes.traffic.traffic_bucket import decode_totals
+from raftchaos.probes.traffic.traffic_bucket import decode_proxy_totals
 
 _REVERT_HISTORY_SECONDS: Final = 3600.0  # Older reverts do not affect the score.
 
@@ -42,9 +43,9 @@ class NodeHealth:
     """A health score that combines proxy traffic, machine load, and the success of recent reverts.
 
     The inputs are aggregated in *spans* of `limits.HEALTH_SAMPLE_SECONDS` seconds. The *analyst*, the child process
-    that detects anomalies, supplies three more inputs in its latest report: the baseline latency, the factor of a
-    lasting slowdown, and the severity of the worst anomaly that no fault explains. While the analyst is not running,
-    the last baseline remains in use and the other two are unknown.
+    that detects anomalies, supplies three more inputs in its latest report: the usual latency of each proxy, the
+    factor of its lasting slowdown, and the severity of the worst anomaly that no fault explains. While the analyst is
+    not running, the last usual latencies remain in use and the other two are unknown.
     """
 
     def __init__(
@@ -62,7 +63,7 @@ class NodeHealth:
         self._reverting = reverting
         self._host_sampler = HostSampler(folder)
         self._saturation = math.nan
-        self._baseline_latency = math.nan
+        self._latencies: dict[str, ProxyLatency] = {}
         self._spans = HealthTracker(node)
         self._span_ends_at = clock.boot() + limits.HEALTH_SAMPLE_SECONDS
         self._active_runs: set[str] = set()
@@ -76,7 +77,7 @@ class NodeHealth:
         return self._spans.reading
 
     def score(self, *, exclude_faults: bool = False) -> HealthScore | None:
-        """Return the score of the last minute, or None without data.
+        """Return the score of the worst proxy in the last minute, or None without data.
 
         Args:
             exclude_faults: Whether to count only spans without active faults, so that the score shows only problems
@@ -84,7 +85,7 @@ class NodeHealth:
                 no fault explains.
         """
         spans = self._spans.without_faults() if exclude_faults else self._spans
-        return spans.score(self._baseline_latency, self._non_traffic_inputs())
+        return spans.score(self._latencies, self._non_traffic_inputs())
 
     def forget(self, run: str) -> None:
         """Forget a run that has ended with an unknown outcome."""
@@ -93,7 +94,7 @@ class NodeHealth:
 
     def on_bucket(self, bucket: bytes) -> None:
         """Record one second of proxy traffic. Raises `UsageError` if the bucket is invalid."""
-        self._spans.add(decode_totals(bucket))
+        self._spans.add(decode_proxy_totals(bucket))
 
     def tick(self) -> None:
         """Close the current span if it is over. Call this about once per second."""
@@ -103,12 +104,12 @@ class NodeHealth:
             return
         self._span_ends_at = now + limits.HEALTH_SAMPLE_SECONDS
         self._saturation = self._read_saturation()
-        baseline_latency = self._analyst.report.usual_latency_ms
-        if not math.isnan(baseline_latency):
-            self._baseline_latency = baseline_latency
+        self._latencies = self._analyst.report.latencies or {
+            proxy: ProxyLatency(usual_ms=latency.usual_ms) for proxy, latency in self._latencies.items()
+        }
         while self._reverts and now - self._reverts[0].ended_at > _REVERT_HISTORY_SECONDS:
             self._reverts.popleft()
-        self._spans.close_span(self._baseline_latency, self._non_traffic_inputs(), fault_active=self._fault_in_span)
+        self._spans.close_span(self._latencies, self._non_traffic_inputs(), fault_active=self._fault_in_span)
         self._fault_in_span = bool(self._active_runs)
 
     def on_event(self, event: Event) -> None:
@@ -143,6 +144,5 @@ class NodeHealth:
         return {
             "saturation": self._saturation,
             "anomalies": self._analyst.report.max_unexpected_severity,
-            "slowdown": self._analyst.report.slowdown,
             "revert": failed_count / revert_count if revert_count else math.nan,
         }

@@ -325,6 +325,13 @@ class _BucketCalls(Struct):
     call_units: _CallUnits = field(default_factory=dict)
 
 
+def decode_proxy_totals(data: bytes) -> dict[str, RequestTotals]:
+    """Return the totals of each proxy that had clients in an encoded bucket. Raises UsageError if it is invalid."""
+    totals_by_proxy = _decode(data, _BucketCalls).proxies
+    _validate_counts({name: (totals.requests, totals.errors) for name, totals in totals_by_proxy.items()})
+    return totals_by_proxy
+
+
 def decode_proxy_calls(data: bytes) -> list[Operation]:
     """Return the calls through each proxy as one operation, which is named after their `CallUnit`.
 

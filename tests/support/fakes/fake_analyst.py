@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import select
 from pathlib import Path
 from typing import Any
 
@@ -28,6 +29,10 @@ class FakeAnalyst:
     def answer(self, what: str, **fields: Any) -> bytes:
         query = Query(1, self._clock.boot() + 60, what, fields)
         answer = self.desk.handle_message(unpack(pack(query), Query))
+        if answer is None:
+            self.desk.advance_queries()
+            select.select(self.desk.busy_processes, [], [], 120)
+            (answer,) = self.desk.advance_queries()
         self.desk.close()
         if isinstance(answer, QueryFailure):
             raise error_from_code(answer.code, answer.message, hint=answer.hint)

@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 from msgspec.structs import replace
 
@@ -122,6 +123,28 @@ async def test_the_analyst_records_traffic_answers_queries_and_refuses_invalid_o
         await analyst.query("trend", metric="nonsense", start=0.0, end=1.0)
     with pytest.raises(AnalystUnavailable, match="within 0 s"):
         await analyst.query("metrics", timeout=0)
+
+
+async def test_a_forecast_that_does_not_end_blocks_no_other_query(analyst: AnalystProcess) -> None:
+    now = int(SystemClock().wall())
+    for second in range(now - 600, now, 5):
+        analyst.send(TrafficUpdate(TrafficBucket(second, counts={"type": {"request": (second % 7, 0)}}).encode()))
+    await metrics(analyst)
+    assert analyst.pid is not None
+    process = psutil.Process(analyst.pid)
+    await until(lambda: analyst.report.predictions > 0 and not process.children(), 120)
+    forecast = asyncio.create_task(analyst.query("forecast", metric="requests", timeout=300.0))
+    await until(process.children, 60)
+    (fitting,) = process.children()
+    fitting.suspend()
+    try:
+        await analyst.query("insights", timeout=60.0)
+        await analyst.query("anomalies", since=0.0, timeout=60.0)
+        await analyst.query("trend", metric="requests", start=now - 600.0, end=float(now), timeout=60.0)
+        assert not forecast.done()
+    finally:
+        fitting.resume()
+    assert json.loads(await forecast)["forecast"]["points"]
 
 
 async def test_the_queues_are_bounded_and_dropped_messages_are_counted(tmp_path: Path) -> None:

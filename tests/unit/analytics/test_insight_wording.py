@@ -38,7 +38,7 @@ from tests.support.analytics.insights import WARNING
                 "current": 2.0,
                 "limit": Limit(60, "lower", "history"),
             },
-            "Act now: the request rate of GET /cart is 2 per minute, below its limit of 60 per minute.",
+            "Act now: the request rate of GET /cart is 2 per minute, below its history-based limit of 60 per minute.",
         ),
     ],
 )

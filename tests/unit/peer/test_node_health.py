@@ -8,14 +8,19 @@ import pytest
 
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.analytics.health import MIN_HEALTHY_SCORE
-from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.analytics.results.analyst_report import AnalystReport, ProxyLatency
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.runs import RunStatus
 from raftchaos.peer.health.score import NodeHealth
-from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
+from raftchaos.probes.traffic.traffic_bucket import PendingRequests, RequestTotals, TrafficBucket
 from tests.support.fakes.fake_clock import FakeClock
+
+
+def ten_requests(errors: int) -> bytes:
+    totals = RequestTotals(10, errors, LogHistogram({1: 10}), PendingRequests())
+    return TrafficBucket(1, proxies={"web": totals}).encode()
 
 
 async def test_saturation_is_unknown_when_no_file_can_be_opened(
@@ -28,8 +33,7 @@ async def test_saturation_is_unknown_when_no_file_can_be_opened(
         raise OSError(24, "Too many open files")
 
     monkeypatch.setattr(health._host_sampler, "read", fail_to_open)
-    counts = {"type": {"request": (10, 0)}}
-    health.on_bucket(TrafficBucket(int(clock.now), counts=counts, latencies={"": LogHistogram({1: 10})}).encode())
+    health.on_bucket(ten_requests(errors=0))
     clock.now += limits.HEALTH_SAMPLE_SECONDS
     health.tick()
     assert (health.sample.number, health.sample.score) == (1, 100.0)
@@ -42,9 +46,8 @@ async def test_a_lasting_slowdown_that_the_analyst_reports_makes_the_node_unheal
     clock = FakeClock()
     analyst = AnalystProcess(tmp_path, "n", clock)
     health = NodeHealth("n", tmp_path, clock=clock, analyst=analyst, reverting=list)
-    analyst.report = AnalystReport(slowdown=4.0)
-    counts = {"type": {"request": (10, 0)}}
-    health.on_bucket(TrafficBucket(int(clock.now), counts=counts, latencies={"": LogHistogram({1: 10})}).encode())
+    analyst.report = AnalystReport(latencies={"web": ProxyLatency(slowdown=4.0)})
+    health.on_bucket(ten_requests(errors=0))
     clock.now += limits.HEALTH_SAMPLE_SECONDS
     health.tick()
     assert health.sample.score is not None
@@ -56,8 +59,7 @@ async def test_errors_during_a_fault_are_explained_by_it(tmp_path: Path) -> None
     health = NodeHealth("n", tmp_path, clock=clock, analyst=AnalystProcess(tmp_path, "n", clock), reverting=list)
 
     def record_sample(errors: int) -> None:
-        counts = {"type": {"request": (10, errors)}}
-        health.on_bucket(TrafficBucket(int(clock.now), counts=counts, latencies={"": LogHistogram({1: 10})}).encode())
+        health.on_bucket(ten_requests(errors=errors))
         clock.now += limits.HEALTH_SAMPLE_SECONDS
         health.tick()
 

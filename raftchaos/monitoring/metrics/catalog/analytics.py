@@ -24,7 +24,9 @@ INSIGHT_VALUES: Final = ("current", "predicted", "lower", "upper", "limit")
 """The values of the `statistic` label of the current insights."""
 DETECTION_BUCKETS: Final = (5.0, 15.0, 30.0, 60.0, 90.0, 120.0, 180.0, 300.0, 600.0)
 
-_OF_LAST_DUE_INSIGHT: Final = "of the last insight whose forecast time has passed; NaN until an insight is due"
+_OF_LAST_DUE_INSIGHT: Final = (
+    "of the last insight whose forecast time has passed, at the worst proxy; NaN until an insight is due"
+)
 """The shared ending of several descriptions below."""
 
 METRICS: Final = (
@@ -61,8 +63,8 @@ METRICS: Final = (
         name="raftchaos_health_score",
         type="gauge",
         unit="0 to 100",
-        description="Health of this peer's node in the last minute, as a total and as points per component; NaN if "
-        "unknown",
+        description="Health of this peer's node in the last minute, at its worst proxy, as a total and as points per "
+        "component; NaN if unknown",
         labels={"component": HEALTH_COMPONENTS},
     ),
     Metric(
@@ -124,7 +126,7 @@ METRICS: Final = (
         name="raftchaos_forecast_crossing_probability",
         type="gauge",
         unit="0 to 1",
-        description="Probability that a metric, of all traffic or of one endpoint, is beyond its limit now or within "
+        description="Probability that a metric, at its worst proxy or endpoint, is beyond its limit now or within "
         "half an hour; above 0.8 for a warning; NaN without an insight",
         labels={"metric": FORECAST_METRICS},
     ),
@@ -132,16 +134,17 @@ METRICS: Final = (
         name="raftchaos_insight",
         type="gauge",
         unit="that of the metric; requests per minute",
-        description="The current insight of a metric, without injected faults: its present value, the value predicted "
-        "up to half an hour ahead with its 95 % interval, and its limit; NaN until five minutes are recorded",
+        description="The current insight of a metric at the worst proxy, without injected faults: its present value, "
+        "the value predicted up to half an hour ahead with its 95 % interval, and its limit; NaN until five minutes "
+        "are recorded",
         labels={"metric": FORECAST_METRICS, "statistic": INSIGHT_VALUES},
     ),
     Metric(
         name="raftchaos_decomposition",
         type="gauge",
         unit="that of the metric; requests per minute",
-        description="The latest reading of a metric, split by STL so that observed = trend + seasonal + remainder; "
-        "NaN without an insight",
+        description="The latest reading of a metric at the worst proxy, split by STL so that observed = trend + "
+        "seasonal + remainder; NaN without an insight",
         labels={"metric": FORECAST_METRICS, "component": COMPONENTS},
     ),
     Metric(
