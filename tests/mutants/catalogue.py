@@ -429,6 +429,18 @@ MUTANTS = (
         "leader_is_alive = False",
     ),
     Mutant(
+        "repeated elections lengthen the timeout",
+        "cluster.consensus.raft.election_backoff:ElectionBackoff.on_new_term",
+        "is_recurring MAX_FACTOR",
+        ELECTIONS,
+    ),
+    Mutant(
+        "the timeout stays long while the leader keeps pausing",
+        "cluster.consensus.raft.election_backoff:ElectionBackoff.on_contact",
+        "election_min",
+        ELECTIONS,
+    ),
+    Mutant(
         "an observer does not campaign",
         "cluster.consensus.raft.election_timer:ElectionTimer._may_campaign",
         "is_voter",

@@ -11,6 +11,13 @@ groups:
           summary: "No peer of {{ $labels.job }} leads: nothing is planned and nothing new starts."
           description: "Active faults end with their leases. The peers that are scraped see no leader for 15 seconds."
           runbook_url: https://raftchaos.example/docs/guides/runbooks/no-leader.md
+      - alert: RaftchaosFrequentElections
+        # A rolling restart changes the leader at most once for each voter.
+        expr: max by (job) (round(increase(raftchaos_leader_changes_total[10m]))) > max by (job) (raftchaos_raft_voters) + 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader of {{ $labels.job }} has changed {{ $value }} times in 10 minutes."
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/frequent-elections.md
       # Jobs are recognised by their names, which begin with raftchaos: a target that is not scraped has no other labels.
       - alert: RaftchaosNotScraped
         expr: max by (job) (up{job=~"raftchaos.*"}) == 0 or absent(up{job=~"raftchaos.*"})

@@ -39,6 +39,32 @@ tests:
     alert_rule_test:
       - {eval_time: 60s, alertname: RaftchaosNoLeader, exp_alerts: []}
 
+  - name: the leader changes twice a minute, and then stays
+    interval: 30s
+    input_series:
+      - {series: 'raftchaos_leader_changes_total{job="j", instance="a"}', values: "1x20 2+1x7 9x30"}
+      - {series: 'raftchaos_leader_changes_total{job="j", instance="b"}', values: "0x20 1+1x7 8x30"}
+      - {series: 'raftchaos_raft_voters{job="j", instance="a"}', values: "3x60"}
+    alert_rule_test:
+      - {eval_time: 11m, alertname: RaftchaosFrequentElections, exp_alerts: []}
+      - eval_time: 15m
+        alertname: RaftchaosFrequentElections
+        exp_alerts:
+          - exp_labels: {severity: warning, job: j}
+            exp_annotations:
+              summary: "The leader of j has changed 8 times in 10 minutes."
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/frequent-elections.md
+      - {eval_time: 25m, alertname: RaftchaosFrequentElections, exp_alerts: []}
+  - name: a rolling restart meets the leader at each of three peers
+    interval: 30s
+    input_series:
+      - {series: 'raftchaos_leader_changes_total{job="j", instance="a"}', values: "7x20 0 1 2x20"}
+      - {series: 'raftchaos_leader_changes_total{job="j", instance="b"}', values: "7x20 8 0 1x20"}
+      - {series: 'raftchaos_leader_changes_total{job="j", instance="c"}', values: "7x20 8 9 10 0x19"}
+      - {series: 'raftchaos_raft_voters{job="j", instance="a"}', values: "3x60"}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: RaftchaosFrequentElections, exp_alerts: []}
+
   - name: no peer can be scraped
     interval: 5s
     input_series:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final, Protocol
 
@@ -47,6 +47,10 @@ class Timeouts:
                 f"the longest election timeout ({self.election_max} s) must exceed the shortest "
                 f"({self.election_min} s), or the voters keep splitting the vote"
             )
+
+    def lengthened(self, factor: int) -> Timeouts:
+        """Return these timeouts with an election timeout that is `factor` times as long, and the same heartbeats."""
+        return replace(self, election_min=factor * self.election_min, election_max=factor * self.election_max)
 
     @property
     def idle_connection(self) -> float:

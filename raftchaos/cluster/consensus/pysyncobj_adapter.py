@@ -204,6 +204,11 @@ class PySyncObjRaft:
         # empties the command queue, and no command stays queued into a later term. The `SyncObj` constructor would
         # reject such a long period, so it is set afterward.
         settings.appendEntriesPeriod = _NEVER
+        self._settings = settings
+
+    def set_check_quorum_timeout(self, seconds: float) -> None:
+        """Change the time without an answer from a majority after which a leader steps down."""
+        self._settings.leaderFallbackTimeout = seconds
 
     @property
     def commit_index(self) -> int:

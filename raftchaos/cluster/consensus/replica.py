@@ -225,6 +225,11 @@ class Replica:
         return self.node.state.committed_configuration.index
 
     @property
+    def timeout_factor(self) -> int:
+        """How many times longer than configured the election timeout is. It exceeds 1 after repeated elections."""
+        return self.node.election_backoff.factor
+
+    @property
     def is_member(self) -> bool:
         """Whether this peer is a voter or an observer according to its own log, including uncommitted changes."""
         return self.name in self.node.state.configuration

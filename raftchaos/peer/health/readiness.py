@@ -226,6 +226,11 @@ class ReadinessMonitor:
             reasons.insert(0, "the peer has not caught up with the log yet")
         elif not self._registration.registered:
             reasons.insert(0, "the peer is still starting: it registers once it has checked that no fault is left over")
+        if (factor := self._replica.timeout_factor) > 1:
+            reasons.append(
+                f"elections have been recurring, so this peer waits {factor} times as long for a silent leader; "
+                "check whether the peers are short of CPU time, or their disks or the network are slow"
+            )
         is_ready = is_live and status.ready and self._registration.registered
         is_expected_elsewhere = self._replica.network.other_cluster.is_connecting
         if is_expected_elsewhere:

@@ -154,6 +154,8 @@ class VirtualPeer:
     snapshots_installed: int = 0
     awake: bool = True
     next_tick_at: float = math.inf
+    paused_until: float = 0.0
+    """Until this time the process does not run. Afterwards it ticks before it reads the messages that have arrived."""
 
     def __post_init__(self) -> None:
         cluster = self.cluster
@@ -329,8 +331,14 @@ class VirtualCluster:
         if self.traffic is not None:
             self.traffic.append((sender, recipient, dict(message)))
 
+        number = next(self._counter)
+
         def arrive() -> None:
-            if connection is not None and self._connections.get(frozenset((sender, recipient))) == connection:
+            if connection is None or self._connections.get(frozenset((sender, recipient))) != connection:
+                return
+            if self.time < self[recipient].paused_until:
+                heapq.heappush(self._events, (self[recipient].paused_until, number, arrive))
+            else:
                 self[recipient].node.on_message(sender, dict(message))
 
         if self.message_delays is not None:
@@ -339,7 +347,7 @@ class VirtualCluster:
             return
         arrival = max(self.time + self.latency(), self._last_arrival.get((sender, recipient), 0.0))
         self._last_arrival[sender, recipient] = arrival
-        heapq.heappush(self._events, (arrival, next(self._counter), arrive))
+        heapq.heappush(self._events, (arrival, number, arrive))
 
     # Time
 
@@ -352,7 +360,9 @@ class VirtualCluster:
         while True:
             next_time = math.inf
             for peer in list(self.peers.values()):
-                if peer.awake or peer.next_tick_at <= self.time:
+                if self.time < peer.paused_until:
+                    peer.next_tick_at = peer.paused_until
+                elif peer.awake or peer.next_tick_at <= self.time:
                     peer.tick()
                 next_time = min(next_time, peer.next_tick_at)
             if until():

@@ -16,6 +16,7 @@ from raftchaos.cluster.consensus.entries import CALL, Call
 from raftchaos.cluster.consensus.pysyncobj_adapter import Message, Outgoing, PySyncObjRaft, Role
 from raftchaos.cluster.consensus.raft import corrections
 from raftchaos.cluster.consensus.raft.data_loss_recovery import DataLossRecovery
+from raftchaos.cluster.consensus.raft.election_backoff import ElectionBackoff
 from raftchaos.cluster.consensus.raft.election_timer import ElectionTimer
 from raftchaos.cluster.consensus.raft.flow_control import FlowControl
 from raftchaos.cluster.consensus.raft.follower import Follower
@@ -82,6 +83,7 @@ class RaftNode:
         self.leader = Leader(state, self.flow_control)
         self.follower = Follower(state, self._snapshots)
         self.election_timer = ElectionTimer(state)
+        self.election_backoff = ElectionBackoff(state)
         self.read_index = ReadIndex(state)
         self.recovery = DataLossRecovery(state, self._propose_recovery_confirmation)
         self._full_disk = FullDisk(state)
@@ -134,6 +136,7 @@ class RaftNode:
             self.recovery.advance()
             self.election_timer.expire_if_only_voter()
         self._follow_disk()
+        self.election_backoff.shrink_if_calm()
         state.owner.on_tick()
 
     def next_tick_at(self) -> float:
@@ -204,6 +207,8 @@ class RaftNode:
         state = self.state
         if state.role is self._handled_role and state.term == self._handled_term:
             return
+        if state.term != self._handled_term:
+            self.election_backoff.on_new_term()
         was_leader = self._handled_role is Role.LEADER
         # A new term alone must not restart a follower's election timer. Otherwise a candidate that cannot win could
         # keep raising the term, and so prevent the other voters from campaigning.
@@ -395,6 +400,7 @@ class RaftNode:
             self._handle_role_change()
         state.set_leader(leader)
         self.election_timer.on_leader_heard()
+        self.election_backoff.on_contact()
         if self._catch_up_index is None:
             self._catch_up_index = message["commit_index"]
         self.follower.on_append_entries(leader, message)
@@ -403,6 +409,7 @@ class RaftNode:
     def _on_next_node_idx(self, follower: str, message: Message) -> None:
         self.recovery.on_status(follower, message)
         self.flow_control.on_reply(follower, message)
+        self.election_backoff.on_contact()
 
     def _on_request_vote(self, candidate: str, message: Message) -> None:
         # Even an observer (a non-voting member) votes when asked. It may have been promoted to a voter by a log entry

@@ -75,6 +75,7 @@ class RaftState:
     network: Network
     owner: RaftOwner
     timeouts: Timeouts
+    """The timeouts that apply now. `election_backoff` lengthens them while elections recur."""
     rng: random.Random
     library: PySyncObjRaft = field(init=False)
     role: Role = Role.FOLLOWER

@@ -77,6 +77,10 @@ class NetworkListener(Protocol):
     def committed_configuration_index(self) -> int:
         """The index of the newest committed configuration."""
 
+    @property
+    def timeout_factor(self) -> int:
+        """How many times longer than usual a connection may be silent, because elections have been recurring."""
+
     def on_hello(self, peer: str, committed_configuration_index: int) -> None:
         """Handle the hello of an authenticated peer of this cluster, before the peer is admitted or refused."""
 
@@ -458,7 +462,7 @@ class TcpNetwork:
             await asyncio.sleep(interval)
             current_time = asyncio.get_running_loop().time()
             for name, connection in list(self.connections.items()):
-                if current_time - connection.received_at > self.idle_timeout:
+                if current_time - connection.received_at > self.idle_timeout * self._listener.timeout_factor:
                     connection.abort()
                 elif name not in self.addresses and self._listener.leader not in (None, name):
                     connection.close()  # When the peer reconnects, a refusal tells it that it is not a member.

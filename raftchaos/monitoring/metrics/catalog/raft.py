@@ -76,7 +76,8 @@ METRICS: Final = (
         "raftchaos_raft_election_timeout_seconds",
         "gauge",
         "seconds",
-        "The shortest time without a message from the leader after which this peer may start an election",
+        "The shortest time without a message from the leader after which this peer may start an election. "
+        "It grows while elections recur",
     ),
     Metric(
         "raftchaos_raft_state_hash_index",

@@ -32,6 +32,7 @@ class LeaderlessReplica:
     leader = None
     configuration_index = 0
     committed_configuration_index = 0
+    timeout_factor = 1
 
     def on_hello(self, peer: str, committed_configuration_index: int) -> None: ...
     def on_connected(self, peer: str) -> None: ...

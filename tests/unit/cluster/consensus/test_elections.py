@@ -1,4 +1,4 @@
-"""Pre-vote, failover, leadership transfer and confirmed reads, on virtual clusters."""
+"""Pre-vote, failover, backoff, leadership transfer and confirmed reads, on virtual clusters."""
 
 from __future__ import annotations
 
@@ -6,9 +6,11 @@ from collections.abc import Callable
 
 import pytest
 
+from raftchaos.cluster.consensus.config import Timeouts
 from raftchaos.cluster.consensus.entries import VOTER_CHANGE, MemberChange
 from raftchaos.cluster.consensus.pysyncobj_adapter import Message
 from raftchaos.cluster.consensus.raft import leader as leader_module
+from raftchaos.cluster.consensus.raft.election_backoff import CALM_SECONDS, MAX_FACTOR
 from tests.support.consensus.virtual_cluster import VirtualCluster, acknowledgment, append_entries
 
 MakeCluster = Callable[..., VirtualCluster]
@@ -154,3 +156,71 @@ def test_a_voter_forgets_a_leader_that_has_stepped_down(make_cluster: MakeCluste
     cluster.elect("a")
     cluster.isolate("ab")
     cluster.run_until(lambda: cluster["b"].state.leader is None, timeout=3)
+
+
+# Backoff
+
+
+def pause_the_leader(cluster: VirtualCluster, seconds: float, *, after: float = 2.0, times: int = 1) -> None:
+    """Let whoever leads work for `after` seconds and then pause, as a busy process does. Its connections stay open."""
+    for _ in range(times):
+        cluster.run_until(cluster.leader, timeout=10)
+        cluster.run(after)
+        leader = cluster.leader()
+        assert leader is not None
+        leader.paused_until = cluster.time + seconds
+        cluster.run(seconds + 0.01)
+
+
+def factors(cluster: VirtualCluster) -> set[int]:
+    return {peer.node.election_backoff.factor for peer in cluster.peers.values()}
+
+
+@pytest.mark.parametrize("pause_seconds", [0.7, 1.3, 2.2])
+def test_repeated_elections_end_while_their_cause_lasts(
+    led_by_a: VirtualCluster, pause_seconds: float, caplog: pytest.LogCaptureFixture
+) -> None:
+    pause_the_leader(led_by_a, pause_seconds, times=12)
+    leaders = dict(led_by_a.leaders)
+    assert 3 <= len(leaders) <= 7
+    assert "elections keep recurring" in caplog.text
+    pause_the_leader(led_by_a, pause_seconds, times=30)
+    assert led_by_a.leaders == leaders
+
+
+def test_the_timeout_has_a_limit_and_returns_to_normal(led_by_a: VirtualCluster) -> None:
+    pause_the_leader(led_by_a, 3.0, after=1.0, times=8)
+    assert factors(led_by_a) == {MAX_FACTOR}
+    led_by_a.run(3 * CALM_SECONDS + 5)
+    assert factors(led_by_a) == {1}
+    assert {peer.state.timeouts for peer in led_by_a.peers.values()} == {Timeouts()}
+
+
+def test_separate_failovers_do_not_slow_down_the_next(led_by_a: VirtualCluster) -> None:
+    for _ in range(10):
+        pause_the_leader(led_by_a, 2.0, after=5.0)
+        assert factors(led_by_a) == {1}
+    assert len(led_by_a.leaders) == 11
+
+
+def test_a_dead_leader_is_replaced_at_once_despite_the_backoff(led_by_a: VirtualCluster) -> None:
+    pause_the_leader(led_by_a, 3.0, after=1.0, times=8)
+    led_by_a.run(1)
+    (leader,) = (name for name, peer in led_by_a.peers.items() if peer.state.is_leader)
+    led_by_a.crash(leader)
+    led_by_a.run_until(led_by_a.leader, timeout=0.02)
+
+
+def test_a_leader_that_is_cut_off_confirms_nothing_although_it_steps_down_late(led_by_a: VirtualCluster) -> None:
+    """Leases are renewed only with such a confirmation."""
+    pause_the_leader(led_by_a, 3.0, after=1.0, times=8)
+    led_by_a.run(1)
+    (leader,) = (peer for peer in led_by_a.peers.values() if peer.state.is_leader)
+    led_by_a.isolate(leader.name)
+    read_indexes: list[int | None] = []
+    leader.node.read_index.confirm(read_indexes.append)
+    led_by_a.run(4)
+    assert leader.state.is_leader
+    assert led_by_a.leader() is not leader
+    led_by_a.run(1)
+    assert read_indexes == [None]

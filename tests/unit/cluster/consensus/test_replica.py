@@ -401,3 +401,17 @@ async def test_a_late_read_index_reply_is_ignored(cluster: RealCluster) -> None:
     leader.network.send(name, {"type": "read_index_reply", "id": before, "index": 1})
     index = (await leader.propose("w:1", b"x")).index
     assert await follower.read_barrier(timeout=5) >= index
+
+
+@pytest.mark.parametrize(("factor", "stays_open"), [(1, False), (4, True)])
+async def test_a_silent_connection_gets_more_time_after_repeated_elections(
+    cluster: RealCluster, factor: int, stays_open: bool
+) -> None:
+    await cluster.grow("a", "b")
+    replica = cluster.replicas["b"]
+    replica.node.election_backoff._set_factor(factor)
+    connection = replica.network.connections["a"]
+    assert connection._transport is not None
+    connection._transport.pause_reading()
+    await asyncio.sleep(2 * replica.network.idle_timeout)
+    assert connection.is_closing is not stays_open
