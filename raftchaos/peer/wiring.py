@@ -199,7 +199,7 @@ class Peer:
             feed=self.feed,
             readiness=self.readiness,
             children=self.processes,
-            render_metrics=lambda: self.metrics.text(),
+            capture_metrics=lambda: self.metrics.capture(),
             analyst=monitoring.analyst,
             analytics_feed=monitoring.analytics_feed,
             node_health=monitoring.health,

@@ -422,6 +422,20 @@ MUTANTS = (
     ),
     # ---- elections and members
     Mutant(
+        "planning does not delay heartbeats",
+        "peer.agent.term_planner:TermPlanner.plan",
+        "_PLANNING_THREAD",
+        "unit/peer/agent/test_term_planner.py",
+        "commands, analyses = self._evaluate_and_plan(samples, state, now_ms)",
+    ),
+    Mutant(
+        "a verdict does not delay heartbeats or other tasks",
+        "peer.agent.term_planner:TermPlanner.analyze_next",
+        "",
+        "unit/peer/agent/test_term_planner.py",
+        "self._queued_analyses.popitem()[1].run()",
+    ),
+    Mutant(
         "pre-votes are refused while the leader is alive",
         "cluster.consensus.raft.election_timer:ElectionTimer.on_pre_vote",
         "leader_is_alive",

@@ -48,6 +48,7 @@ class Machine:
         self.installations = self.disks = 1
         self._copy = cluster.folder / f"copy of {name}"
         self.slowest_disk = 0.004
+        self.slowest_computation = 0.0
         self.main: PeerProcess | None = None
         self.proxy: ProxyProcess | None = None
         self.reaper: ReaperProcess | None = None

@@ -106,6 +106,7 @@ class PeerProcess:
             crashed=self._crashed,
         )
         self.loop.slowest_disk = lambda: machine.slowest_disk
+        self.loop.slowest_computation = lambda: machine.slowest_computation
         self.directory = DataDirectory(machine.folder)
         self.directory.begin_incarnation(self.name, _IncarnationClock(self.incarnation))
         assert self.identity.incarnation == self.incarnation

@@ -99,6 +99,8 @@ class ProcessLoop(asyncio.AbstractEventLoop):
         self.after_turn: Callable[[], None] = lambda: None
         self.slowest_disk: Callable[[], float] = lambda: 0.004
         """Returns the current upper limit on the seconds that work in a thread takes."""
+        self.slowest_computation: Callable[[], float] = lambda: 0.0
+        """Returns the same limit for a `ComputeThread`, whose work does not depend on the disk."""
         self._offset = offset
         self._rate = rate
         self._rng = rng
@@ -272,6 +274,12 @@ class ProcessLoop(asyncio.AbstractEventLoop):
         self._threads[future] = lambda: func(*args)
         self.call_later(self._rng.uniform(0.0001, self.slowest_disk()), self._end_thread, future)
         return future
+
+    async def compute(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        """Simulate `ComputeThread.run`."""
+        if slowest := self.slowest_computation():
+            await asyncio.sleep(self._rng.uniform(0.0, slowest))
+        return function(*arguments)
 
     def _end_thread(self, future: asyncio.Future[Any]) -> None:
         work = self._threads.pop(future, None)

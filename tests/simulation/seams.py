@@ -15,6 +15,7 @@ from unittest import mock
 from raftchaos.cluster.consensus import pysyncobj_adapter
 from raftchaos.cluster.consensus.storage import hard_state
 from raftchaos.cluster.consensus.transport import handshake
+from raftchaos.common.system.threads import ComputeThread
 from raftchaos.faults.journal import plan
 from raftchaos.faults.reaper import main as reaper_main
 from raftchaos.peer.lifecycle import membership
@@ -58,6 +59,10 @@ def _loop_time() -> float:
     return ProcessLoop.running.time()
 
 
+async def _compute(thread: ComputeThread, function: Callable[..., Any], *arguments: Any) -> Any:
+    return await ProcessLoop.running.compute(function, *arguments)
+
+
 @contextlib.contextmanager
 def installed(
     proxy_answer: ProxyAnswer,
@@ -84,6 +89,7 @@ def installed(
             mock.patch.object(reaper_main, "boot_clock", _boot_now),
             mock.patch.object(plan.UndoPass, "_request", ask_proxy),
             mock.patch.dict(plan._STEP_HANDLERS, {"processes.simulated": f"{__name__}:undo_simulated"}),
+            mock.patch.object(ComputeThread, "run", _compute),
             mock.patch.object(os, "fsync", sync),
             mock.patch.object(os, "fdatasync", sync),
             mock.patch.object(hard_state, "file_identity", file_identity),

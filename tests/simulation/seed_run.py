@@ -70,6 +70,7 @@ class SeedRun:
         for machine in self.cluster.machines.values():
             machine.slowest_revert = rng.choice((0.1, 0.5, 1.4))
             machine.slowest_undo = rng.choice((0.0, 0.3, 1.3))
+            machine.slowest_computation = self.world.rng(f"cpu {machine.name}").choice((0.002, 0.002, 0.05, 0.3))
         self.workload = Workload(self.cluster, every=rng.choice((0.15, 0.3)), filler_weight=rng.choice((0.02, 0.15)))
         self.cancel_after = rng.choice((3.0,) * 7 + (RECOVERY_SECONDS,))
         """The seconds after the repair at which unfinished tasks are cancelled.

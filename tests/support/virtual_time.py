@@ -39,6 +39,14 @@ class VirtualLoop(asyncio.SelectorEventLoop):
     def time(self) -> float:
         return self._virtual_selector.now
 
+    def run_in_executor(self, executor: Any, function: Callable[..., Any], *arguments: Any) -> asyncio.Future[Any]:  # type: ignore[override]
+        """Run the function in the loop's next iteration, because virtual time would not wait for a thread."""
+
+        async def call() -> Any:
+            return function(*arguments)
+
+        return self.create_task(call())
+
 
 class VirtualClock:
     """The clocks of a machine in virtual time."""

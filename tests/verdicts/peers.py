@@ -79,10 +79,8 @@ class Peer:
 
     def _send(self, _leader: str, message: SampleBatch) -> bool:
         cluster = self._cluster
-        cluster.services.on_samples(cluster.now_ms, cluster.state, self.name, message.samples)
-        self._acknowledged = SampleAck(
-            cluster.term, self.incarnation, message.first_sequence_number + len(message.samples) - 1
-        )
+        cluster.services.on_samples(cluster.now_ms, cluster.state, self.name, message.decode_samples())
+        self._acknowledged = SampleAck(cluster.term, self.incarnation, message.last_sequence_number)
         return True
 
     def send_samples(self) -> None:

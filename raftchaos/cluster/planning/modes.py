@@ -40,7 +40,6 @@ from raftchaos.experiments.evaluation.verdict import first_failure, step_failure
 from raftchaos.experiments.reasons.execution import ConditionNotEvaluated
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.state import run_reasons
-from raftchaos.experiments.state.evaluation import Evaluation
 from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.experiments.state.progress import FAILING_STATES, UNSETTLED_STATES, Progress, SlotState, slots
 from raftchaos.experiments.state.resolved import AssertionKind
@@ -286,12 +285,11 @@ def plan_finish(round_: PlanningRound, progress: Progress) -> list[Command]:
     If faults were active and the task checks the service afterward, the task first waits for the service to recover.
     """
     task = progress.task
-    term = round_.state.term
     if not progress.all_ended:
         return []
     if task.status is TaskStatus.RECOVERING:
         recovery_is_decided = round_.evaluator.assess_health(task).is_decided
-        return [FinishTask(term, task.id, _full_evaluation(round_, task))] if recovery_is_decided else []
+        return _with_full_evaluation(FinishTask, round_, task) if recovery_is_decided else []
     needs_evaluation = (
         task.may_have_injected and not task.recovering_since_ms and task.final_status in (None, TaskStatus.ABORTED)
     )
@@ -306,14 +304,19 @@ def plan_finish(round_: PlanningRound, progress: Progress) -> list[Command]:
         for assertion in orchestration.assertions
     )
     if may_watch_recovery and (has_recovery_probes or has_late_assertions):
-        return [WatchRecovery(term, task.id, _full_evaluation(round_, task))]
-    return [FinishTask(term, task.id, _full_evaluation(round_, task))]
+        return _with_full_evaluation(WatchRecovery, round_, task)
+    return _with_full_evaluation(FinishTask, round_, task)
 
 
-def _full_evaluation(round_: PlanningRound, task: Task) -> Evaluation:
-    """Return the evaluation of a task whose runs have all ended."""
-    dependency_calls, reach = round_.evaluator.evaluate_reach(task)
-    return replace(round_.evaluator.evaluate(task), dependency_calls=dependency_calls, reach=reach)
+def _with_full_evaluation(
+    command_type: type[FinishTask | WatchRecovery], round_: PlanningRound, task: Task
+) -> list[Command]:
+    """Return a command with the evaluation of a task whose runs have ended, or an empty list while that is computed."""
+    result = round_.evaluator.evaluate_reach(task)
+    if result is None:
+        return []
+    evaluation = replace(round_.evaluator.evaluate(task), dependency_calls=result.dependency_calls, reach=result.reach)
+    return [command_type(round_.state.term, task.id, evaluation)]
 
 
 def _waits_for_health(round_: PlanningRound, progress: Progress, step: int) -> bool:

@@ -13,12 +13,12 @@ import asyncio
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Hashable, Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext
 from typing import Any, Final, Generic, TypeVar
 from weakref import WeakValueDictionary
 
 from raftchaos.common.errors import Busy
+from raftchaos.common.system.threads import ComputeThread
 
 Slot = TypeVar("Slot")
 T = TypeVar("T")
@@ -154,6 +154,7 @@ class CpuBudget:
     """
 
     def __init__(self, cpu_share: float = _CPU_SHARE, burst_seconds: float = _BURST_SECONDS) -> None:
+        self._thread = ComputeThread("callers")
         self._cpu_share = cpu_share
         self._burst_seconds = burst_seconds
         self._caller_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
@@ -168,7 +169,7 @@ class CpuBudget:
         return await _MeteredAwaitable(awaitable, self)
 
     async def run_in_thread(self, claimant: tuple[bool, str], function: Callable[..., T], *arguments: Any) -> T:
-        """Run a slow function in the worker thread, and charge its CPU time to the budget.
+        """Run a slow function in this budget's thread, and charge its CPU time to the budget.
 
         Each caller may run one function at a time, and privileged callers do not wait for the budget. All callers share
         one worker thread that is used for nothing else. They therefore never delay what the peer runs in its other
@@ -192,7 +193,7 @@ class CpuBudget:
                     cpu_seconds = time.thread_time() - started_at
 
             try:
-                return await asyncio.get_running_loop().run_in_executor(_WORKER_THREAD, call)
+                return await self._thread.run(call)
             finally:
                 self.charge(cpu_seconds)
 
@@ -235,9 +236,10 @@ class _MeteredAwaitable(Generic[T]):
                 resume = self._inner.throw
 
 
-_WORKER_THREAD: Final = ThreadPoolExecutor(1, "callers")
 WORKER_THREAD_BUDGET: Final = CpuBudget()
 """The budget for functions that run in the worker thread.
 
 That thread needs a budget because it holds the GIL while it computes, which stalls the main thread.
 """
+VIEW_THREAD_BUDGET: Final = CpuBudget()
+"""The budget for views of tasks and for metrics. They take milliseconds, and must not wait behind a report."""

@@ -1,5 +1,6 @@
 """Helpers that run blocking calls in threads without stalling the event loop.
 
+- `ComputeThread` runs computations whose cost grows with data.
 - `DedicatedThread` runs calls that may hang forever.
 - `run_blocking` runs the blocking calls that inject and revert faults, in a thread pool reserved for them.
 - `Batcher` combines several such calls into one.
@@ -10,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import sys
 from _thread import start_new_thread
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -27,6 +29,32 @@ _FAULT_THREAD_POOL: Final = ThreadPoolExecutor(limits.MAX_RUN_ACTIONS, "faults")
 The event loop's default pool is not used, because its threads may all be stuck on a hung disk, which would delay
 reverting a fault.
 """
+_SWITCH_INTERVAL_SECONDS: Final = 0.001
+"""How long a computing thread may keep Python's global interpreter lock (GIL) from a thread that waits for it."""
+
+
+def shorten_gil_waits() -> None:
+    """Let this process's event loop stay responsive while a `ComputeThread` works.
+
+    The loop releases the GIL at every system call, and then waits a whole switch interval to get it back (the convoy
+    effect). With Python's default of 5 ms, a few dozen calls take as long as a Raft election timeout.
+    """
+    sys.setswitchinterval(_SWITCH_INTERVAL_SECONDS)
+
+
+class ComputeThread:
+    """A thread that runs one kind of computation, one call after another, so that the event loop does not have to.
+
+    A function must use only immutable data, copies, and objects that belong to this thread. It should spend its time in
+    Python code or in short calls of C code, because the GIL cannot be taken from the latter.
+    """
+
+    def __init__(self, name: str) -> None:
+        self._executor = ThreadPoolExecutor(1, name)
+
+    async def run(self, function: Callable[..., T], *arguments: Any) -> T:
+        """Return the result of a function. If the caller is cancelled, a call that has begun still runs to its end."""
+        return await asyncio.get_running_loop().run_in_executor(self._executor, function, *arguments)
 
 
 class DedicatedThread:

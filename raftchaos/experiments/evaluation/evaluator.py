@@ -23,7 +23,7 @@ the same conclusions as the old one. All times are in milliseconds on the clock 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -37,7 +37,7 @@ from raftchaos.experiments.evaluation.causes.confounders import (
 from raftchaos.experiments.evaluation.causes.overload import HostLoadHistory, explain_slowness, find_slowness
 from raftchaos.experiments.evaluation.exposure import exposures, summarize_faults
 from raftchaos.experiments.evaluation.probe_series import ProbeSeries
-from raftchaos.experiments.evaluation.reach import ReachResult
+from raftchaos.experiments.evaluation.reach import ReachAnalysis, ReachResult
 from raftchaos.experiments.evaluation.recovery import (
     RecoveryEvaluation,
     decision_timeout_seconds,
@@ -140,10 +140,11 @@ class Evaluator:
         """Return the evaluation that is stored with the task."""
         return Evaluation()
 
-    def evaluate_reach(self, task: Task) -> ReachResult:
+    def evaluate_reach(self, task: Task) -> ReachResult | None:
         """Return which dependencies the task's requests use, and whether its faults reached those requests.
 
-        This takes much longer than the other methods, so call it only when all runs have ended.
+        This takes much longer than the other methods, so call it only when all runs have ended. The result is
+        None while it is being computed in the background.
         """
         return ReachResult()
 
@@ -151,7 +152,9 @@ class Evaluator:
 class SteadyStateEvaluator(Evaluator):
     """The evaluator of a leader, which tracks the probes of all tasks and the traffic of their clients."""
 
-    def __init__(self) -> None:
+    def __init__(self, start_analysis: Callable[[ReachAnalysis], None] = ReachAnalysis.run) -> None:
+        """Create an evaluator without samples. `start_analysis` must run the analysis, either at once or later."""
+        self._start_analysis = start_analysis
         self._monitors: dict[str, TaskMonitor] = {}
         self._clients: dict[str | None, ClientTraffic] = {None: ClientTraffic()}
         """The traffic of each task's loads, keyed by task ID. The key None holds the traffic through the proxies."""
@@ -382,8 +385,15 @@ class SteadyStateEvaluator(Evaluator):
             assertions=_keep_decided(task.evaluation.assertions, assertions),
         )
 
-    def evaluate_reach(self, task: Task) -> ReachResult:
-        return self._monitor_for(task).reach.evaluate(task, self._state.runs_of(task.id), self._state.nodes)
+    def evaluate_reach(self, task: Task) -> ReachResult | None:
+        monitor = self._monitor_for(task)
+        runs = self._state.runs_of(task.id)
+        analysis = monitor.reach_analysis
+        if analysis is None or (analysis.task, analysis.runs) != (task, runs):
+            analysis = ReachAnalysis(monitor.reach.copy(), task, runs, self._state.nodes)
+            monitor.reach_analysis = analysis
+            self._start_analysis(analysis)
+        return analysis.result
 
     def _evaluate_assertions(
         self,

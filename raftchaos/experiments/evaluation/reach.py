@@ -17,8 +17,10 @@ service down.
 
 from __future__ import annotations
 
+import copy
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from statistics import median, quantiles
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
@@ -220,6 +222,15 @@ class ReachEvaluator:
             if index in self._sources and periods:
                 self._periods.setdefault(index, []).extend(periods)
                 self._sending_nodes.add(node)
+
+    def copy(self) -> ReachEvaluator:
+        """Return an evaluator with the same data, which later samples do not change."""
+        clone = copy.copy(self)
+        clone._periods = {index: periods.copy() for index, periods in self._periods.items()}
+        clone._sending_nodes = self._sending_nodes.copy()
+        clone._logs_by_node = {node: logs.copy() for node, logs in self._logs_by_node.items()}
+        clone._clock_lag_ms = self._clock_lag_ms.copy()
+        return clone
 
     def evaluate(self, task: Task, runs: Sequence[Run], nodes: Mapping[str, Node]) -> ReachResult:
         """Measure the calls of each source, and compare them with the faults of the runs, which must have ended.
@@ -469,6 +480,22 @@ class ReachEvaluator:
             return None
         requests = NameSample.from_names([source.request for source in judged.values()])
         return OnlyOtherCallsMatched(injected.fault.type, injected.step.name, _dependency_names(injected), requests)
+
+
+@dataclass(slots=True)
+class ReachAnalysis:
+    """One call of `ReachEvaluator.evaluate` with inputs that do not change, so that any thread can run it."""
+
+    evaluator: ReachEvaluator
+    task: Task
+    runs: Sequence[Run]
+    nodes: Mapping[str, Node]
+    result: ReachResult | None = None
+    """None until `run` has finished."""
+
+    def run(self) -> None:
+        """Compute `result`. This can take seconds."""
+        self.result = self.evaluator.evaluate(self.task, self.runs, self.nodes)
 
 
 def _dependency_names(injected: _InjectedFault) -> NameSample:

@@ -1,11 +1,18 @@
 """Samples: the results of probes that nodes send to the leader, and the messages that carry them.
 
 The leader evaluates the samples in `raftchaos.experiments.evaluation.evaluator`.
+
+A peer holds tens of thousands of samples. They cannot form reference cycles, so they are hidden from the garbage
+collector (`gc=False`), which stops all threads while it runs.
 """
 
 from __future__ import annotations
 
-from raftchaos.common.records.record import Count, Finite, PeerMessage, Record
+from typing import Self
+
+import msgspec
+
+from raftchaos.common.records.record import Count, Finite, PeerMessage, Record, unpack
 from raftchaos.probes.results.probe_failures import ProbeFailure
 from raftchaos.probes.results.response_shapes import ResponseBaseline
 from raftchaos.probes.results.write_audit import WriteAuditStatus
@@ -76,7 +83,7 @@ class HostLoad(Record, frozen=True, array_like=True):
     """The delay with which the event loop of raftchaos ran a timer."""
 
 
-class ProbeSample(Record, frozen=True, array_like=True):
+class ProbeSample(Record, frozen=True, array_like=True, gc=False):
     """The result of one execution of a probe, or of one second of traffic."""
 
     at_ms: Count
@@ -121,7 +128,7 @@ class ProbeSample(Record, frozen=True, array_like=True):
         return not ended_requests and self.pending_requests.oldest_age_seconds >= HUNG_AFTER_SECONDS
 
 
-class TaskSample(Record, frozen=True, array_like=True):
+class TaskSample(Record, frozen=True, array_like=True, gc=False):
     """A sample together with the task and the source that it belongs to."""
 
     task: str
@@ -137,8 +144,23 @@ class SampleBatch(PeerMessage, frozen=True):
     """A number that changes whenever the sending node restarts."""
     first_sequence_number: Count
     """The sequence number of the first sample. Numbering restarts at 1 whenever the sender restarts."""
-    samples: tuple[TaskSample, ...]
-    """The samples, in the order of their sequence numbers."""
+    sample_count: Count
+    encoded_samples: bytes
+    """The samples, in the order of their sequence numbers. The leader decodes them outside its event loop."""
+
+    @classmethod
+    def of(cls, incarnation: int, first_sequence_number: int, samples: tuple[TaskSample, ...]) -> Self:
+        """Return the message that carries these samples."""
+        return cls(incarnation, first_sequence_number, len(samples), msgspec.msgpack.encode(samples))
+
+    @property
+    def last_sequence_number(self) -> int:
+        """The sequence number of the last sample."""
+        return self.first_sequence_number + self.sample_count - 1
+
+    def decode_samples(self) -> tuple[TaskSample, ...]:
+        """Return the samples. Raises `ValueError` if they are invalid."""
+        return unpack(self.encoded_samples, tuple[TaskSample, ...])
 
 
 class SampleAck(PeerMessage, frozen=True):

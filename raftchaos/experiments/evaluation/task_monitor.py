@@ -14,7 +14,7 @@ from raftchaos.common.records.record import MAX_INT64
 from raftchaos.experiments.evaluation.assertions.evaluator import AssertionEvaluator
 from raftchaos.experiments.evaluation.baseline.responses import BaselineCollector
 from raftchaos.experiments.evaluation.probe_series import ObjectiveFactory, ProbeSeries, series_for
-from raftchaos.experiments.evaluation.reach import ReachEvaluator
+from raftchaos.experiments.evaluation.reach import ReachAnalysis, ReachEvaluator
 from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS, slowest_probe_seconds
 from raftchaos.experiments.evaluation.samples import ProbeSource, TaskSample
 from raftchaos.experiments.evaluation.sequential_test import ALPHA
@@ -89,6 +89,8 @@ class TaskMonitor:
         self.assertions = AssertionEvaluator(orchestration, task.approved_ms or task.submitted_ms)
         self.baselines = BaselineCollector(orchestration)
         self.reach = ReachEvaluator(orchestration)
+        self.reach_analysis: ReachAnalysis | None = None
+        """The latest analysis of the data in `reach`, which may still be running."""
         self.phase_and_start = current_phase(task, ())
         self.first_fault_ms = MAX_INT64
         self.one_shot_window = window_since_one_shot(task, ())

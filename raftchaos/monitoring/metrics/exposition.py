@@ -5,11 +5,13 @@ A *family* is a metric with all of its series. The `catalog` package declares ev
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable
+from functools import partial
 
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.registry import Collector
 
+from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.system.clock import Clock
 from raftchaos.monitoring.metrics.analytics_series import analytics_families
 from raftchaos.monitoring.metrics.counts import PeerCounters
@@ -22,23 +24,11 @@ from raftchaos.monitoring.metrics.peer_series import (
     reporting_families,
 )
 from raftchaos.monitoring.metrics.source import MetricsSource
-from raftchaos.monitoring.metrics.task_series import TaskSeries
+from raftchaos.monitoring.metrics.task_series import TaskSeries, task_counter_families
 
 
 class MetricsExporter:
-    """The exporter of a peer's metrics, including those of its child processes. Use it in the event loop's thread."""
-
-    def __init__(self, source: MetricsSource, clock: Clock, counts: PeerCounters) -> None:
-        self._registry = CollectorRegistry(auto_describe=False)
-        self._registry.register(_PeerCollector(source, clock, counts))
-
-    def text(self) -> str:
-        """Return all metrics in the Prometheus text format 0.0.4."""
-        return generate_latest(self._registry).decode()
-
-
-class _PeerCollector(Collector):
-    """The prometheus_client collector that computes the metric families at each scrape."""
+    """The exporter of a peer's metrics, including those of its child processes."""
 
     def __init__(self, source: MetricsSource, clock: Clock, counts: PeerCounters) -> None:
         self._source = source
@@ -46,15 +36,38 @@ class _PeerCollector(Collector):
         self._counts = counts
         self._tasks = TaskSeries()
 
-    def collect(self) -> Iterator[Family]:
-        """Yield every family of the catalog exactly once."""
+    def capture(self) -> Callable[[], str]:
+        """Copy the present values, and return a function that renders all metrics in the Prometheus text format 0.0.4.
+
+        Call this method on the event loop, which changes the counters. The function does the larger part of the work,
+        and may run in another thread. Its calls must not overlap, because they share a cache.
+        """
         source = self._source
         counts = self._counts
-        yield from coordination_families(source, counts, self._clock.boot())
-        yield from raft_families(source, counts)
-        yield from self._tasks.families(source.state, int(self._clock.wall() * 1000), counts)
-        yield from fault_families(source, counts)
-        yield from traffic_families(source.traffic)
-        yield from analytics_families(source.analytics, source.health_score(), counts)
-        yield from reporting_families(source, counts)
-        yield from process_families(source, counts)
+        copied_families = [
+            *coordination_families(source, counts, self._clock.boot()),
+            *raft_families(source, counts),
+            *task_counter_families(counts),
+            *fault_families(source, counts),
+            *traffic_families(source.traffic),
+            *analytics_families(source.analytics, source.health_score(), counts),
+            *reporting_families(source, counts),
+            *process_families(source, counts),
+        ]
+        return partial(self._render, copied_families, source.state, int(self._clock.wall() * 1000))
+
+    def _render(self, copied_families: list[Family], state: ClusterState, now_ms: int) -> str:
+        registry = CollectorRegistry(auto_describe=False)
+        registry.register(_FixedCollector([*copied_families, *self._tasks.families(state, now_ms)]))
+        return generate_latest(registry).decode()
+
+
+class _FixedCollector(Collector):
+    """A prometheus_client collector of families that are already computed."""
+
+    def __init__(self, families: list[Family]) -> None:
+        self._families = families
+
+    def collect(self) -> list[Family]:
+        """Return the families."""
+        return self._families

@@ -49,8 +49,8 @@ class TaskSeries:
     def __init__(self) -> None:
         self._finished_stats: dict[str, _FinishedTaskStats] = {}
 
-    def families(self, state: ClusterState, now_ms: int, counts: PeerCounters) -> Iterator[Family]:
-        """Yield all families about tasks."""
+    def families(self, state: ClusterState, now_ms: int) -> Iterator[Family]:
+        """Yield the families about tasks that follow from the replicated state."""
         finished_stats = self._refresh_finished_stats(state)
         newest_finished = dict(islice(reversed(finished_stats.items()), limits.MAX_TASK_SERIES))
         active_tasks = _newest_active_tasks(state)
@@ -60,14 +60,7 @@ class TaskSeries:
         modes = Counter(str(task.orchestration.mode) for task in state.tasks.values() if task.status in ACTIVE_STATUSES)
         yield by_label("raftchaos_running_tasks", {mode: modes[mode] for mode in MODES})
         yield family("raftchaos_task_completed_total", _completed_samples(state))
-        yield histograms(
-            "raftchaos_task_duration_seconds", {(mode,): buckets for mode, buckets in counts.task_durations.items()}
-        )
         yield from _progress_families(active_tasks, runs, newest_finished, now_ms)
-        yield histograms(
-            "raftchaos_step_duration_seconds", {(result,): buckets for result, buckets in counts.step_durations.items()}
-        )
-        yield unlabeled("raftchaos_failed_steps_total", counts.failed_steps)
         yield unlabeled("raftchaos_blast_radius_nodes", len(nodes_of(runs_in_blast_radius(state))))
         node_limits = [task.max_nodes for task in state.tasks.values() if task.status is TaskStatus.RUNNING]
         yield unlabeled("raftchaos_blast_radius_limit_nodes", min([len(state.nodes), *node_limits]))
@@ -82,6 +75,17 @@ class TaskSeries:
                 stats = _decode_stats(encoded_summary)
             self._finished_stats[task_id] = stats
         return self._finished_stats
+
+
+def task_counter_families(counts: PeerCounters) -> Iterator[Family]:
+    """Yield the families about tasks that this peer has counted since its start."""
+    yield histograms(
+        "raftchaos_task_duration_seconds", {(mode,): buckets for mode, buckets in counts.task_durations.items()}
+    )
+    yield histograms(
+        "raftchaos_step_duration_seconds", {(result,): buckets for result, buckets in counts.step_durations.items()}
+    )
+    yield unlabeled("raftchaos_failed_steps_total", counts.failed_steps)
 
 
 def _decode_stats(data: bytes) -> _FinishedTaskStats:

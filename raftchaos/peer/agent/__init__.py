@@ -12,8 +12,8 @@ to this node with the runs that are in progress here, and injects or reverts fau
   performs the HTTP requests and commands that a task triggers. `proxy_config` and `proxy_manager` maintain the node's
   proxies, and `temporary_proxies` those of programs whose connections are captured. `scans` connects the node's scans
   to their clients.
-- On the leader only: `leader` grants leases and advances the tasks, `scheduler` starts scheduled tasks, and
-  `pod_replacements` finds new Kubernetes pods for tasks that are in progress.
+- On the leader only: `leader` grants leases and advances the tasks, for which `term_planner` computes in threads.
+  `scheduler` starts scheduled tasks, and `pod_replacements` finds new Kubernetes pods for tasks that are in progress.
 - Between peers: `capability_check` asks nodes whether they can run a task, `revert_check` whether they have reverted
   their faults, and `membership` adds and removes members.
 - Shared: `context`, `message_bus`, `wakeups` and `data_directory`.

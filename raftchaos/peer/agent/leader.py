@@ -3,7 +3,7 @@
 An *incarnation* is a number that changes whenever a peer restarts.
 
 The *planner* computes the commands that advance the tasks. It consults the *evaluator*, which assesses the *samples*:
-the results of the service checks that the nodes perform.
+the results of the service checks that the nodes perform. Both run in threads (see `term_planner`).
 
 Nodes send pings, and the leader renews their leases with pongs. Before it sends pongs, the leader confirms with a
 majority that it still leads. This confirmation is called a *round*, and one round serves all waiting pings.
@@ -12,20 +12,18 @@ majority that it still leads. This confirmation is called a *round*, and one rou
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from typing import Final
 
 from raftchaos.cluster.leases.leader_leases import LeaderLeases, Ping, PingVerdict, Pong, WaitingPing
 from raftchaos.cluster.planning.planner import plan
 from raftchaos.cluster.replicated_log import ReplicaStatus
-from raftchaos.cluster.state_machine.commands import Command, LeaderStarted, encode
-from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.cluster.state_machine.commands import LeaderStarted, encode
 from raftchaos.common import limits
 from raftchaos.common.errors import NoQuorum
-from raftchaos.experiments.evaluation.evaluator import Evaluator, SteadyStateEvaluator
 from raftchaos.experiments.evaluation.samples import SampleAck, SampleBatch
 from raftchaos.experiments.state.nodes import NodeStatus
 from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.term_planner import Planner, ReceivedSamples, TermPlanner
 from raftchaos.peer.agent.wakeups import wait_for_event
 
 LEADER_TICK_INTERVAL: Final = 0.1
@@ -35,17 +33,15 @@ _ROUND_TIMEOUT_SECONDS: Final = 1.0  # After this, the round is abandoned in fav
 _MIN_ROUND_INTERVAL_SECONDS: Final = 0.1
 _IDLE_TICK_SECONDS: Final = 1.0  # The tick interval while there are no tasks and all nodes are healthy.
 
-Planner = Callable[[ClusterState, int, Evaluator], list[Command]]
-"""A function that returns the commands that are due, given the state, the time in ms, and the evaluator."""
-
 
 class _LeaderTerm:
     """The leader's volatile state for one term. It is discarded when the leadership ends."""
 
-    def __init__(self, term: int, now: float) -> None:
+    def __init__(self, term: int, now: float, plan: Planner) -> None:
         self.term = term
         self.leases = LeaderLeases(term, now)
-        self.evaluator = SteadyStateEvaluator()
+        self.planner = TermPlanner(plan)
+        self.is_planner_idle = False  # Whether the planner has last seen no task and no recent proposal.
         # For each node, its incarnation and the sequence number of the last sample received from it.
         self.last_sample: dict[str, tuple[int, int]] = {}
         self.is_announced = False  # Whether `LeaderStarted` has been proposed.
@@ -82,16 +78,18 @@ class Leader:
         self._wake = asyncio.Event()
         self._is_idle = False
         self._round_wanted = asyncio.Event()
+        self._plan_wanted = asyncio.Event()
+        self._analysis_wanted = asyncio.Event()
         peer.bus.register(Ping, self._on_ping)
         peer.bus.register(SampleBatch, self._on_samples)
         peer.log.on_applied(self._wake.set)
         peer.log.on_change(self._wake.set)
+        peer.log.on_applied(self._wake_planner)
 
     @property
     def acting(self) -> bool:
         """Whether this peer leads and has applied all entries of earlier terms."""
-        leadership = self._current_leadership(self._peer.log.status())
-        return leadership is not None and self._may_act(leadership)
+        return self._acting_leadership() is not None
 
     def seconds_since_contact(self) -> dict[str, float]:
         """Return the seconds since the last ping of each node, or an empty dict if this peer does not lead."""
@@ -103,6 +101,8 @@ class Leader:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._tick_forever())
             group.create_task(self._answer_pings())
+            group.create_task(self._plan_forever())
+            group.create_task(self._analyze_forever())
 
     # ---- Leadership
 
@@ -111,8 +111,13 @@ class Leader:
         if status.role != "leader":
             self._leadership = None
         elif self._leadership is None or self._leadership.term != status.term:
-            self._leadership = _LeaderTerm(status.term, self._peer.clock.boot())
+            self._leadership = _LeaderTerm(status.term, self._peer.clock.boot(), self._plan)
         return self._leadership
+
+    def _acting_leadership(self) -> _LeaderTerm | None:
+        """Return the state of the current term if this peer leads and may act, and otherwise None."""
+        leadership = self._current_leadership(self._peer.log.status())
+        return leadership if leadership is not None and self._may_act(leadership) else None
 
     def _may_act(self, leadership: _LeaderTerm) -> bool:
         return leadership.is_announced and self._peer.state.term == leadership.term
@@ -135,27 +140,29 @@ class Leader:
             self._round_wanted.set()
 
     def _on_samples(self, sender: str, message: SampleBatch) -> None:
-        """Pass a node's samples to the evaluator, skipping duplicates, and acknowledge them.
+        """Queue a node's samples for the evaluator, skipping duplicates, and acknowledge them.
 
         Until this leader has applied the entries of earlier terms, it does not know the phase of each task. It ignores
         samples during that time, and the node sends them again later.
         """
-        leadership = self._current_leadership(self._peer.log.status())
+        leadership = self._acting_leadership()
         state = self._peer.state
         node = state.nodes.get(sender)
-        if (
-            leadership is None
-            or not self._may_act(leadership)
-            or node is None
-            or node.incarnation != message.incarnation
-        ):
+        if leadership is None or node is None or node.incarnation != message.incarnation:
             return
         incarnation, last_number = leadership.last_sample.get(sender, (0, 0))
         if incarnation != node.incarnation:
             last_number = 0
-        new_samples = message.samples[max(0, last_number + 1 - message.first_sequence_number) :]
-        leadership.evaluator.on_samples(int(self._peer.clock.wall() * 1000), state, sender, new_samples)
-        last_number = max(last_number, message.first_sequence_number + len(message.samples) - 1)
+        received = ReceivedSamples(
+            node=sender,
+            batch=message,
+            duplicate_count=max(0, last_number + 1 - message.first_sequence_number),
+            at_ms=int(self._peer.clock.wall() * 1000),
+            state=state,
+        )
+        if not leadership.planner.add_samples(received):
+            return  # Without an acknowledgment, the node sends them again.
+        last_number = max(last_number, message.last_sequence_number)
         leadership.last_sample[sender] = node.incarnation, last_number
         self._peer.bus.send(sender, SampleAck(leadership.term, node.incarnation, last_number))
 
@@ -164,8 +171,8 @@ class Leader:
         while True:
             await self._round_wanted.wait()
             self._round_wanted.clear()
-            leadership = self._current_leadership(self._peer.log.status())
-            if leadership is None or not self._may_act(leadership):
+            leadership = self._acting_leadership()
+            if leadership is None:
                 continue  # `_tick` requests the round again once this peer may act.
             pings = leadership.leases.take_waiting()
             if not pings:
@@ -220,34 +227,63 @@ class Leader:
                 # The wall clock was set back. Timeouts count from `leader_ms`, the time of the last `LeaderStarted`.
                 # That time now lies in the future, so propose the command again to reset it.
                 due_commands.append(LeaderStarted(leadership.term, status.name))
-            self._propose_due(leadership, now, due_commands)
-            self._plan_next(leadership, now, status)
+            self._propose_due(leadership, now, [encode(command) for command in due_commands])
             if leadership.leases.has_waiting:
                 self._round_wanted.set()
             state = self._peer.state
             has_work = bool(state.tasks or due_commands or leadership.proposed_at)
             self._is_idle = not has_work and leadership.leases.is_quiet_until(now + _IDLE_TICK_SECONDS, state)
 
-    def _plan_next(self, leadership: _LeaderTerm, now: float, status: ReplicaStatus) -> None:
-        if leadership.is_batch_pending(now, status.applied_index):
-            return
-        state = self._peer.state
-        now_ms = int(self._peer.clock.wall() * 1000)
-        leadership.evaluator.update(now_ms, state)
-        if self._propose_due(leadership, now, self._plan(state, now_ms, leadership.evaluator)):
-            leadership.batch_index = self._peer.log.status().last_index
-            leadership.batch_proposed_at = now
-
-    def _propose_due(self, leadership: _LeaderTerm, now: float, commands: list[Command]) -> bool:
-        """Propose the commands that were not proposed recently, and return whether this call proposed any.
+    def _propose_due(self, leadership: _LeaderTerm, now: float, commands: list[bytes]) -> bool:
+        """Propose the encoded commands that were not proposed recently, and return whether this call proposed any.
 
         A recent proposal is either still pending or was rejected, so repeating it at once would only fill the log.
         """
         any_proposed = False
-        for encoded in map(encode, commands):
+        for encoded in commands:
             if encoded in leadership.proposed_at:
                 continue
             if self._propose(encoded, leadership.term):  # On failure, the command is due again at the next tick.
                 leadership.proposed_at[encoded] = now
                 any_proposed = True
         return any_proposed
+
+    # ---- Planning
+
+    def _wake_planner(self) -> None:
+        """Plan again after entries were applied, unless this peer does not lead or they cannot concern a task."""
+        leadership = self._leadership
+        if leadership is not None and (self._peer.state.tasks or not leadership.is_planner_idle):
+            self._plan_wanted.set()
+
+    async def _plan_forever(self) -> None:
+        while True:
+            timeout = None
+            if (leadership := self._acting_leadership()) is not None:
+                await self._plan_next(leadership)
+                leadership.is_planner_idle = not (self._peer.state.tasks or leadership.proposed_at)
+                timeout = _IDLE_TICK_SECONDS if leadership.is_planner_idle else LEADER_TICK_INTERVAL
+            await wait_for_event(self._plan_wanted, timeout)
+            self._plan_wanted.clear()
+
+    async def _plan_next(self, leadership: _LeaderTerm) -> None:
+        if leadership.is_batch_pending(self._peer.clock.boot(), self._peer.log.status().applied_index):
+            return
+        commands = await leadership.planner.plan(self._peer.state, int(self._peer.clock.wall() * 1000))
+        if self._acting_leadership() is not leadership:
+            return
+        now = self._peer.clock.boot()
+        if self._propose_due(leadership, now, commands):
+            leadership.batch_index = self._peer.log.status().last_index
+            leadership.batch_proposed_at = now
+        if leadership.planner.has_queued_analyses:
+            self._analysis_wanted.set()
+
+    async def _analyze_forever(self) -> None:
+        """Run the analyses that the verdicts of the current term wait for."""
+        while True:
+            await self._analysis_wanted.wait()
+            self._analysis_wanted.clear()
+            while (leadership := self._acting_leadership()) is not None and leadership.planner.has_queued_analyses:
+                await leadership.planner.analyze_next()
+                self._plan_wanted.set()

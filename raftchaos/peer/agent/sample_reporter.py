@@ -437,7 +437,7 @@ class SampleReporter:
         batch = tuple(
             islice(self._samples, first_number - oldest_number, first_number - oldest_number + _MAX_SAMPLES_PER_MESSAGE)
         )
-        if batch and self._peer.bus.send(status.leader, SampleBatch(self._peer.incarnation, first_number, batch)):
+        if batch and self._peer.bus.send(status.leader, SampleBatch.of(self._peer.incarnation, first_number, batch)):
             self._sent_number = first_number + len(batch) - 1
             self._sent_at = now
 

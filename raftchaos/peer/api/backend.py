@@ -78,8 +78,7 @@ class PeerBackend:
     feed: EventFeed
     readiness: ReadinessMonitor
     children: PeerProcesses
-    render_metrics: Callable[[], str]
-    """Returns the metrics as text."""
+    capture_metrics: Callable[[], Callable[[], str]]
     analyst: AnalystProcess
     analytics_feed: AnalyticsFeed
     node_health: NodeHealth
@@ -112,7 +111,6 @@ class PeerBackend:
         self.observed_faults = SingleFlight(self.executor.inventory)
         self.read_audit_trail = self.audit_file.read
         self.events = self.feed.stream
-        self.metrics_text = self.render_metrics
         self.execute = self.peer.write
         self.halt = self.halts.halt
         self.confirm_reverts = self.revert_checker.confirm

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
@@ -17,7 +17,8 @@ from aiohttp import web
 from raftchaos.cluster.no_quorum import no_quorum_hint, no_quorum_message
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.errors import NoQuorum
-from raftchaos.common.http_server.fair_queue import SlotPool
+from raftchaos.common.http_server.fair_queue import VIEW_THREAD_BUDGET, SlotPool
+from raftchaos.common.identity.callers import caller_queue_class
 from raftchaos.common.system.clock import Clock
 from raftchaos.experiments.validator_pool import ValidatorPool
 from raftchaos.peer.api.interface import PeerServices
@@ -91,6 +92,14 @@ async def read_state(context: Context, request: web.Request) -> StateRead:
             stale_reason or f"this peer is at index {services.applied_index}, but the caller has seen {min_index}"
         )
     return StateRead(services.state, envelope(services.applied_index, stale_reason))
+
+
+async def compute_view(function: Callable[..., T], *arguments: Any) -> T:
+    """Return the result of a function whose cost grows with the state, such as `find_task`.
+
+    The function runs in a thread, so it must read only its arguments, and they must be immutable.
+    """
+    return await VIEW_THREAD_BUDGET.run_in_thread(caller_queue_class(), function, *arguments)
 
 
 async def await_write(context: Context, write: Awaitable[T]) -> T:

@@ -14,7 +14,7 @@ A *clustered upstream* is a service with several servers, each of which needs it
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
@@ -445,8 +445,8 @@ class PeerServices(Protocol):
         """
         ...
 
-    def metrics_text(self) -> str:
-        """Return this peer's metrics in the Prometheus text format 0.0.4."""
+    def capture_metrics(self) -> Callable[[], str]:
+        """Return a function that renders this peer's present metrics; see `MetricsExporter.capture`."""
         ...
 
     async def execute(self, command: Command) -> ProposalResult:

@@ -63,10 +63,16 @@ FAILED_STATUSES = (RunStatus.FAILED, RunStatus.REVERT_FAILED)
 
 def find_task(state: ClusterState, task: str, now_ms: int) -> TaskView:
     """Return the view of a task, with its steps and runs. Raise NotFound for an unknown id."""
+    require_task(state, task)
     if task in state.tasks:
         return _unfinished_view(state.tasks[task], state.runs_of(task), now_ms)
-    if task in state.finished_tasks:
-        return _summary_view(decode_summary(state.finished_tasks[task]), now_ms)
+    return _summary_view(decode_summary(state.finished_tasks[task]), now_ms)
+
+
+def require_task(state: ClusterState, task: str) -> None:
+    """Raise NotFound unless the state has a task with this id."""
+    if task in state.tasks or task in state.finished_tasks:
+        return
     similar_id = closest_match(task, [*state.tasks, *reversed(state.finished_tasks)])
     hint = DidYouMean(task, (similar_id,)) if similar_id else InspectWith("raftchaos task list", "the tasks")
     raise NotFound(f"there is no task {task[:100]!r}", hint=hint)

@@ -22,6 +22,7 @@ from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.identity.usage_lock import TaskOwners, UsageLock
 from raftchaos.common.subprocesses.spawn import new_event_loop
 from raftchaos.common.system.clock import SystemClock
+from raftchaos.common.system.threads import shorten_gil_waits
 from raftchaos.experiments import validator_pool
 from raftchaos.faults.plugins import packages
 from raftchaos.peer.agent.data_directory import DataDirectory
@@ -193,6 +194,7 @@ async def _serve(settings: PeerSettings, peer: Peer, stop_requested: asyncio.Eve
     gc.collect()
     gc.freeze()  # The objects that exist now are long-lived, so the collector can skip them.
     gc.set_threshold(_GC_THRESHOLD)
+    shorten_gil_waits()
     LOGGER.info("%s serves its API at %s and Raft at %s", settings.name, settings.listen, settings.raft_listen)
     peer_task = asyncio.create_task(peer.run())
     has_crashed = False

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Annotated, Final, NamedTuple
 
-from msgspec import Meta
+from msgspec import Meta, Struct
 
 from raftchaos.common import limits
 from raftchaos.common.records.record import Count
@@ -22,8 +22,11 @@ MAX_SLOTS: Final = 2_000
 """The maximum number of slots in one `CallLog`. A proxy needs at most 1,000 per second."""
 
 
-class CallSlot(NamedTuple):
-    """The calls to one dependency that began in the same millisecond."""
+class CallSlot(Struct, frozen=True, array_like=True, gc=False):
+    """The calls to one dependency that began in the same millisecond.
+
+    A leader may hold hundreds of thousands. As named tuples, they would make each full garbage collection take 0.1 s.
+    """
 
     offset_ms: Count
     """The time since `CallLog.start_ms`."""

@@ -13,9 +13,10 @@ from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common import limits
 from raftchaos.common.errors import NoQuorum, OutcomeUnknown
 from raftchaos.peer.agent.context import PeerContext
-from raftchaos.peer.agent.leader import Leader, Planner
+from raftchaos.peer.agent.leader import Leader
 from raftchaos.peer.agent.lease_renewer import LeaseRenewer
 from raftchaos.peer.agent.registration import Registration
+from raftchaos.peer.agent.term_planner import Planner
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 from tests.support.virtual_time import VirtualClock
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -314,8 +314,8 @@ class FakePeer:
         async with Client([self.state.nodes[node].api_address], credentials=Credentials(insecure=True)) as client:
             return (await client.relay(method, target, None)).body
 
-    def metrics_text(self) -> str:
-        return "# TYPE raftchaos_is_leader gauge\nraftchaos_is_leader 1.0\n"
+    def capture_metrics(self) -> Callable[[], str]:
+        return lambda: "# TYPE raftchaos_is_leader gauge\nraftchaos_is_leader 1.0\n"
 
     async def resolve_pods(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
         return orchestration

@@ -40,7 +40,7 @@ Key = tuple[str, tuple[tuple[str, str], ...]]
 def scrape(metrics: MetricsExporter) -> dict[Key, float]:
     """Return the samples by name and labels. Fail if a family or a sample occurs twice."""
     samples: dict[Key, float] = {}
-    families = list(text_string_to_metric_families(metrics.text()))
+    families = list(text_string_to_metric_families(metrics.capture()()))
     assert len({family.name for family in families}) == len(families)
     for family in families:
         for sample in family.samples:
@@ -75,7 +75,7 @@ def metrics(source: FakeMetricsSource, counts: PeerCounters) -> MetricsExporter:
 def test_every_metric_of_the_catalog_is_exported_and_no_other(metrics: MetricsExporter) -> None:
     families = {
         family.name + ("_total" if family.type == "counter" else ""): family
-        for family in text_string_to_metric_families(metrics.text())
+        for family in text_string_to_metric_families(metrics.capture()())
     }
     assert set(families) == {metric.name for metric in METRICS}
     for metric in METRICS:
@@ -398,7 +398,7 @@ def test_a_large_cluster_stays_below_the_bound_that_is_stated(counts: PeerCounte
     source.traffic.operations = [
         Operation("db", f"select t{n}", 1, 0, LogHistogram()) for n in range(limits.MAX_OPERATION_NAMES)
     ]
-    text = MetricsExporter(source, FixedClock(), counts).text()
+    text = MetricsExporter(source, FixedClock(), counts).capture()()
     sample_lines = [line for line in text.splitlines() if not line.startswith("#")]
     bound = max_series(limits.MAX_NODES, RUNNING, limits.MAX_FINISHED_TASKS, limits.MAX_VOTERS)
     assert bound - limits.MAX_VOTERS <= len(sample_lines) <= bound  # This source has fewer voters than the maximum.
@@ -408,7 +408,12 @@ def test_a_large_cluster_stays_below_the_bound_that_is_stated(counts: PeerCounte
 def test_promtool_takes_the_exposition(metrics: MetricsExporter) -> None:
     require_programs("promtool")
     promtool = subprocess.run(
-        ["promtool", "check", "metrics"], input=metrics.text(), capture_output=True, text=True, timeout=30, check=False
+        ["promtool", "check", "metrics"],
+        input=metrics.capture()(),
+        capture_output=True,
+        text=True,
+        timeout=30,
+        check=False,
     )
     assert promtool.returncode == 0, promtool.stdout + promtool.stderr
 

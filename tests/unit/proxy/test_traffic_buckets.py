@@ -9,7 +9,7 @@ import pytest
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import RELATIVE_ERROR
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.probes.traffic.call_log import MAX_SLOTS
+from raftchaos.probes.traffic.call_log import MAX_SLOTS, CallSlot
 from raftchaos.probes.traffic.traffic_bucket import BucketTimings, TrafficBucket
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.toxic import TrafficFault
@@ -392,14 +392,14 @@ def test_calls_that_do_not_wait_for_each_other_overlap() -> None:
     first.on_server_data(1.125)
     first.on_client_activity(1.25)
     second.on_client_activity(1.25)
-    assert take_call_log({"db": counter}, 1000, 2000).slots_by_proxy == {"db": [(0, 1, 0, 0), (250, 2, 1, 0)]}
+    assert take_call_log({"db": counter}, 1000, 2000).slots_by_proxy == {"db": [CallSlot(0, 1, 0), CallSlot(250, 2, 1)]}
 
 
 def test_calls_that_do_not_fit_into_a_bucket_are_marked_as_missing() -> None:
     counters = {name: CallCounter() for name in ("busy", "quiet")}
     counters["busy"].calls.update(dict.fromkeys(range(MAX_SLOTS), 1))
     counters["quiet"].calls[5] = 1
-    assert take_call_log(counters, 0, 2000).slots_by_proxy == {"busy": None, "quiet": [(5, 1, 0, 0)]}
+    assert take_call_log(counters, 0, 2000).slots_by_proxy == {"busy": None, "quiet": [CallSlot(5, 1, 0)]}
 
 
 async def test_the_buckets_say_when_a_fault_affected_a_call(world: ProxyProcessDriver) -> None:

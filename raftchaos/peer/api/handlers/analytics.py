@@ -14,7 +14,7 @@ from aiohttp import web
 from raftchaos.analytics.results.views import HealthResponse, Insights
 from raftchaos.common import limits
 from raftchaos.common.errors import UsageError
-from raftchaos.peer.api.context import Context, json_response, read_state
+from raftchaos.peer.api.context import Context, compute_view, json_response, read_state
 from raftchaos.peer.api.fault_periods import fault_period, other_fault_periods
 from raftchaos.peer.api.requests import int_parameter
 from raftchaos.peer.api.survey import Survey, own_warnings, survey_nodes
@@ -104,9 +104,9 @@ async def impact(context: Context, request: web.Request) -> web.StreamResponse:
     read = await read_state(context, request)
     task_id = request.match_info["id"]
     now_ms = context.now_ms()
-    start, end = fault_period(find_task(read.state, task_id, now_ms), now_ms)
+    start, end = fault_period(await compute_view(find_task, read.state, task_id, now_ms), now_ms)
     lookback_seconds = _LOOKBACK_FACTOR * max(_HOUR_SECONDS, end - start)
-    other_periods = other_fault_periods(read.state, task_id, start - lookback_seconds, now_ms)
+    other_periods = await compute_view(other_fault_periods, read.state, task_id, start - lookback_seconds, now_ms)
     return await _query_analyst(context, "impact", start=start, end=end, faults=other_periods)
 
 

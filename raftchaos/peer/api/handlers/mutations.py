@@ -49,7 +49,7 @@ from raftchaos.experiments.results.tasks import (
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.state.schedules import Schedule
 from raftchaos.faults.spec.resolved import MAX_SEED
-from raftchaos.peer.api.context import Context, await_write, json_response
+from raftchaos.peer.api.context import Context, await_write, compute_view, json_response
 from raftchaos.peer.api.handlers.queries import node_not_found
 from raftchaos.peer.api.requests import decode_body, parse_body, read_json_body, validate_task_id
 from raftchaos.peer.api.task_views import find_task
@@ -84,7 +84,7 @@ async def submit_and_respond(context: Context, task: str, orchestration: Resolve
         orchestration = await context.services.resolve_pods(orchestration)
     await context.services.check_targets(task, orchestration)
     await await_write(context, context.services.submit(task, orchestration))
-    return task_response(context, task, status=200 if already_exists else 201)
+    return await task_response(context, task, status=200 if already_exists else 201)
 
 
 async def preview(context: Context, request: web.Request) -> web.StreamResponse:
@@ -130,7 +130,7 @@ async def cancel(context: Context, request: web.Request) -> web.StreamResponse:
     reason = (await parse_body(request, CancelBody)).reason
     task_id = _task_id_from_path(context, request)
     await await_write(context, context.services.execute(CancelTask(task_id, reason)))
-    return task_response(context, task_id)
+    return await task_response(context, task_id)
 
 
 async def pause(context: Context, request: web.Request) -> web.StreamResponse:
@@ -305,7 +305,7 @@ async def _control_unfinished_task(
             hint=RunCommand("to run its experiment again", f"raftchaos task rerun {task_id}"),
         )
     await await_write(context, context.services.execute(command(task_id)))
-    return task_response(context, task_id)
+    return await task_response(context, task_id)
 
 
 async def _set_drained(context: Context, name: str, drained: bool) -> web.StreamResponse:
@@ -320,11 +320,12 @@ def _node_response(context: Context, name: str) -> web.StreamResponse:
     return json_response(node_view(context.services, state, state.nodes[name], context.envelope_after_write))
 
 
-def task_response(context: Context, task: str, *, status: int = 200) -> web.Response:
+async def task_response(context: Context, task: str, *, status: int = 200) -> web.Response:
     """Return the response to a write that has created or changed a task."""
-    view = find_task(context.services.state, task, context.now_ms())
+    envelope = context.envelope_after_write
+    view = await compute_view(find_task, context.services.state, task, context.now_ms())
     headers = {"Location": f"/api/v1/tasks/{task}"}
-    return json_response(replace(view, **context.envelope_after_write), status=status, headers=headers)
+    return json_response(replace(view, **envelope), status=status, headers=headers)
 
 
 async def rerun(context: Context, request: web.Request) -> web.StreamResponse:
@@ -332,7 +333,8 @@ async def rerun(context: Context, request: web.Request) -> web.StreamResponse:
     body = await parse_body(request, RerunBody)
     state = context.services.state
     task_id = validate_task_id(request.match_info["id"])
-    if find_task(state, task_id, context.now_ms()).is_scan:
+    view = await compute_view(find_task, state, task_id, context.now_ms())
+    if view.is_scan:
         raise Refused(
             f"the task {task_id} is a scan, which only its own client can run", hint="run `raftchaos scan` again"
         )

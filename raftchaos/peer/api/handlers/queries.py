@@ -21,10 +21,10 @@ from raftchaos.common.hints import InspectWith
 from raftchaos.common.identity.callers import CALLER
 from raftchaos.experiments.results.tasks import Tasks
 from raftchaos.monitoring.peer_health import PeerHealth
-from raftchaos.peer.api.context import MAX_RAFT_INDEX, Context, json_response, read_state
+from raftchaos.peer.api.context import MAX_RAFT_INDEX, Context, compute_view, json_response, read_state
 from raftchaos.peer.api.requests import int_parameter
 from raftchaos.peer.api.survey import own_warnings, survey_nodes
-from raftchaos.peer.api.task_views import find_task, page_of_tasks
+from raftchaos.peer.api.task_views import find_task, page_of_tasks, require_task
 from raftchaos.peer.api.views import (
     EnvelopeFields,
     envelope,
@@ -71,14 +71,16 @@ async def tasks(context: Context, request: web.Request) -> web.StreamResponse:
     """List a page of tasks: unfinished ones first, then the newest."""
     read = await read_state(context, request)
     limit = int_parameter(request, "limit", limits.DEFAULT_PAGE_SIZE, minimum=1, maximum=limits.MAX_PAGE_SIZE)
-    rows, next_cursor = page_of_tasks(read.state, limit, request.query.get("after", ""), context.now_ms())
+    rows, next_cursor = await compute_view(
+        page_of_tasks, read.state, limit, request.query.get("after", ""), context.now_ms()
+    )
     return json_response(Tasks(rows, next_cursor, **read.envelope))
 
 
 async def task(context: Context, request: web.Request) -> web.StreamResponse:
     """Return a task with its steps and runs."""
     read = await read_state(context, request)
-    view = find_task(read.state, request.match_info["id"], context.now_ms())
+    view = await compute_view(find_task, read.state, request.match_info["id"], context.now_ms())
     if view.is_scan and view.id in read.state.finished_tasks:
         record = await context.services.records.read(view.id)
         view = msgspec.structs.replace(view, scan=record.scan if record else None)
@@ -123,7 +125,7 @@ async def reverts(context: Context, request: web.Request) -> web.StreamResponse:
     read = await read_state(context, request)
     task_id = request.query.get("task")
     if task_id is not None:
-        find_task(read.state, task_id, context.now_ms())  # Raises NotFound.
+        require_task(read.state, task_id)
     confirmation = await context.services.confirm_reverts(task_id, limits.REVERT_CONFIRMATION_TIMEOUT)
     return json_response(msgspec.structs.replace(confirmation, **_local_envelope(context)))
 
@@ -138,7 +140,7 @@ async def audit(context: Context, request: web.Request) -> web.StreamResponse:
 
 async def metrics(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the metrics for Prometheus."""
-    text = context.services.metrics_text()
+    text = await compute_view(context.services.capture_metrics())
     return web.Response(body=text.encode(), headers={"Content-Type": METRICS_CONTENT_TYPE})
 
 

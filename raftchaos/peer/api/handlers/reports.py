@@ -49,7 +49,7 @@ from raftchaos.experiments.results.explanations import explain_verdict
 from raftchaos.experiments.results.report import ReportedNode, TaskReport
 from raftchaos.experiments.results.tasks import TaskView
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
-from raftchaos.peer.api.context import Context, json_response, read_state
+from raftchaos.peer.api.context import Context, compute_view, json_response, read_state
 from raftchaos.peer.api.interface import FanoutResult
 from raftchaos.peer.api.requests import int_parameter
 from raftchaos.peer.api.task_views import find_task, finished_task_view
@@ -85,7 +85,7 @@ async def _build_report(context: Context, request: web.Request) -> TaskReport:
     read = await read_state(context, request)
     services = context.services
     task_id = request.match_info["id"]
-    view = find_task(read.state, task_id, context.now_ms())
+    view = await compute_view(find_task, read.state, task_id, context.now_ms())
     if view.status not in FINAL_TASK_STATUSES:
         if request.query.get("soFar") == "true":
             return replace(await _build_interim_report(context, view), **read.envelope)

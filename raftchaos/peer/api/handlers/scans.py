@@ -39,7 +39,7 @@ async def start(context: Context, request: web.Request) -> web.StreamResponse:
     await services.check_targets(task_id, experiment)
     await await_write(context, services.submit(task_id, experiment))
     await services.scans.open(task_id)
-    return task_response(context, task_id, status=201)
+    return await task_response(context, task_id, status=201)
 
 
 async def exchange(context: Context, request: web.Request) -> web.StreamResponse:
@@ -61,7 +61,7 @@ async def finish(context: Context, request: web.Request) -> web.StreamResponse:
     body = await parse_body(request, FinishScanBody, MAX_SCAN_RESULT_BYTES)
     task_id = validate_task_id(request.match_info["id"])
     await await_write(context, context.services.scans.finish(task_id, body.scan))
-    return task_response(context, task_id)
+    return await task_response(context, task_id)
 
 
 def scan_experiment(body: ScanBody, node: str) -> ResolvedOrchestration:

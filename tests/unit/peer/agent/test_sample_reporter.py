@@ -83,7 +83,7 @@ class ReporterHarness:
 
     def _listener(self, name: str, peer: LeasePeer) -> Callable[[str, SampleBatch], None]:
         def listen(sender: str, message: SampleBatch) -> None:
-            self.received[name].extend(message.samples)
+            self.received[name].extend(message.decode_samples())
             peer.leader._on_samples(sender, message)
 
         return listen

@@ -1,0 +1,100 @@
+"""Runs the evaluator and the planner of one leader's term in threads, so that they cannot delay its heartbeats.
+
+The evaluator is mutable, and only the planning thread uses it. The event loop hands that thread the samples that have
+arrived and the immutable replicated state, and gets back encoded commands. By then the state may have changed. That is
+safe, because the state machine checks every command against the state and the term at its place in the log.
+
+The slowest part of a verdict, the `ReachAnalysis`, has a second thread. The planner meanwhile keeps watching the other
+tasks, so a breach never has to wait for somebody else's verdict before its faults are reverted.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from raftchaos.cluster.state_machine.commands import Command, encode
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.common.system.threads import ComputeThread
+from raftchaos.experiments.evaluation.evaluator import Evaluator, SteadyStateEvaluator
+from raftchaos.experiments.evaluation.reach import ReachAnalysis
+from raftchaos.experiments.evaluation.samples import SampleBatch
+
+LOGGER = logging.getLogger(__name__)
+
+MAX_QUEUED_SAMPLE_BYTES: Final = 32 * 1024 * 1024
+"""No more samples are accepted while this many bytes wait for the planning thread. A full node sends about 2 MiB."""
+_PLANNING_THREAD: Final = ComputeThread("planning")
+_VERDICT_THREAD: Final = ComputeThread("verdicts")
+
+Planner = Callable[[ClusterState, int, Evaluator], list[Command]]
+"""A function that returns the commands that are due, given the state, the time in ms, and the evaluator."""
+
+
+class ReceivedSamples(NamedTuple):
+    """A batch of samples, with the time and the state at its arrival."""
+
+    node: str
+    batch: SampleBatch
+    duplicate_count: int
+    """The number of samples at the start of the batch that were received before."""
+    at_ms: int
+    state: ClusterState
+
+
+class TermPlanner:
+    """The planner and the evaluator of one term. Use it on the event loop. Calls of `plan` must not overlap."""
+
+    def __init__(self, plan: Planner) -> None:
+        self._plan = plan
+        self._queued_samples: list[ReceivedSamples] = []
+        self._queued_bytes = 0
+        self._queued_analyses: dict[str, ReachAnalysis] = {}  # By task.
+        # These two belong to the planning thread.
+        self._new_analyses: list[ReachAnalysis] = []
+        self._evaluator = SteadyStateEvaluator(start_analysis=self._new_analyses.append)
+
+    @property
+    def has_queued_analyses(self) -> bool:
+        """Whether `analyze_next` has work to do."""
+        return bool(self._queued_analyses)
+
+    def add_samples(self, samples: ReceivedSamples) -> bool:
+        """Queue samples for the next call of `plan`, or return False if the queue is full."""
+        if self._queued_bytes >= MAX_QUEUED_SAMPLE_BYTES:
+            return False
+        self._queued_samples.append(samples)
+        self._queued_bytes += len(samples.batch.encoded_samples)
+        return True
+
+    async def plan(self, state: ClusterState, now_ms: int) -> list[bytes]:
+        """Evaluate the queued samples, and return the encoded commands that are due in this state at this time."""
+        samples = self._queued_samples
+        self._queued_samples = []
+        self._queued_bytes = 0
+        commands, analyses = await _PLANNING_THREAD.run(self._evaluate_and_plan, samples, state, now_ms)
+        self._queued_analyses.update((analysis.task.id, analysis) for analysis in analyses)
+        return commands
+
+    async def analyze_next(self) -> None:
+        """Run the analysis that has waited longest. The next call of `plan` can then finish its task."""
+        task_id = next(iter(self._queued_analyses))
+        await _VERDICT_THREAD.run(self._queued_analyses.pop(task_id).run)
+
+    def _evaluate_and_plan(
+        self, queued_samples: list[ReceivedSamples], state: ClusterState, now_ms: int
+    ) -> tuple[list[bytes], list[ReachAnalysis]]:
+        """Return the encoded commands that are due, and the analyses that other commands wait for."""
+        for received in queued_samples:
+            try:
+                samples = received.batch.decode_samples()[received.duplicate_count :]
+            except ValueError as error:
+                LOGGER.warning("ignored invalid samples from %s: %.200s", received.node, error)
+            else:
+                self._evaluator.on_samples(received.at_ms, received.state, received.node, samples)
+        self._evaluator.update(now_ms, state)
+        commands = [encode(command) for command in self._plan(state, now_ms, self._evaluator)]
+        analyses = self._new_analyses.copy()
+        self._new_analyses.clear()
+        return commands, analyses
