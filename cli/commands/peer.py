@@ -63,7 +63,8 @@ from raftchaos.peer.config import DEFAULT_RAFT_LISTEN, LOG_FORMATS, LOG_LEVELS, 
     "--objective",
     metavar="METRIC=LIMIT",
     multiple=True,
-    help="An upper limit for insights, such as latency_p95=300 (ms) or error_ratio=0.01; repeatable.",
+    help="An upper limit for insights, such as latency_p95=300 (ms) or error_ratio=0.01 for each proxy, or "
+    """'latency_p95{proxy="redis"}=5' for one; repeatable.""",
 )
 @click.option(
     "--environment",

@@ -134,7 +134,11 @@ spec:
         "`raftchaos run` stores an experiment with a schedule in the cluster, which runs it once at each scheduled "
         "time, even if the leader changes. `raftchaos schedule` lists, suspends and deletes schedules; "
         "`raftchaos freeze` sets periods in which nothing starts. A daily experiment runs exactly once even on days "
-        'when the clocks change. `schedule: "0 2 * * *"` is short for `{cron: "0 2 * * *"}`.',
+        'when the clocks change. `schedule: "0 2 * * *"` is short for `{cron: "0 2 * * *"}`.\n\n'
+        'A run is skipped while a target node has an ["Act now" warning](analytics.md#insights), and '
+        "`raftchaos schedule show` gives the warning. If the node's warnings are unknown or out of date, or the "
+        "previous task has only just ended, the run first waits for up to 90 s. `raftchaos schedule trigger` runs "
+        "regardless.",
         ScheduleSpec,
         """\
 apiVersion: raftchaos.io/v1

@@ -48,6 +48,7 @@ from raftchaos.peer.api.auth import ListenerPolicy
 from raftchaos.peer.api.backend import PeerBackend
 from raftchaos.peer.api.events import EventFeed
 from raftchaos.peer.api.server import ApiServer
+from raftchaos.peer.api.survey import own_warnings, survey_nodes
 from raftchaos.peer.config import PeerSettings
 from raftchaos.peer.data_plane import DataPlane, ProxyLeaseListener
 from raftchaos.peer.health.drift_check import DriftChecker
@@ -212,7 +213,12 @@ class Peer:
         )
         self._certificate_manager = None if tls_identity is None else CertificateManager(tls_identity, peer_context)
         self.scheduler = Scheduler(
-            peer_context, acting=lambda: self.leader.acting, resolve_pods=self._api_backend.resolve_pods
+            peer_context,
+            acting=lambda: self.leader.acting,
+            resolve_pods=self._api_backend.resolve_pods,
+            ask_for_warnings=lambda: survey_nodes(
+                self._api_backend, own_warnings(self._api_backend, int(1000 * clock.wall()))
+            ),
         )
         self.pod_replacements = PodReplacementFinder(
             peer_context, acting=lambda: self.leader.acting, resolve_pods=self._api_backend.resolve_pods

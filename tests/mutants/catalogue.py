@@ -913,6 +913,19 @@ MUTANTS = (
         "unit/analytics/test_health_spans.py",
     ),
     Mutant(
+        "a schedule adds no fault to a node with a breach",
+        "peer.agent.scheduler:Scheduler._fire",
+        "run_despite_warnings",
+        "unit/peer/agent/test_scheduler.py",
+    ),
+    Mutant(
+        "unread traffic is not taken for silence",
+        "analytics.recording.uptime:Uptime.advance_watermark",
+        "",
+        "unit/analytics/test_recording_of_proxies.py",
+        "pass",
+    ),
+    Mutant(
         "the analyst responds on a busy machine",
         "analytics.analyst.supervisor:AnalystProcess._update_priority",
         "set_priority",

@@ -38,6 +38,7 @@ from raftchaos.peer.agent.registration import Registration
 from raftchaos.peer.agent.sample_reporter import SampleReporter
 from raftchaos.peer.agent.scheduler import Scheduler
 from raftchaos.peer.api.backend import PeerBackend
+from raftchaos.peer.api.survey import Survey
 from raftchaos.peer.lifecycle.membership import PeerReplica, wait_for_membership
 from raftchaos.peer.lifecycle.shutdown import ShutdownMonitor
 from raftchaos.peer.wiring import HANDOVER_TIMEOUT
@@ -212,7 +213,9 @@ class PeerProcess:
         self.agent = Agent(peer, lease=self.lease_renewer.lease, executor=self.executor, halts=self.halts)
         self.leader = Leader(peer)
         self.membership = MembershipManager(peer)
-        self.scheduler = Scheduler(peer, acting=lambda: self.leader.acting, resolve_pods=_without_pods)
+        self.scheduler = Scheduler(
+            peer, acting=lambda: self.leader.acting, resolve_pods=_without_pods, ask_for_warnings=_no_warnings
+        )
         self.sample_reporter = SampleReporter(
             peer,
             set_probes=Prober(self).query,
@@ -366,6 +369,10 @@ class PeerProcess:
     def on_lapsed(self, epoch: int) -> None:
         """Note the expiry of the lease in the trace."""
         self.machine.world.note(self.name, f"its lease {epoch} has ended")
+
+
+async def _no_warnings() -> Survey:
+    return Survey()
 
 
 async def _without_pods(orchestration: ResolvedOrchestration) -> ResolvedOrchestration:

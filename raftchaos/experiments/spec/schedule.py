@@ -79,6 +79,11 @@ class ScheduleSpec(SpecModel):
         "most a day; default 300. If several starts were missed, only the last one takes place.",
     ] = limits.STARTING_DEADLINE
     suspend: Annotated[bool, "Whether the schedule is suspended; default false."] = False
+    run_despite_warnings: Annotated[
+        bool,
+        'Whether a task starts although a target node has an "Act now" warning, or its warnings are unknown; default '
+        "false.",
+    ] = False
     history_limit: Annotated[
         int,
         Meta(ge=1, le=limits.MAX_SCHEDULE_FIRINGS),

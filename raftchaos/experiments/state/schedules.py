@@ -67,6 +67,8 @@ class Schedule(Record, frozen=True):
     """Whether `saved_by` used an API token. If so, the schedule starts tasks only while that token is valid."""
     token_id: str = ""
     """The ID of the API token that `saved_by` used."""
+    run_despite_warnings: bool = False
+    """Whether a task starts although a metric of a target node is, or may be, beyond its limit."""
 
     @property
     def digest(self) -> str:

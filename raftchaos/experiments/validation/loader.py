@@ -275,6 +275,7 @@ class ScheduleRequest(NamedTuple):
             starting_deadline_seconds=starting_deadline,
             history_limit=history_limit,
             suspended=spec.suspend,
+            run_despite_warnings=spec.run_despite_warnings,
         )
 
 

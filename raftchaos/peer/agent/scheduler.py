@@ -16,7 +16,9 @@ from raftchaos.common.errors import ApiServerFailed, RaftchaosError
 from raftchaos.experiments.spec.cron import latest_due_ms, next_due_ms
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.state.schedules import Schedule, ScheduleTiming
+from raftchaos.experiments.state.targeting import select_nodes
 from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.schedule_warnings import ClusterWarnings, describe_obstacle, find_obstacle, should_wait
 from raftchaos.peer.agent.wakeups import wait_for_event, watch_state
 
 _MIN_SLEEP_SECONDS: Final = 1.0
@@ -37,16 +39,19 @@ class Scheduler:
         *,
         acting: Callable[[], bool],
         resolve_pods: Callable[[ResolvedOrchestration], Awaitable[ResolvedOrchestration]],
+        ask_for_warnings: Callable[[], Awaitable[ClusterWarnings]],
     ) -> None:
         """Create the scheduler.
 
         Args:
             acting: Returns whether this peer is the leader and has applied the log entries of all earlier leaders.
             resolve_pods: Returns the given experiment with its target pods looked up.
+            ask_for_warnings: Returns the warnings of all nodes, within a bounded time.
         """
         self._peer = peer
         self._is_active_leader = acting
         self._resolve_pods = resolve_pods
+        self._ask_for_warnings = ask_for_warnings
         # These hold the last problem logged for each schedule name, so that each problem is logged only once.
         self._logged_invalid_timings: dict[str, ScheduleTiming] = {}
         self._logged_pod_failures: dict[str, int] = {}
@@ -113,6 +118,15 @@ class Scheduler:
             return
         except RaftchaosError as error:
             skip_reason = error.message
+        if orchestration is not None and not schedule.run_despite_warnings:
+            answers = await self._ask_for_warnings()
+            obstacle = find_obstacle(answers, select_nodes(self._peer.state.nodes, orchestration).names)
+            if obstacle is not None:
+                if should_wait(obstacle, schedule, self._peer.state, self._now_ms()):
+                    return
+                orchestration = None
+                skip_reason = describe_obstacle(obstacle)
+                LOGGER.warning("the schedule %s skips its run: %s", name, skip_reason)
         await self._propose(
             FireSchedule(
                 term=self._peer.state.term,

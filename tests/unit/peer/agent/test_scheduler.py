@@ -6,7 +6,9 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 import pytest
+from msgspec.structs import replace
 
+from raftchaos.analytics.results.views import InsightStatus, InsightWarning, UncheckedCause, UncheckedNode
 from raftchaos.cluster.state_machine.commands import CancelTask, FinishTask, SaveSchedule
 from raftchaos.common.errors import ApiServerFailed, Refused
 from raftchaos.experiments.spec.cron import next_due_ms
@@ -37,13 +39,32 @@ class FakePodResolver:
         return orchestration
 
 
-def run_scenario(scenario: Callable[[LeaseCluster, dict[str, LeasePeer], FakePodResolver], Awaitable[None]]) -> None:
+class FakeAnswers:
+    """The warnings that the nodes give when they are asked."""
+
+    def __init__(self) -> None:
+        self.warnings: list[InsightWarning] = []
+        self.unchecked_nodes: list[UncheckedNode] = []
+
+    async def __call__(self) -> FakeAnswers:
+        return self
+
+
+def run_scenario(
+    scenario: Callable[[LeaseCluster, dict[str, LeasePeer], FakePodResolver], Awaitable[None]],
+    answers: FakeAnswers | None = None,
+) -> None:
     async def main() -> None:
         cluster = LeaseCluster("a", "b", "c")
         resolver = FakePodResolver()
         peers = {name: LeasePeer(cluster, name) for name in cluster.names}
         schedulers = [
-            Scheduler(peer.this, acting=lambda peer=peer: peer.leader.acting, resolve_pods=resolver)  # type: ignore[misc]
+            Scheduler(
+                peer.this,
+                acting=lambda peer=peer: peer.leader.acting,  # type: ignore[misc]
+                resolve_pods=resolver,
+                ask_for_warnings=answers or FakeAnswers(),
+            )
             for peer in peers.values()
         ]
         async with asyncio.TaskGroup() as group:
@@ -181,3 +202,71 @@ def test_an_api_server_outage_of_a_minute_skips_no_firing() -> None:
         assert (bool(task), reason) == (True, "")
 
     run_scenario(scenario)
+
+
+def breach_at(node: str, status: InsightStatus = InsightStatus.BREACHED, age_seconds: float = 5) -> InsightWarning:
+    return InsightWarning(node, "memory_percent", status, age_seconds, "Act now: the memory usage is 99 %.", "")
+
+
+async def _target_only_b(leader: LeasePeer, *, run_despite_warnings: bool = False) -> None:
+    schedule = leader.state().schedules["test"]
+    targets = replace(schedule.orchestration.targets, names=("b",))
+    changed = replace(schedule.orchestration, targets=targets)
+    await leader.this.write(
+        SaveSchedule(replace(schedule, orchestration=changed, run_despite_warnings=run_despite_warnings))
+    )
+
+
+@pytest.mark.parametrize(
+    ("obstacle", "is_allowed", "reason", "delay_seconds"),
+    [
+        (breach_at("b"), False, 'b has a warning: "Act now: the memory usage is 99 %." To run regardless', 0),
+        (breach_at("b"), True, "", 0),
+        (breach_at("c"), False, "", 0),
+        (breach_at("b", InsightStatus.APPROACHING), False, "", 0),
+        (breach_at("b", age_seconds=100), False, "b has a warning from 100 s ago", 90),
+        (UncheckedNode("b", UncheckedCause.ANALYST_DOWN), False, "the warnings of b are unknown", 90),
+        (UncheckedNode("c", UncheckedCause.UNREACHABLE), False, "", 0),
+    ],
+)
+def test_a_breach_at_a_target_skips_the_run_unless_the_document_allows_it(
+    obstacle: InsightWarning | UncheckedNode, is_allowed: bool, reason: str, delay_seconds: int
+) -> None:
+    answers = FakeAnswers()
+    if isinstance(obstacle, InsightWarning):
+        answers.warnings = [obstacle]
+    else:
+        answers.unchecked_nodes = [obstacle]
+
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], resolver: FakePodResolver) -> None:
+        leader = peers["a"]
+        await _target_only_b(leader, run_despite_warnings=is_allowed)
+        due_ms = leader.state().schedules["test"].next_due_ms
+        await asyncio.sleep(due_ms / 1000 - leader.clock.wall() - 1)
+        await until(lambda: _firings(leader), 400)
+        ((task, recorded_reason),) = _firings(leader)
+        assert recorded_reason.startswith(reason)
+        assert bool(task) == bool(leader.state().tasks) == (not reason)
+        assert leader.clock.wall() - due_ms / 1000 == pytest.approx(delay_seconds, abs=3)
+
+    run_scenario(scenario, answers)
+
+
+def test_a_warning_that_the_previous_run_has_left_behind_only_delays_the_next() -> None:
+    answers = FakeAnswers()
+
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], resolver: FakePodResolver) -> None:
+        leader = peers["a"]
+        await until(lambda: _firings(leader), 400)
+        ((task, _),) = _firings(leader)
+        await asyncio.sleep(290)
+        await leader.this.write(CancelTask(task, ""))
+        await leader.this.write(FinishTask(leader.state().term, task))
+        answers.warnings = [breach_at(name) for name in peers]
+        await asyncio.sleep(50)
+        assert len(_firings(leader)) == 1
+        answers.warnings = []
+        await until(lambda: len(_firings(leader)) == 2, 5)
+        assert all(task for task, _ in _firings(leader))
+
+    run_scenario(scenario, answers)

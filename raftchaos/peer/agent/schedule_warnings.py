@@ -1,0 +1,71 @@
+"""Decides whether the warnings of its target nodes keep a due schedule from starting a task.
+
+Nobody watches a scheduled experiment start, so it must not add a fault to a service that is already in trouble.
+Warnings are not replicated. The leader asks the nodes, and only the outcome enters the log.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import Final, Protocol
+
+from raftchaos.analytics.results.views import InsightStatus, InsightWarning, UncheckedCause, UncheckedNode
+from raftchaos.cluster.state_machine.task_summary import decode_summary
+from raftchaos.experiments.state.execution import ExecutionState
+from raftchaos.experiments.state.schedules import Schedule
+
+_MAX_WAIT_SECONDS: Final = 90.0
+"""An obstacle that may be temporary is waited for this long. A warning ends within a minute of its cause."""
+_MAX_WARNING_AGE_SECONDS: Final = 60.0  # A working analyst renews a breach every ten seconds.
+
+Obstacle = InsightWarning | UncheckedNode
+
+
+class ClusterWarnings(Protocol):
+    """What the nodes have answered when they were asked for their warnings."""
+
+    @property
+    def warnings(self) -> Sequence[InsightWarning]:
+        """The warnings of all nodes, most urgent first."""
+
+    @property
+    def unchecked_nodes(self) -> Sequence[UncheckedNode]:
+        """The nodes whose warnings are unknown."""
+
+
+def find_obstacle(answers: ClusterWarnings, targets: Collection[str]) -> Obstacle | None:
+    """Return the worst breach at a target node, or else a target whose warnings are unknown, or else None.
+
+    A node that has been declared failed is no obstacle, since it gets no fault.
+    """
+    breaches = (warning for warning in answers.warnings if warning.status is InsightStatus.BREACHED)
+    unknown = (node for node in answers.unchecked_nodes if node.cause is not UncheckedCause.FAILED)
+    obstacles: list[Obstacle] = [*breaches, *unknown]
+    return next((obstacle for obstacle in obstacles if obstacle.node in targets), None)
+
+
+def should_wait(obstacle: Obstacle, schedule: Schedule, state: ExecutionState, now_ms: int) -> bool:
+    """Return whether to ask the nodes again before the firing is skipped.
+
+    That is worthwhile if a node has not answered, if its warning is out of date, or if the schedule's previous task has
+    only just ended. A node leaves out its own faults, but not those at other nodes, whose effects it may warn about.
+    """
+    waited_seconds = (now_ms - schedule.next_due_ms) / 1000
+    if waited_seconds >= min(_MAX_WAIT_SECONDS, schedule.starting_deadline_seconds / 2):
+        return False
+    if isinstance(obstacle, UncheckedNode) or obstacle.age_seconds > _MAX_WARNING_AGE_SECONDS:
+        return True
+    previous_task = next((firing.task for firing in reversed(schedule.firings) if firing.task), None)
+    if previous_task is None or previous_task not in state.finished_tasks:
+        return False
+    return now_ms - decode_summary(state.finished_tasks[previous_task]).ended_ms < 1000 * _MAX_WAIT_SECONDS
+
+
+def describe_obstacle(obstacle: Obstacle) -> str:
+    """Return the reason that is recorded for a skipped firing."""
+    remedy = "To run regardless, set schedule.runDespiteWarnings."
+    if isinstance(obstacle, UncheckedNode):
+        cause = "its analyst is restarting" if obstacle.cause is UncheckedCause.ANALYST_DOWN else "it does not answer"
+        return f"the warnings of {obstacle.node} are unknown, because {cause}. {remedy}"
+    age = f" from {obstacle.age_seconds:.0f} s ago" if obstacle.age_seconds > _MAX_WARNING_AGE_SECONDS else ""
+    return f'{obstacle.node} has a warning{age}: "{obstacle.summary}" {remedy}'
