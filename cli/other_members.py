@@ -19,15 +19,13 @@ from raftchaos.cluster.client import Client, Credentials
 from raftchaos.common.errors import HostEnvironmentError, OutcomeUnknown, RaftchaosError, Unauthenticated, Unreachable
 from raftchaos.common.identity import unix_socket
 from raftchaos.common.identity.address_book import AddressBook, read_address_book
+from raftchaos.common.identity.local_data_dirs import local_data_dirs
 from raftchaos.common.network.blocking_http import BlockingConnection, HttpEndpoint
-from raftchaos.common.system.files import state_home
 
 T = TypeVar("T")
 
 _FROZEN_AFTER_SECONDS: Final = 2.0
 """A peer that takes longer to answer a health check counts as frozen. If it is not, more peers are called."""
-_SERVICE_DATA_DIR: Final = Path("/var/lib/raftchaos")
-"""The data directory of the systemd service. When that stops, systemd removes the file that would point to it."""
 
 
 class AbsentPeer(NamedTuple):
@@ -119,7 +117,7 @@ def _is_same_cluster(login: Login, book: AddressBook) -> bool:
 
 def _peers_with_members() -> Iterator[AbsentPeer]:
     """Yield this user's peers in this network namespace that knew other members, the latest to change first."""
-    for data_dir in _data_dirs():
+    for data_dir in _data_dirs_by_latest_change():
         try:
             book = read_address_book(data_dir)
         except HostEnvironmentError:  # The directory belongs to another user.
@@ -134,12 +132,9 @@ def _peers_with_members() -> Iterator[AbsentPeer]:
             yield AbsentPeer(data_dir, book, is_running)
 
 
-def _data_dirs() -> list[Path]:
-    candidates = {_SERVICE_DATA_DIR, *unix_socket.described_data_dirs()}
-    with contextlib.suppress(HostEnvironmentError, OSError):  # The user has no home, or has never run a peer.
-        candidates.update(path for path in (state_home() / "raftchaos").iterdir() if path.is_dir())
+def _data_dirs_by_latest_change() -> list[Path]:
     change_times = {}
-    for data_dir in candidates:
+    for data_dir in local_data_dirs():
         with contextlib.suppress(OSError):
             change_times[data_dir] = data_dir.stat().st_mtime
     return sorted(change_times, key=change_times.__getitem__, reverse=True)

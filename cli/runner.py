@@ -67,6 +67,18 @@ def _still_running_hint(task: str, other_tasks: Sequence[str]) -> str:
     return f"{hint}; also still running: {', '.join(other_tasks)}" if other_tasks else hint
 
 
+def _lost_peer_hint(tasks: Sequence[str]) -> str:
+    """Return how to end tasks whose peer does not respond.
+
+    The commands are not in backticks, which would give them the `--peer` of that very peer.
+    """
+    return (
+        f'{", ".join(tasks)} may continue. To stop all faults, run "raftchaos halt" on the machine of any peer. '
+        f'Where a peer responds, "raftchaos task watch {tasks[0]}" waits again, and '
+        f'"raftchaos task cancel {tasks[0]}" ends it'
+    )
+
+
 async def watch_task(client: Client, task: str, timeout: float | None, other_tasks: Sequence[str] = ()) -> TaskView:
     """Show a task's progress until it ends, and return the finished task.
 
@@ -85,7 +97,7 @@ async def watch_task(client: Client, task: str, timeout: float | None, other_tas
         raise wait_timeout_error(task, timeout, other_tasks) from None
     except Unreachable as error:
         raise Unreachable(
-            error.message, hint=_still_running_hint(task, other_tasks), details={**error.details, "task": task}
+            error.message, hint=_lost_peer_hint([task, *other_tasks]), details={**error.details, "task": task}
         ) from error
     except asyncio.CancelledError:
         for task_id in (task, *other_tasks):
@@ -166,7 +178,7 @@ async def submit_and_wait(
 
     The tasks do not outlive the wait. They are cancelled if one of them exceeds `timeout` seconds, if this coroutine is
     cancelled, or if the progress can no longer be written. The exception propagates only after their faults have been
-    reverted; otherwise `RevertFailed` replaces it.
+    reverted; otherwise `RevertFailed` replaces it. That error is also raised if the peer stops responding.
     """
     from raftchaos.cli.views.progress import task_display
 
@@ -189,8 +201,11 @@ async def submit_and_wait(
     except Unreachable as error:
         if not task_ids:
             raise
-        raise Unreachable(
-            error.message, hint=_still_running_hint(task_ids[len(finished)], task_ids[len(finished) + 1 :])
+        unfinished_ids = task_ids[len(finished) :]
+        raise RevertFailed(
+            f"{error.message}, so no revert is confirmed",
+            hint=_lost_peer_hint(unfinished_ids),
+            details={"tasks": unfinished_ids},
         ) from error
     except OSError:  # The progress can no longer be written.
         await cancel_tasks(client, task_ids[len(finished) :], "the output was closed")
@@ -243,6 +258,7 @@ async def cancel_tasks(client: Client, tasks: Sequence[str], cause: str, *, succ
                 await client.cancel(task, reason="the command that started it has ended")
             confirmation = combine_tasks(await asyncio.gather(*map(client.confirm_reverts, tasks)))
         except RaftchaosError as error:
+            pending.clear()  # The note below would advise the call that has just failed.
             raise RevertFailed(
                 f"{cause}, and no revert is confirmed: {error.message}",
                 hint=RunCommand("to stop all faults, even without a quorum", "raftchaos halt"),
@@ -252,11 +268,11 @@ async def cancel_tasks(client: Client, tasks: Sequence[str], cause: str, *, succ
             print_note(f"{faults} are reverted{success_suffix}")
         # A report needs the end of its task. If that does not come, the note below says so.
         with contextlib.suppress(RaftchaosError, TimeoutError):
-            async with asyncio.timeout(_END_TIMEOUT_SECONDS if confirmation.reverted else _UNCONFIRMED_END_SECONDS):
+            async with asyncio.timeout(_END_TIMEOUT_SECONDS if confirmation.settled else _UNCONFIRMED_END_SECONDS):
                 for task in tasks:
                     await client.wait(task)
                     pending.remove(task)
-        if not confirmation.reverted:
+        if not confirmation.settled:
             pending.clear()  # The error says why they have not ended, and cancelling again would not help.
             raise unconfirmed_error(cause, confirmation)
     finally:

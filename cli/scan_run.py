@@ -79,7 +79,7 @@ def run_scan(
         peers: The value of `--peer`.
         output: The value of `--output`.
         findings: Shows each finding as soon as it is confirmed.
-        show_partial_result: Prints the findings so far if the user interrupts the scan.
+        show_partial_result: Prints the findings so far if the scan is interrupted or a revert is not confirmed.
     """
     from raftchaos.cli.local_peer import temporary_peer
 
@@ -98,7 +98,7 @@ def run_scan(
             is_accepted=lambda fingerprint: plan.accepts_all or fingerprint in accepted,
         )
         try:
-            return scan, _run(scan, addresses, display)
+            result = _run(scan, addresses, display)
         except (KeyboardInterrupt, SystemExit):
             # Many users press Ctrl-C twice, which must not cut the findings short.
             previous_handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
@@ -107,30 +107,33 @@ def run_scan(
                 if scan.result is not None:
                     show_partial_result(scan, scan.result)
                 if scan.task_id:
-                    _confirm_reverts(scan.task_id, addresses)
+                    _exit_if_unconfirmed(_revert_problems(scan.task_id, addresses))
+                    print_note("the scan's faults are reverted")
             finally:
                 signal.signal(signal.SIGINT, previous_handler)
             raise
+        if result is not None and scan.task_id and (problems := _revert_problems(scan.task_id, addresses)):
+            show_partial_result(scan, result)
+            _exit_if_unconfirmed(problems)
+        return scan, result
 
 
-def _confirm_reverts(task: str, peers: str) -> None:
-    """Say whether the node of an interrupted scan confirms its reverts, and exit with 6 if it does not.
-
-    An error would add a second document to the JSON of the partial result.
-    """
+def _revert_problems(task: str, peers: str) -> list[str]:
+    """Ask the node of a scan to confirm its reverts, and return the lines that say what is missing, if anything."""
     from raftchaos.cluster.reverts.wording import advise, describe_unconfirmed
 
     try:
         confirmation = call_peer(peers, lambda client: client.confirm_reverts(task), allow_fallback=False)
     except RaftchaosError as error:
-        problems = [error.message, "To revert them without the peer, run `raftchaos fault revert --all`."]
-    else:
-        if confirmation.reverted:
-            print_note("the scan's faults are reverted")
-            return
-        problems = [*describe_unconfirmed(confirmation), *advise(confirmation)]
-    print_note("\n  ".join(["error: it is not confirmed that the scan's faults are reverted:", *problems]))
-    raise SystemExit(RevertFailed.spec.exit_code)
+        return [error.message, "To revert them without the peer, run `raftchaos fault revert --all`."]
+    return [*describe_unconfirmed(confirmation), *advise(confirmation)]
+
+
+def _exit_if_unconfirmed(problems: list[str]) -> None:
+    """Print the problems and exit with 6, if there are any. An error would add a second document to the JSON."""
+    if problems:
+        print_note("\n  ".join(["error: it is not confirmed that the scan's faults are reverted:", *problems]))
+        raise SystemExit(RevertFailed.spec.exit_code)
 
 
 def print_scan_notes(scan: Scan) -> None:

@@ -8,6 +8,7 @@ import os
 import signal
 import sys
 import tempfile
+import uuid
 from collections.abc import AsyncIterator, Generator, Iterator
 from pathlib import Path
 
@@ -43,6 +44,14 @@ def private_runtime_directory() -> Iterator[None]:
     """Hide the peers of the developer and of other pytest workers. The path is short, because it is for sockets."""
     with tempfile.TemporaryDirectory(prefix="rc-", dir="/tmp") as folder, pytest.MonkeyPatch.context() as patch:
         patch.setenv(RUNTIME_DIR_VARIABLE, folder)
+        yield
+
+
+@pytest.fixture(autouse=True)
+def private_state_directory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Hide the data directories of the developer's peers and of other tests, which `fault revert --all` would find."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.getbasetemp() / "state" / uuid.uuid4().hex))
         yield
 
 

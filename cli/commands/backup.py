@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import client_options
-from raftchaos.cli.views.output import escape, show
+from raftchaos.cli.views.output import escape, print_note, show
+
+if TYPE_CHECKING:
+    from raftchaos.cluster.client import Client
 
 
 @click.command("backup")
@@ -18,13 +22,19 @@ from raftchaos.cli.views.output import escape, show
 def command(file: Path, strong: bool, peers: str, output: str) -> None:
     """Save the state of the cluster (nodes, tasks, history and halts) to FILE, which must not exist yet.
 
-    Without a quorum, the peer's local copy is saved. `raftchaos restore` creates a cluster from the file.
+    Without a quorum, the peer's local copy is saved, with a warning that it may be old. `raftchaos restore` creates a
+    cluster from the file.
 
     \b
     Example:
       raftchaos backup cluster.backup --strong
     """
-    data = call_peer(peers, lambda client: client.backup(strong=strong))
+
+    async def request(client: Client) -> tuple[str, bytes]:
+        stale_reason = "" if strong else (await client.status(other_nodes=False)).stale_reason
+        return stale_reason, await client.backup(strong=strong)
+
+    stale_reason, data = call_peer(peers, request, warn_if_stale=False)
 
     from raftchaos.peer.lifecycle.recovery import write_backup
 
@@ -37,9 +47,12 @@ def command(file: Path, strong: bool, peers: str, output: str) -> None:
         "release": backup.release,
         "index": backup.index,
         "wallMs": backup.wall_ms,
+        "stale": bool(stale_reason),
     }
     show(
         output,
         summary,
         f"saved the state of {escape(backup.peer)} at index {backup.index} to {escape(file)}: {len(data)} bytes",
     )
+    if stale_reason:
+        print_note(f"warning: this copy may be old, and lack what the cluster has done since: {stale_reason}")

@@ -19,6 +19,7 @@ from raftchaos.cli.stop_task import stop_task
 from raftchaos.cli.task_reports import report_to_show
 from raftchaos.cli.views.dry_run import preview_parts
 from raftchaos.cli.views.output import escape, show, table, to_builtins
+from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
 from raftchaos.cli.views.task import task_exit_code, task_parts
 from raftchaos.common.errors import InvalidDocument, NotFound, RaftchaosError, Refused, RevertFailed, UsageError
 from raftchaos.common.hints import InspectWith
@@ -29,6 +30,8 @@ from raftchaos.proxy.results.effects import AFFECTED_COUNTER
 if TYPE_CHECKING:
     from raftchaos.cluster.client import Client
     from raftchaos.experiments.results.tasks import TaskView
+    from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
+    from raftchaos.faults.journal.offline_revert import OfflineRevertResult
 
 Json = dict[str, Any]
 T = TypeVar("T")
@@ -38,7 +41,7 @@ _EXIT_NODE_UNREACHABLE = 4
 
 @click.group("fault", cls=CommandGroup)
 def command() -> None:
-    """List fault types and active faults; inject and revert faults."""
+    """List fault types and active faults; inject, revert and dismiss faults."""
 
 
 @command.command("types")
@@ -80,13 +83,17 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     The faults are compared with the node's undo journal. A fault is marked "missing" if it is in the journal but not
     active, "leftOver" if it is active but not in the journal, "changing" while it is being injected or reverted, and
     "dormant" if it pulses and is off right now. A fault that cannot be read back, such as a plug-in's, is listed from
-    the journal alone. The exit code is 6 if a fault is left over, otherwise 4 if a node did not respond.
+    the journal alone.
+
+    The faults of ended runs whose revert is not confirmed follow, including those of lost and removed nodes. The exit
+    code is 6 if there is such a fault or if one is left over, otherwise 4 if a node did not respond.
 
     \b
     Example:
       raftchaos fault list --node node-2
     """
-    active_faults, errors_by_node = call_peer(peers, lambda client: _fetch_active_faults(client, nodes))
+    active_faults, errors_by_node, unconfirmed_faults = call_peer(peers, lambda client: _fetch_faults(client, nodes))
+    unconfirmed_lines = unconfirmed_parts(unconfirmed_faults)
     columns = ["node", "run", "fault", "target", "set by", "journal", "drift", "affected"]
     rows = table(*columns, no_wrap=["node", "fault", "set by", "drift"])
     for node, fault in active_faults:
@@ -99,15 +106,18 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     data = {
         "faults": [{"node": node, **to_builtins(fault)} for node, fault in active_faults],
         "unreachableNodes": errors_by_node,
+        "unconfirmedFaults": unconfirmed_faults,
     }
     if active_faults:
-        show(output, data, rows, *error_lines)
+        show(output, data, rows, *error_lines, *unconfirmed_lines)
+    elif unconfirmed_lines:
+        show(output, data, *error_lines, *unconfirmed_lines)
     else:
         conclusion = "it is unknown whether it has active faults" if errors_by_node else "no active faults"
         show(output, data, *error_lines, conclusion)
     if any(fault.drift_state == ObservedFault.LEFT_OVER for _, fault in active_faults):
         return RevertFailed.spec.exit_code
-    return _EXIT_NODE_UNREACHABLE if errors_by_node else 0
+    return unconfirmed_exit_code(unconfirmed_faults) or (_EXIT_NODE_UNREACHABLE if errors_by_node else 0)
 
 
 @command.command("inject")
@@ -191,20 +201,20 @@ def inject(
 
 @command.command("revert")
 @click.argument("id_", metavar="[ID]", required=False, shell_complete=complete_task)
-@click.option("--all", "everything", is_flag=True, help="Revert every fault of this data directory's peer.")
+@click.option("--all", "everything", is_flag=True, help="Revert every fault of your peers on this machine.")
 @click.option(
     "--data-dir",
     metavar="DIR",
     type=click.Path(path_type=Path),
-    help="Data directory of the peer; optional if this machine has only one.",
+    help="With --all: only the peer with this data directory.",
 )
 @client_options
 def revert(id_: str | None, everything: bool, data_dir: Path | None, peers: str, output: str) -> int:
     """Revert the faults of the task or run ID: the task is cancelled on all its nodes.
 
-    With --all, revert every fault that a peer on this machine left behind. This needs no cluster and no running peer,
-    because it follows the undo journal in the data directory. The peer's watchdog process reverts faults in the same
-    way, as does the peer when it next starts. The command is safe to repeat. If the peer is running, its runs end as
+    With --all, revert every fault of all your peers on this machine. This needs no cluster and no running peer,
+    because it follows the undo journals in their data directories. A peer's watchdog process reverts faults in the same
+    way, as does the peer when it next starts. The command is safe to repeat. If a peer is running, its runs end as
     interrupted.
 
     \b
@@ -221,25 +231,81 @@ def revert(id_: str | None, everything: bool, data_dir: Path | None, peers: str,
     return stop_task(peers, output, task, lambda client, task_id: client.cancel(task_id, reason="fault revert"))
 
 
-def _revert_offline(data_dir: Path | None, output: str) -> None:
-    """Revert every fault in the undo journal of a local data directory, without a peer."""
-    from raftchaos.faults.journal.offline_revert import revert_all
-    from raftchaos.peer.config import find_local_data_dir
+@command.command("dismiss")
+@click.argument("run", metavar="RUN")
+@click.option("--reason", default="", help="The reason; stored in the audit trail.")
+@client_options
+def dismiss(run: str, reason: str, peers: str, output: str) -> None:
+    """Stop waiting for the confirmation that the faults of the ended run RUN are reverted.
 
-    folder = absolute_path(data_dir) if data_dir else find_local_data_dir()
-    outcome = revert_all(folder)
-    data = {"dataDir": str(folder), "reverted": list(outcome.reverted), "notReverted": outcome.problem_by_run}
-    if outcome.problem_by_run:
-        reasons = "".join(f"\n  {run}: {problem}" for run, problem in outcome.problem_by_run.items())
-        failed_runs = f"{len(outcome.problem_by_run)} of {len(outcome.reverted) + len(outcome.problem_by_run)} runs"
+    This reverts nothing. Use it if the node cannot confirm the revert, such as after its removal, and you have checked
+    its machine yourself. The faults then no longer cause the exit code 6, and no longer count toward the limits of
+    experiments. They are shown as dismissed, never as reverted. `raftchaos fault list` names the runs.
+
+    \b
+    Example:
+      raftchaos fault dismiss inject-custom-1a2b3c4d/1/0/node-2/1 --reason "the machine was rebuilt"
+    """
+    call_peer(peers, lambda client: client.dismiss_fault(run, reason=reason))
+    show(output, {"dismissed": run}, f"dismissed {escape(run)}; raftchaos does not know whether its faults have ended")
+
+
+def _revert_offline(data_dir: Path | None, output: str) -> None:
+    """Revert every fault in the undo journal of one data directory, or of all local ones, without a peer."""
+    from raftchaos.faults.journal.offline_revert import revert_all
+
+    if data_dir is None:
+        outcomes, error_by_folder = _revert_local_data_dirs()
+    else:
+        outcomes = {absolute_path(data_dir): revert_all(absolute_path(data_dir))}
+        error_by_folder = {}
+    reverted = [run for outcome in outcomes.values() for run in outcome.reverted]
+    problems = {run: problem for outcome in outcomes.values() for run, problem in outcome.problem_by_run.items()}
+    problems |= {str(folder): f"{error.message}; {error.hint}" for folder, error in error_by_folder.items()}
+    data = {"dataDirs": list(map(str, outcomes)), "reverted": reverted, "notReverted": problems}
+    if problems:
+        reasons = "".join(f"\n  {subject}: {problem}" for subject, problem in problems.items())
         raise RevertFailed(
-            f"{failed_runs} could not be reverted, or not recorded as reverted:{reasons}",
+            f"some faults could not be reverted, or not recorded as reverted:{reasons}",
             hint="fix these problems and run the command again",
             details=data,
         )
-    lines = [f"{escape(run)} is reverted" for run in outcome.reverted]
-    # The folder is named, because the default one may not be that of the peer which the user means.
-    show(output, data, *(lines or [f"there were no active faults in {escape(str(folder))}"]))
+    lines = [f"{escape(run)} is reverted" for run in reverted]
+    # The folders are named, because the peer that the user means may belong to another user.
+    show(output, data, *(lines or [f"there were no active faults in {escape(', '.join(map(str, outcomes)))}"]))
+
+
+def _revert_local_data_dirs() -> tuple[dict[Path, OfflineRevertResult], dict[Path, RaftchaosError]]:
+    """Revert the faults of all local data directories in parallel, so that a stuck one does not delay the others.
+
+    Returns:
+        The outcome for each directory whose undo journal could be read, and the error for each of the others.
+
+    Raises:
+        UsageError: No directory with an undo journal was found.
+    """
+    from concurrent.futures import ThreadPoolExecutor
+
+    from raftchaos.common.identity.local_data_dirs import local_data_dirs
+    from raftchaos.faults.journal.offline_revert import revert_all
+
+    with ThreadPoolExecutor() as pool:
+        attempts = {folder: pool.submit(revert_all, folder) for folder in local_data_dirs()}
+    outcomes = {}
+    error_by_folder = {}
+    for folder, attempt in attempts.items():
+        try:
+            outcomes[folder] = attempt.result()
+        except NotFound:  # No peer has started in this folder.
+            continue
+        except RaftchaosError as error:
+            error_by_folder[folder] = error
+    if not outcomes and not error_by_folder:
+        raise UsageError(
+            "found no peer of yours on this machine, expected at least one",
+            hint="run the command as the user of the peer, or give its folder with --data-dir",
+        )
+    return outcomes, error_by_folder
 
 
 async def _only_node(client: Client) -> tuple[str, ...]:
@@ -290,18 +356,24 @@ def _describe_invalid_field(path: str) -> str:
     return f"invalid {field}"
 
 
-async def _fetch_active_faults(
+async def _fetch_faults(
     client: Client, requested_nodes: tuple[str, ...]
-) -> tuple[list[tuple[str, ObservedFault]], dict[str, str]]:
-    """Return the active faults with their nodes, and the error of each node that did not respond.
+) -> tuple[list[tuple[str, ObservedFault]], dict[str, str], list[UnconfirmedFault]]:
+    """Return the active faults with their nodes, the error of each silent node, and the unconfirmed faults.
 
     An empty `requested_nodes` selects all nodes.
     """
-    known_nodes = {node.name for node in await client.nodes()}
+    members = {node.name for node in await client.nodes()}
+    unconfirmed_faults = [
+        fault
+        for fault in (await client.status(other_nodes=False)).unconfirmed_faults
+        if not requested_nodes or fault.node in requested_nodes
+    ]
+    known_nodes = members | {fault.node for fault in unconfirmed_faults}
     unknown_nodes = [name for name in requested_nodes if name not in known_nodes]
     if unknown_nodes:
         raise NotFound(f"there is no node {unknown_nodes[0]!r}", hint=InspectWith("raftchaos node list", "the nodes"))
-    names = list(requested_nodes) or sorted(known_nodes)
+    names = [name for name in requested_nodes or sorted(members) if name in members]
     # The contacted peer forwards each request to its node, because this command may have no route or token for the
     # other nodes, for example when it runs in a pod.
     responses = await asyncio.gather(*(client.active_faults(node=name) for name in names), return_exceptions=True)
@@ -314,7 +386,7 @@ async def _fetch_active_faults(
             raise response
         else:
             active_faults += [(name, fault) for fault in response]
-    return active_faults, errors_by_node
+    return active_faults, errors_by_node, unconfirmed_faults
 
 
 def _parse_parameters(settings: tuple[str, ...]) -> Json:

@@ -6,7 +6,6 @@ Raft log.
 
 from __future__ import annotations
 
-import shlex
 from typing import TYPE_CHECKING
 
 import click
@@ -141,8 +140,6 @@ def _with_undo_journal(response: HaltResponse, peer: AbsentPeer) -> HaltResponse
         print_note(f"warning: the faults of {peer.book.node} are unknown: {error.message}")
         return response
     print_note(f"note: for {peer.book.node}, the undo journal in {peer.data_dir} was checked instead")
-    if runs:  # Without the option, that command looks only in the default place.
-        print_note(f"note: give `raftchaos fault revert --all` the option --data-dir {shlex.quote(str(peer.data_dir))}")
     return replace(response, reverts=with_undo_journal(response.reverts, peer.book.node, runs))
 
 

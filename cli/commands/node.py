@@ -18,13 +18,15 @@ from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options, output_option
 from raftchaos.cli.views.nodes import nodes_table
 from raftchaos.cli.views.output import escape, format_value, show, split_camel_case, table, to_builtins
-from raftchaos.common.errors import Refused
+from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
+from raftchaos.common.errors import Refused, UsageError
 from raftchaos.common.system.files import absolute_path
+from raftchaos.experiments.results.unconfirmed import of_ended_runs
 from raftchaos.experiments.state.nodes import NodeStatus
 
 if TYPE_CHECKING:
     from raftchaos.cluster.client import Client
-    from raftchaos.cluster.messages.cluster import NodeView
+    from raftchaos.cluster.messages.cluster import NodeRemovalResponse, NodeView
     from raftchaos.peer.lifecycle.recovery import RecoveryCandidate
 
 _DRAIN_POLL_SECONDS: Final = 0.5
@@ -53,10 +55,10 @@ def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed
     Example:
       raftchaos node force-new-cluster --data-dir /var/lib/raftchaos
     """
-    from raftchaos.peer.config import default_data_dir, find_local_data_dir
+    from raftchaos.peer.config import default_data_dir
     from raftchaos.peer.lifecycle.recovery import force_new_cluster, inspect_directory
 
-    folder = absolute_path(data_dir or (default_data_dir(name) if name else find_local_data_dir()))
+    folder = absolute_path(data_dir or (default_data_dir(name) if name else _only_data_dir()))
     candidate = inspect_directory(folder)
     if not confirmed:
         _confirm_data_loss(candidate)
@@ -79,6 +81,17 @@ def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed
         f"start it: raftchaos peer --name {escape(candidate.name)} --data-dir {escape(folder)}",
         "then remove the lost nodes, and let new peers join with empty data directories",
     )
+
+
+def _only_data_dir() -> Path:
+    """Return the data directory of this user's only peer on this machine. Raises `UsageError` unless there is one."""
+    from raftchaos.common.identity.local_data_dirs import local_data_dirs
+
+    data_dirs = local_data_dirs()
+    if len(data_dirs) != 1:
+        found = f"the data directories {', '.join(map(str, data_dirs))}" if data_dirs else "no data directory"
+        raise UsageError(f"found {found} on this machine, expected one", hint="give the peer's folder with --data-dir")
+    return data_dirs[0]
 
 
 def _confirm_data_loss(candidate: RecoveryCandidate) -> None:
@@ -126,7 +139,8 @@ def list_(peers: str, output: str) -> None:
         return (await client.status()).with_reachability(await client.nodes())
 
     nodes = call_peer(peers, request)
-    show(output, {"nodes": nodes}, nodes_table(nodes))
+    faults = [fault for node in nodes for fault in node.unconfirmed_faults]
+    show(output, {"nodes": nodes}, nodes_table(nodes), *unconfirmed_parts(faults))
 
 
 @command.command("show")
@@ -147,16 +161,19 @@ def show_(name: str, peers: str, output: str) -> None:
     rows = table("", "")
     rows.show_header = False
     for key, value in {**to_builtins(node), "status": node.status_label}.items():
-        rows.add_row(escape(split_camel_case(key)), escape(format_value(value)))
-    show(output, node, rows)
+        if key != "unconfirmedFaults":
+            rows.add_row(escape(split_camel_case(key)), escape(format_value(value)))
+    show(output, node, rows, *unconfirmed_parts(node.unconfirmed_faults))
 
 
 @command.command("drain")
 @NODE_ARGUMENT
 @click.option("--wait", is_flag=True, help="Wait until the node has no runs, so that its peer can be stopped.")
 @client_options
-def drain(name: str, wait: bool, peers: str, output: str) -> None:
+def drain(name: str, wait: bool, peers: str, output: str) -> int:
     """Stop giving the node NAME new runs; its current runs continue.
+
+    The exit code is 6 if a run of the node has ended without a confirmed revert.
 
     \b
     Example:
@@ -172,11 +189,12 @@ def drain(name: str, wait: bool, peers: str, output: str) -> None:
 
     node = call_peer(peers, request)
     suffix = ""
-    if wait:
+    if wait and not of_ended_runs(node.unconfirmed_faults):
         # The cluster ends the runs of a failed node without hearing from it.
         has_failed = node.status is NodeStatus.FAILED
         suffix = ", but has failed, so its faults are unknown" if has_failed else ", and has no active runs"
-    show(output, node, f"{escape(name)} accepts no new runs{suffix}")
+    show(output, node, f"{escape(name)} accepts no new runs{suffix}", *unconfirmed_parts(node.unconfirmed_faults))
+    return unconfirmed_exit_code(node.unconfirmed_faults)
 
 
 @command.command("uncordon")
@@ -209,24 +227,28 @@ def promote(name: str, peers: str, output: str) -> None:
 @command.command("remove")
 @NODE_ARGUMENT
 @client_options
-def remove(name: str, peers: str, output: str) -> None:
+def remove(name: str, peers: str, output: str) -> int:
     """Remove the node NAME from the cluster. Refused while it is alive and has runs; drain it first.
+
+    If the node has not confirmed the revert of a fault, it is removed, but the exit code is 6. The fault stays listed
+    until `raftchaos fault dismiss`.
 
     \b
     Example:
       raftchaos node remove node-2
     """
-    from raftchaos.experiments.state.nodes import NodeStatus
 
-    async def remove_node(client: Client) -> bool:
+    async def remove_node(client: Client) -> tuple[bool, NodeRemovalResponse]:
         had_failed = (await client.node(name)).status is NodeStatus.FAILED
-        await client.remove_node(name)
-        return had_failed
+        return had_failed, await client.remove_node(name)
 
-    lines = [f"{escape(name)} is no longer a member of the cluster"]
-    had_failed = call_peer(peers, remove_node)
-    if had_failed:
+    had_failed, response = call_peer(peers, remove_node)
+    exit_code = unconfirmed_exit_code(response.unconfirmed_faults)
+    lines = [f"{escape(name)} is no longer a member of the cluster", *unconfirmed_parts(response.unconfirmed_faults)]
+    if had_failed and not exit_code:  # The cluster does not list the faults of the toxiproxy API.
         lines.append(
             "if its machine still runs, run `raftchaos fault revert --all` there to revert any remaining faults"
         )
-    show(output, {"removed": name}, *lines)
+    data = {"removed": name, "unconfirmedFaults": response.unconfirmed_faults}
+    show(output, data, *lines)
+    return exit_code

@@ -8,6 +8,7 @@ import click
 
 from raftchaos.cli.options import output_option
 from raftchaos.cli.views.output import escape, show
+from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
 from raftchaos.common.system.files import absolute_path
 from raftchaos.peer.config import DEFAULT_RAFT_LISTEN
 
@@ -31,11 +32,14 @@ from raftchaos.peer.config import DEFAULT_RAFT_LISTEN
 )
 @click.option("--advertise", metavar="HOST", help="Host at which other peers reach this one; default: its listen host.")
 @output_option
-def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, advertise: str | None, output: str) -> None:
+def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, advertise: str | None, output: str) -> int:
     """Create a new cluster of one peer in an empty folder, from the state that `raftchaos backup` saved in FILE.
 
     Nodes of the old cluster are dropped (peers join anew, each with an empty data directory), and unfinished tasks end
     as halted. The history and active halts are kept. Do not restart any peer of the old cluster.
+
+    Schedules are kept but suspended, so no fault is injected until `raftchaos schedule resume NAME`. If faults may have
+    been active at the time of the backup, the cluster is created, but they are named and the exit code is 6.
 
     \b
     Example:
@@ -62,11 +66,20 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
         "from": {"cluster": backup.cluster, "peer": backup.peer, "index": backup.index, "wallMs": backup.wall_ms},
         "tasksEnded": list(restoration.ended_tasks),
         "nodesDropped": list(restoration.dropped_nodes),
+        "schedulesSuspended": list(restoration.suspended_schedules),
+        "unconfirmedFaults": restoration.unconfirmed_faults,
     }
+    schedule_lines = [
+        f"suspended the schedule {escape(schedule)}; to let it run again: raftchaos schedule resume {escape(schedule)}"
+        for schedule in restoration.suspended_schedules
+    ]
     show(
         output,
         data,
         f"created the cluster {cluster_id} with the state of {escape(backup.peer)} at index {backup.index}",
         f"ended {len(restoration.ended_tasks)} unfinished tasks, dropped {len(restoration.dropped_nodes)} nodes",
+        *schedule_lines,
         f"start it: raftchaos peer --name {escape(peer_name)} --data-dir {escape(data_dir)}",
+        *unconfirmed_parts(restoration.unconfirmed_faults),
     )
+    return unconfirmed_exit_code(restoration.unconfirmed_faults)

@@ -162,6 +162,7 @@ def command(
 def _result_parts(peers: str, output: str, tasks: Sequence[TaskView]) -> list[RenderableType]:
     """Return the details of a single task, or the verdicts of several tasks followed by the causes of the failures."""
     from raftchaos.cli.task_reports import report_to_show
+    from raftchaos.cli.views.reverts import unconfirmed_parts
     from raftchaos.cli.views.task import diagnosis_parts, task_parts
     from raftchaos.experiments.state.statuses import Verdict
 
@@ -171,7 +172,7 @@ def _result_parts(peers: str, output: str, tasks: Sequence[TaskView]) -> list[Re
     for task in tasks:
         if task.verdict is Verdict.FAILED and (diagnoses := diagnosis_parts(report_to_show(peers, output, task))):
             parts += [f"[bold]{escape(task.name)}[/]", *diagnoses]
-    return parts
+    return [*parts, *unconfirmed_parts([fault for task in tasks for fault in task.unconfirmed_faults])]
 
 
 def _dry_run(experiments: Sequence[Document], documents: Sequence[Document], peers: str, output: str) -> int:

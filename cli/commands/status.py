@@ -18,6 +18,7 @@ from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import client_options
 from raftchaos.cli.views.nodes import nodes_summary
 from raftchaos.cli.views.output import escape, show, table, to_builtins
+from raftchaos.cli.views.reverts import unconfirmed_parts
 from raftchaos.cli.views.warnings import group_warnings, unchecked_lines
 from raftchaos.common.errors import Unreachable
 
@@ -121,7 +122,7 @@ def status_parts(status: ClusterStatus) -> list[Any]:
 
 
 def status_notes(status: ClusterStatus) -> list[Any]:
-    """Return a line for each halt, each problem, each warning, and each fault that is active at this peer."""
+    """Return a line for each halt, problem and warning, and each fault that is active here or was left behind."""
     parts: list[Any] = []
     parts += [
         f"[red]halt[/] {escape(halt.id)} (received by {escape(halt.origin)}): {escape(halt.reason)}"
@@ -139,7 +140,7 @@ def status_notes(status: ClusterStatus) -> list[Any]:
         + (f", [red]could not be reverted yet[/]: {escape(fault.problem)}" if fault.problem else "")
         for fault in status.active_faults
     ]
-    return parts
+    return [*parts, *unconfirmed_parts(status.unconfirmed_faults)]
 
 
 def _staleness_suffix(status: ClusterStatus) -> str:

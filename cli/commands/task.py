@@ -19,6 +19,7 @@ from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
 from raftchaos.cli.stop_task import stop_task
 from raftchaos.cli.task_reports import report_to_show
 from raftchaos.cli.views.output import emit, escape, show, to_builtins
+from raftchaos.cli.views.reverts import unconfirmed_parts
 from raftchaos.cli.views.task import task_exit_code, task_parts, tasks_table
 from raftchaos.common import limits
 
@@ -58,7 +59,8 @@ def list_(limit: int, after: str, peers: str, output: str) -> None:
     page = call_peer(peers, lambda client: client.tasks(limit=limit, after=after))
     rows = tasks_table(page.tasks)
     next_page_hint = [f"more: raftchaos task list --after {escape(page.next)}"] if page.next else []
-    show(output, page, rows, *next_page_hint)
+    faults = [fault for task in page.tasks for fault in task.unconfirmed_faults]
+    show(output, page, rows, *next_page_hint, *unconfirmed_parts(faults))
 
 
 @command.command("show")

@@ -16,6 +16,7 @@ from raftchaos.cluster.messages.reverts import RevertConfirmation
 from raftchaos.cluster.reverts.wording import advise, describe_unconfirmed
 from raftchaos.experiments.results.explanations import explain_task, explain_verdict
 from raftchaos.experiments.results.tasks import PlannedStep, PreviewResponse, TaskRow, TaskView
+from raftchaos.experiments.results.unconfirmed import describe_faults, left_behind, node_names
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
 
 
@@ -198,6 +199,8 @@ class Task:
     """The completed fraction of the task, from 0 to 1."""
     diagnoses: list[str] = field(default_factory=list)
     """Why the service failed and what to change, as far as the evidence shows. Only the tool `watch` fills this in."""
+    unconfirmed_faults: list[str] = field(default_factory=list)
+    """The faults that may still be active although their runs have ended. If there are any, tell a person."""
 
     @classmethod
     def from_view(cls, view: TaskRow | TaskView) -> Task:
@@ -210,6 +213,7 @@ class Task:
             verdict=view.verdict or "",
             reason=explanation,
             progress=round(view.progress, 2),
+            unconfirmed_faults=describe_faults(view.unconfirmed_faults),
         )
 
 
@@ -243,6 +247,8 @@ class Status:
     """The reasons for the halts in force. No experiment starts until a person lifts the halts."""
     tasks: list[Task]
     """The unfinished tasks, followed by the most recent finished ones."""
+    unconfirmed_faults: list[str]
+    """The faults that may still be active although their runs have ended, including dismissed ones."""
 
 
 @dataclass(frozen=True)
@@ -250,7 +256,7 @@ class Reverts:
     """Whether the nodes have confirmed that the faults are reverted."""
 
     reverted: bool
-    """If false, faults may still be active: tell a person."""
+    """If false, faults may still be active: tell a person, unless `problems` lists only dismissed ones."""
     unconfirmed_nodes: list[str]
     problems: list[str]
     """The nodes and faults that are not confirmed, and why."""
@@ -261,6 +267,7 @@ class Reverts:
         if view is None:
             return cls(False, [], ["the peer stopped responding before the nodes had confirmed"], ["Try again."])
         nodes = [node.name for node in view.unconfirmed_nodes]
+        nodes += node_names(left_behind(view.unchecked_faults))
         return cls(view.reverted, nodes, describe_unconfirmed(view), advise(view))
 
 

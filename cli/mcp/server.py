@@ -39,6 +39,7 @@ from raftchaos.cluster.client import Client
 from raftchaos.common.errors import InvalidDocument, NotFound, RaftchaosError, UsageError
 from raftchaos.experiments import scenarios
 from raftchaos.experiments.report import render_reports
+from raftchaos.experiments.results.unconfirmed import describe_faults
 from raftchaos.experiments.spec.templates import TEMPLATES
 from raftchaos.experiments.spec.variables import VariableOverrides
 from raftchaos.experiments.state.statuses import Verdict
@@ -121,6 +122,7 @@ class Tools:
             unchecked_nodes=[unchecked.node for unchecked in status.unchecked_nodes],
             halts=[halt.reason for halt in status.halts],
             tasks=[Task.from_view(task) for task in tasks],
+            unconfirmed_faults=describe_faults(status.unconfirmed_faults),
         )
 
     async def list_nodes(self) -> list[Node]:

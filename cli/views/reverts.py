@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.output import escape
 from raftchaos.common.errors import RevertFailed
+from raftchaos.experiments.results.unconfirmed import UnconfirmedFault, advise_on_faults, describe_faults, left_behind
 
 if TYPE_CHECKING:
     from raftchaos.cluster.messages.reverts import RevertConfirmation
@@ -23,6 +25,9 @@ def revert_parts(situation: str, confirmation: RevertConfirmation | None, succes
 
     if confirmation is not None and confirmation.reverted:
         return [f"{escape(situation)}: {success}"]
+    if confirmation is not None and confirmation.settled:
+        dismissed = [f"  {escape(line)}" for line in describe_faults(confirmation.unchecked_faults)]
+        return [f"{escape(situation)}: no fault remains, except possibly those that were dismissed:", *dismissed]
     headline = f"{escape(situation)}, but [bold red]not every revert is confirmed[/]:"
     if confirmation is None:
         return [headline, "  the peer stopped responding before the nodes had confirmed", "Repeat the command."]
@@ -31,5 +36,19 @@ def revert_parts(situation: str, confirmation: RevertConfirmation | None, succes
 
 
 def revert_exit_code(confirmation: RevertConfirmation | None) -> int:
-    """Return 0 if all nodes have confirmed their reverts, and 6 otherwise."""
-    return 0 if confirmation is not None and confirmation.reverted else RevertFailed.spec.exit_code
+    """Return 0 if every fault is confirmed as reverted or is dismissed, and 6 otherwise."""
+    return 0 if confirmation is not None and confirmation.settled else RevertFailed.spec.exit_code
+
+
+def unconfirmed_parts(faults: Sequence[UnconfirmedFault]) -> list[str]:
+    """Return the lines that name the faults of ended runs that may still be active, and say what to do about them."""
+    lines = [f"  {escape(line)}" for line in describe_faults(faults)]
+    if not lines:
+        return []
+    headline = "[bold red]not every revert is confirmed[/]:" if left_behind(faults) else "dismissed faults:"
+    return [headline, *lines, *map(escape, advise_on_faults(faults))]
+
+
+def unconfirmed_exit_code(faults: Iterable[UnconfirmedFault]) -> int:
+    """Return 6 if one of the faults is left behind, and 0 otherwise."""
+    return RevertFailed.spec.exit_code if left_behind(faults) else 0

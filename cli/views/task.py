@@ -12,9 +12,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.output import colorize, escape, format_age, table
-from raftchaos.cluster.reverts.wording import describe_lost_nodes
+from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
 from raftchaos.common.text import format_names
 from raftchaos.experiments.results.explanations import explain_run_reason, explain_task, explain_verdict, status_label
+from raftchaos.experiments.results.unconfirmed import summarize_reverts
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, InterruptReason, TaskStatus, Verdict, exit_code
 from raftchaos.proxy.results.coverage import Coverage
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER
@@ -38,8 +39,6 @@ if TYPE_CHECKING:
 
 LATE_REPORT_SECONDS = 5.0
 """If a run's end is reported this long after it was due, its node is assumed to have lost contact with the cluster."""
-UNOBSERVED_END_REASONS = frozenset({InterruptReason.NODE_FAILED, InterruptReason.RESTART})
-"""The interruption reasons that leave the actual end time of a run unknown."""
 NO_VERDICT_HINT = "add `steadyState` to the experiment to get a verdict"
 _ASSERTION_VERDICTS = {True: Verdict.PASSED, False: Verdict.FAILED, None: Verdict.INCONCLUSIVE}
 _WAITING_DESCRIPTIONS = {
@@ -51,14 +50,14 @@ _PHASE_LABELS = {"before": "before the faults", "faults": "during the faults", "
 
 def task_exit_code(view: TaskView) -> int:
     """Return the exit code of a command that waited for this task."""
-    return exit_code(view.status, view.verdict)
+    return unconfirmed_exit_code(view.unconfirmed_faults) or exit_code(view.status, view.verdict)
 
 
 def current_activity(view: TaskRow) -> str:
     """Describe what an unfinished task is waiting for and, if the task is ending, the reason."""
     reverts = None
     if view.status is TaskStatus.RECOVERING:
-        reverts = describe_lost_nodes(view.lost_nodes) if view.lost_nodes else "its faults are reverted"
+        reverts = summarize_reverts(view.unconfirmed_faults)
     return "; ".join(filter(None, (explain_task(view), reverts, _WAITING_DESCRIPTIONS.get(view.status))))
 
 
@@ -103,7 +102,11 @@ def task_parts(view: TaskView, report: TaskReport | None = None, *, verbose: boo
         from raftchaos.cli.views.scan import scan_parts
         from raftchaos.cli.views.scan_findings import FindingsView
 
-        return [heading, *scan_parts(report.scan, FindingsView(verbose=verbose))]
+        return [
+            heading,
+            *scan_parts(report.scan, FindingsView(verbose=verbose)),
+            *unconfirmed_parts(view.unconfirmed_faults),
+        ]
     numeric_columns = ["iteration", "attempt", "seconds", "affected", "not matched", "could not be affected"]
     has_iterations = any(run.iteration > 1 for _, run in runs_of(view))
     has_retries = any(run.attempt > 1 for _, run in runs_of(view))
@@ -151,7 +154,13 @@ def task_parts(view: TaskView, report: TaskReport | None = None, *, verbose: boo
     parts += pods_part(view.steps) + conditions_part(view.steps)
     if dropped_details := view.omitted_fields:
         parts.append(f"[dim]{', '.join(dropped_details)}: see `raftchaos report {escape(view.id)}`[/]")
-    return [*parts, *_assertion_parts(view), *_verdict_part(view), *diagnosis_parts(report)]
+    return [
+        *parts,
+        *_assertion_parts(view),
+        *_verdict_part(view),
+        *diagnosis_parts(report),
+        *unconfirmed_parts(view.unconfirmed_faults),
+    ]
 
 
 def _iteration_of(step_and_run: tuple[StepView, RunView]) -> int:
@@ -313,12 +322,14 @@ def format_counters(run: RunView) -> str:
 def format_active_seconds(run: RunView, planned_seconds: float) -> str:
     """Format the number of seconds for which a run's faults were active.
 
-    `run.active_ms` is the time at which they became active. The prefix `≤` marks an upper bound: the node failed, or it
-    lost contact with the cluster and reported the end late.
+    `run.active_ms` is the time at which they became active. The prefix `≤` marks an upper bound: the peer restarted,
+    or it lost contact with the cluster and reported the end late.
     """
     if not run.active_ms or not run.ended_ms:
         return "-"
+    if run.has_ended_without_revert:
+        return "unknown"
     seconds = max(0, run.ended_ms - run.active_ms) / 1000
     was_reported_late = planned_seconds > 0 and seconds - LATE_REPORT_SECONDS > planned_seconds
-    is_upper_bound = run.reason in UNOBSERVED_END_REASONS or was_reported_late
+    is_upper_bound = run.reason == InterruptReason.RESTART or was_reported_late
     return f"{'≤ ' if is_upper_bound else ''}{seconds:.1f}"

@@ -37,6 +37,7 @@ _SAFE: Final = " * ".join(
         f"(sum by (job) ({cluster('raftchaos_node_status', status='failed')}) == bool 0)",
         f"(sum by (job) ({selector('raftchaos_orphaned_faults')}) == bool 0)",
         f"(sum by (job) ({selector('raftchaos_active_faults')}) == bool 0)",
+        f"(sum by (job) ({selector('raftchaos_unconfirmed_reverts', status='~revertFailed|nodeLost')}) == bool 0)",
         # Without requests the score is NaN, which does not count as below the limit.
         f"(max by (job) ({selector('raftchaos_health_score', component='total')}"
         f" < bool {MIN_HEALTHY_SCORE}) == bool 0)",
@@ -51,7 +52,7 @@ ROWS: Final = (
         (
             number(
                 "Safe to start",
-                "Is there one leader, a quorum, no halt, failed node, active fault or warning, "
+                "Is there one leader, a quorum, no halt, failed node, active fault, unconfirmed revert or warning, "
                 f"and no health below {MIN_HEALTHY_SCORE}?",
                 Query(f"min({_SAFE})"),
                 thresholds=GOOD_IF_ONE,

@@ -18,7 +18,6 @@ from typing import Any, Final
 from msgspec import to_builtins
 
 from raftchaos.cluster.client import Client
-from raftchaos.cluster.reverts.wording import describe_lost_nodes
 from raftchaos.common import limits
 from raftchaos.common.errors import (
     ApiServerFailed,
@@ -35,6 +34,7 @@ from raftchaos.common.errors import (
 )
 from raftchaos.common.system.clock import Clock
 from raftchaos.experiments.results.tasks import TaskRow
+from raftchaos.experiments.results.unconfirmed import summarize_reverts
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, TaskStatus, Verdict
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.authorization import ExperimentAuthorizer
@@ -376,15 +376,11 @@ class ExperimentController:
         if task.status not in FINAL_TASK_STATUSES:
             await self._mirror_task(resource, task)
             return
-        phase = ResourcePhase.CANCELLED
-        problem = None
-        if task.status is TaskStatus.REVERT_FAILED:
-            phase = ResourcePhase.REVERT_FAILED
-            problem = "some of its faults could not be reverted"
-        elif task.lost_nodes:
-            problem = describe_lost_nodes(task.lost_nodes)
-        message = "its faults are reverted" if problem is None else f"{problem}: see `raftchaos fault list`"
-        await self._emit_event(resource, phase, f"task {resource.task_id}: {message}", warning=problem is not None)
+        phase = ResourcePhase.REVERT_FAILED if task.status is TaskStatus.REVERT_FAILED else ResourcePhase.CANCELLED
+        message = f"task {resource.task_id}: {summarize_reverts(task.unconfirmed_faults)}"
+        if task.unconfirmed_faults:
+            message += ": see `raftchaos fault list`"
+        await self._emit_event(resource, phase, message, warning=bool(task.unconfirmed_faults))
         await self._remove_finalizer(resource)
 
     async def _consume_task_id(self, resource: ExperimentResource) -> bool:

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from raftchaos.common.schema.base import SchemaOverride, SpecModel
 from raftchaos.experiments.results.explanations import explain_task, explain_verdict
 from raftchaos.experiments.results.tasks import TaskRow
+from raftchaos.experiments.results.unconfirmed import node_names, of_ended_runs
 from raftchaos.experiments.state.statuses import Verdict
 
 # Progress is rounded down to a multiple of this. Otherwise each experiment would cause one status write per second.
@@ -120,9 +121,7 @@ class ResourceStatus(SpecModel):
     start_time: Annotated[Timestamp | None, "When the experiment started."] = None
     end_time: Annotated[Timestamp | None, "When the experiment ended."] = None
     failed_steps: Annotated[list[str] | None, "Names of the steps that failed."] = None
-    lost_nodes: Annotated[
-        list[str] | None, "The nodes that fell silent during a fault, and did not confirm its revert."
-    ] = None
+    lost_nodes: Annotated[list[str] | None, "The nodes on which a run has ended without a confirmed revert."] = None
     affected_pods: Annotated[list[str] | None, "The targeted pods, as NAMESPACE/NAME."] = None
     conditions: Annotated[list[Condition], "The conditions, for use with `kubectl wait`."] = []
 
@@ -147,7 +146,7 @@ class ResourceStatus(SpecModel):
             start_time=format_timestamp(task.started_ms / 1000) if task.started_ms else None,
             end_time=format_timestamp(task.ended_ms / 1000) if phase.is_final else None,
             failed_steps=list(task.failed_steps) or None,
-            lost_nodes=list(task.lost_nodes) or None,
+            lost_nodes=node_names(of_ended_runs(task.unconfirmed_faults)) or None,
             affected_pods=list(task.pods) or self.affected_pods,
         )
 

@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, Any, Final
 from raftchaos.common import limits
 from raftchaos.common.errors import InvalidDocument, UsageError
 from raftchaos.common.hints import InspectWith
+from raftchaos.common.identity.local_data_dirs import default_folder
 from raftchaos.common.network.address import (
     DEFAULT_API,
     is_host,
@@ -36,7 +37,7 @@ from raftchaos.common.network.address import (
     parse_service,
 )
 from raftchaos.common.system import portability
-from raftchaos.common.system.files import absolute_path, read_text, state_home
+from raftchaos.common.system.files import absolute_path, read_text
 
 if TYPE_CHECKING:
     from raftchaos.common.schema.errors import Origin, Problems
@@ -310,34 +311,7 @@ def default_data_dir(name: str, project_config: Path | None = None) -> Path:
     if project_config is not None:
         digest = hashlib.sha256(os.fsencode(os.path.realpath(project_config))).hexdigest()
         folder_name += f"@{digest[:_PROJECT_DIGEST_DIGITS]}"
-    return state_home() / "raftchaos" / folder_name
-
-
-def find_local_data_dir() -> Path:
-    """Return the data directory of this user's peer on this machine.
-
-    If the user has several peers, the one with the default name is chosen.
-
-    Raises:
-        UsageError: There is no data directory, or the choice is ambiguous.
-        OSError: The folder of the data directories cannot be read.
-    """
-    default_dir = default_data_dir(default_name())
-    try:
-        data_dirs = sorted(path for path in default_dir.parent.iterdir() if path.is_dir())
-    except (FileNotFoundError, NotADirectoryError):
-        data_dirs = []
-    if default_dir in data_dirs:
-        return default_dir
-    if len(data_dirs) == 1:
-        return data_dirs[0]
-    if data_dirs:
-        found_description = "the peers " + ", ".join(path.name for path in data_dirs)
-        hint = f"give the peer's folder, such as --data-dir {data_dirs[0]}"
-    else:
-        found_description = "no peer"
-        hint = "give the peer's folder with --data-dir"
-    raise UsageError(f"found {found_description} in {default_dir.parent}, expected one", hint=hint)
+    return default_folder() / folder_name
 
 
 def read_config(path: Path) -> dict[str, Any]:

@@ -31,6 +31,7 @@ class Mutant:
 CORE = " ".join(f"unit/cluster/state_machine/test_{part}.py" for part in ("nodes", "submit", "runs", "ends", "random"))
 LEASES = "unit/cluster/leases/test_leases_node.py unit/cluster/leases/test_leases_leader.py"
 SCHEDULES = f"{LEASES} unit/cluster/leases/test_leases_random.py"
+UNCONFIRMED = "unit/cluster/state_machine/test_unconfirmed_faults.py"
 PEERS = "unit/peer/agent"
 FAULTS = "unit/faults/test_executor.py"
 BOUNDS = "unit/faults/test_cgroups.py"
@@ -173,7 +174,7 @@ MUTANTS = (
         "cluster.reverts.confirmation:_confirmation",
         "",
         "unit/peer/agent/test_revert_check.py",
-        "return RevertConfirmation(True, tuple(sorted(confirmed)), tuple(unconfirmed), knows_all_nodes)",
+        "return RevertConfirmation(True, True, tuple(sorted(confirmed)), tuple(unconfirmed), knows_all_nodes)",
     ),
     Mutant(
         "a node confirms only if its undo journal has no open record",
@@ -181,6 +182,27 @@ MUTANTS = (
         "",
         "unit/peer/agent/test_revert_check.py",
         "return []",
+    ),
+    Mutant(
+        "the faults of a lost node stay listed",
+        "cluster.state_machine.apply.reverts:record_lost_run",
+        "",
+        UNCONFIRMED,
+        "pass",
+    ),
+    Mutant(
+        "the faults of a removed node stay listed",
+        "cluster.state_machine.apply.nodes:remove_node",
+        "is_first_release_cluster",
+        UNCONFIRMED,
+        "True",
+    ),
+    Mutant(
+        "a dismissed fault is not called reverted",
+        "cluster.reverts.confirmation:_confirmation",
+        "unchecked knows_all_nodes left_behind",
+        "unit/cluster/test_revert_confirmation.py",
+        "unchecked = left_behind(unchecked); settled = knows_all_nodes and not unconfirmed_nodes and not unchecked",
     ),
     Mutant("no run starts during a halt", "cluster.state_machine.apply.runs:_check_start_request", "halts", CORE),
     Mutant(
@@ -210,7 +232,7 @@ MUTANTS = (
     Mutant(
         "unreverted runs count toward the blast radius",
         "cluster.planning.blast_radius:runs_in_blast_radius",
-        "unreverted_runs",
+        "",
         CORE,
         "return [run for run in state.runs.values() if run.live]",
     ),

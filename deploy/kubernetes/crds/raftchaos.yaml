@@ -1574,7 +1574,7 @@ spec:
                 items:
                   type: string
               lostNodes:
-                description: The nodes that fell silent during a fault, and did not confirm its revert.
+                description: The nodes on which a run has ended without a confirmed revert.
                 type: array
                 items:
                   type: string

@@ -60,6 +60,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} could not revert {{ $labels.fault }} and tries again."
           runbook_url: https://raftchaos.example/docs/guides/runbooks/revert-failed.md
+      - alert: RaftchaosRevertUnconfirmed
+        expr: max by (job, status) (raftchaos_unconfirmed_reverts{status=~"revertFailed|nodeLost"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The faults of {{ $value }} ended runs of {{ $labels.job }} may still be active ({{ $labels.status }})."
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/revert-unconfirmed.md
       - alert: RaftchaosFaultPastItsLease
         expr: sum by (job, instance) (raftchaos_orphaned_faults) > 0
         for: 30s

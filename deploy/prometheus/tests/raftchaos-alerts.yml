@@ -218,6 +218,21 @@ tests:
     alert_rule_test:
       - {eval_time: 400s, alertname: RaftchaosRevertFailed, exp_alerts: []}
 
+  - name: a revert stays unconfirmed until it is dismissed
+    interval: 5s
+    input_series:
+      - {series: 'raftchaos_unconfirmed_reverts{job="j", instance="a", status="nodeLost"}', values: "1x20 0x30"}
+      - {series: 'raftchaos_unconfirmed_reverts{job="j", instance="a", status="dismissed"}', values: "0x20 1x30"}
+    alert_rule_test:
+      - eval_time: 90s
+        alertname: RaftchaosRevertUnconfirmed
+        exp_alerts:
+          - exp_labels: {severity: critical, job: j, status: nodeLost}
+            exp_annotations:
+              summary: "The faults of 1 ended runs of j may still be active (nodeLost)."
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/revert-unconfirmed.md
+      - {eval_time: 240s, alertname: RaftchaosRevertUnconfirmed, exp_alerts: []}
+
   - name: a fault outlives its lease
     interval: 5s
     input_series:

@@ -46,6 +46,7 @@ from raftchaos.cluster.messages.cluster import (
     HaltResponse,
     JoinBody,
     JoinResponse,
+    NodeRemovalResponse,
     Nodes,
     NodeView,
     RemovalResponse,
@@ -53,7 +54,7 @@ from raftchaos.cluster.messages.cluster import (
     ResumeResponse,
 )
 from raftchaos.cluster.messages.faults import FaultTypes, FaultTypeView, ObservedFaults, Proxies, ProxyBody, ProxyView
-from raftchaos.cluster.messages.reverts import RevertConfirmation
+from raftchaos.cluster.messages.reverts import DismissalBody, DismissalResponse, RevertConfirmation
 from raftchaos.cluster.reverts.confirmation import merge
 from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError
@@ -168,9 +169,15 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
             f"/nodes/{path_segment(name)}/promote", NodeView, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS
         )
 
-    async def remove_node(self, name: str) -> None:
-        """Remove a node from the cluster. Raise Refused if the node is alive and has runs."""
-        await self._delete(f"/nodes/{path_segment(name)}", RemovalResponse, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS)
+    async def remove_node(self, name: str) -> NodeRemovalResponse:
+        """Remove a node, and return the faults that it may have left. Raise Refused if it is alive and has runs."""
+        path = f"/nodes/{path_segment(name)}"
+        response = await self._delete(path, NodeRemovalResponse, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS)
+        if response is not None:
+            return response
+        # The response to an earlier attempt was lost.
+        faults = (await self.status(other_nodes=False)).unconfirmed_faults
+        return NodeRemovalResponse(name, tuple(fault for fault in faults if fault.node == name))
 
     async def join(self, body: JoinBody) -> JoinResponse:
         """Add a new peer to the cluster.
@@ -269,6 +276,14 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
     async def resume(self, halts: Sequence[str] | None = None) -> ResumeResponse:
         """Lift the given halts, or all of them. This needs a quorum."""
         return await self._post("/resume", ResumeResponse, ResumeBody(None if halts is None else tuple(halts)))
+
+    async def dismiss_fault(self, run: str, *, reason: str = "") -> None:
+        """Stop waiting for the confirmation that the faults of an ended run are reverted. This reverts nothing.
+
+        Raises:
+            NotFound: There is no such run, it has not ended, or its revert is confirmed.
+        """
+        await self._post("/reverts/dismiss", DismissalResponse, DismissalBody(run, reason))
 
     async def faults(self) -> tuple[FaultTypeView, ...]:
         """Return the fault types that the peer knows, with their parameters."""

@@ -28,6 +28,7 @@ from raftchaos.common.schema.api_body import (
     Reason,
     ShortText,
 )
+from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
 from raftchaos.experiments.state.nodes import NodeStatus
 
 
@@ -130,6 +131,8 @@ class ClusterStatus(ApiResponse, frozen=True):
     """The nodes whose warnings are unknown. The field is omitted if there are none."""
     health_scores: dict[str, float] = field(default_factory=dict)
     """The health of each node in the last minute, from 0 to 100. A node without traffic has none."""
+    unconfirmed_faults: tuple[UnconfirmedFault, ...] = ()
+    """The faults that may be active on any node, including removed ones. The field is omitted if there are none."""
 
     def with_reachability(self, nodes: Iterable[NodeView]) -> tuple[NodeView, ...]:
         """Return the nodes, with those that did not answer for this status marked as not reachable.
@@ -175,7 +178,9 @@ class NodeView(ApiResponse, frozen=True):
     Only the leader reports this number. If the node has never answered it, only the entries of its term count.
     """
     live_runs: tuple[str, ...]
-    """The IDs of the node's runs whose faults may be active."""
+    """The IDs of the node's runs that have started and not ended."""
+    unconfirmed_faults: tuple[UnconfirmedFault, ...] = ()
+    """The faults that may be active on the node. The field is omitted if there are none."""
 
     @property
     def status_label(self) -> str:
@@ -187,6 +192,14 @@ class Nodes(ApiResponse, frozen=True):
     """All nodes, sorted by name."""
 
     nodes: tuple[NodeView, ...]
+
+
+class NodeRemovalResponse(ApiResponse, frozen=True):
+    """The confirmation that a node was removed."""
+
+    removed: str
+    unconfirmed_faults: tuple[UnconfirmedFault, ...] = ()
+    """The faults that may still be active on the node. They stay listed in the status until they are dismissed."""
 
 
 class RemovalResponse(ApiResponse, frozen=True):
@@ -307,6 +320,8 @@ class ResumeResponse(ApiResponse, frozen=True):
     """The halts that were lifted."""
 
     lifted_halt_ids: tuple[str, ...]
+    unconfirmed_faults: tuple[UnconfirmedFault, ...] = ()
+    """The faults that may still be active. The field is omitted if there are none."""
 
 
 class HealthCheck(ApiObject, frozen=True, omit_defaults=True):

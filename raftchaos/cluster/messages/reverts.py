@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 from enum import StrEnum
+from typing import Annotated
 
-from raftchaos.common.schema.api_body import ApiObject, ApiResponse
+from msgspec import Meta
+
+from raftchaos.common import limits
+from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Reason
+from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
 
 
 class UnrevertedFault(ApiObject, frozen=True):
@@ -48,8 +53,25 @@ class RevertConfirmation(ApiResponse, frozen=True):
     """The nodes that have confirmed that their faults are reverted, and those that have not."""
 
     reverted: bool
-    """Whether every node that may have had faults has confirmed. Nothing else justifies the word "reverted"."""
+    """Whether the revert of every fault is confirmed. Nothing else justifies the word "reverted"."""
+    settled: bool
+    """Whether every fault is either reverted or dismissed, so that nothing is left to do."""
     confirmed_nodes: tuple[str, ...]
     unconfirmed_nodes: tuple[UnconfirmedNode, ...]
     knows_all_nodes: bool
     """False if the responding peer's state may be out of date, so that nodes may be missing from both lists."""
+    unchecked_faults: tuple[UnconfirmedFault, ...] = ()
+    """The faults about which no node was asked, because they are dismissed or their node was removed."""
+
+
+class DismissalBody(ApiRequestBody, frozen=True):
+    """A request to stop waiting for the confirmation that the faults of an ended run are reverted."""
+
+    run: Annotated[str, Meta(min_length=1, max_length=limits.MAX_REASON_LENGTH, description="the ID of a run")]
+    reason: Reason = ""
+
+
+class DismissalResponse(ApiResponse, frozen=True):
+    """The run whose faults were dismissed."""
+
+    dismissed: str

@@ -233,7 +233,8 @@ def used_bytes(state: ClusterState) -> int:
     node_bytes = sum(max_node_bytes(node) for node in state.nodes.values())
     task_bytes = sum(task.reserved_bytes for task in state.tasks.values())
     unreverted_run_bytes = sum(
-        _RUN_BYTES + sum(len(target) + 2 for target in run.targets) for run in state.unreverted_runs.values()
+        _RUN_BYTES + sum(len(name) + 2 for name in (*record.run.targets, *record.fault_types))
+        for record in state.unreverted_runs.values()
     )
     schedule_bytes = sum(max_schedule_bytes(schedule) for schedule in state.schedules.values())
     freeze_bytes = sum(len(pack(freeze)) for freeze in state.freezes.values())

@@ -21,8 +21,12 @@ from raftchaos.proxy.catalog import SCAN
 
 
 def runs_in_blast_radius(state: ClusterState) -> list[Run]:
-    """Return the runs whose faults may be active: live runs, and those that could not be reverted."""
-    return [run for run in state.runs.values() if run.live] + list(state.unreverted_runs.values())
+    """Return the runs that count toward the limits: live runs, and those that could not be reverted.
+
+    The runs of a lost node do not count, because its lease has expired and other nodes have to take over its steps.
+    """
+    failed_reverts = [record.run for record in state.unreverted_runs.values() if record.is_known_active]
+    return [run for run in state.runs.values() if run.live] + failed_reverts
 
 
 def nodes_of(runs: Sequence[Run]) -> set[str]:

@@ -13,6 +13,9 @@ from typing import Final
 from msgspec import Struct
 
 from raftchaos.cluster.messages.reverts import RevertConfirmation, RevertObstacle, UnconfirmedNode, UnrevertedFault
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
+from raftchaos.experiments.results.unconfirmed import UnconfirmedFault, UnconfirmedStatus, left_behind, of_ended_runs
 
 MAX_LISTED_FAULTS: Final = 20
 """The number of faults that are listed for each node. It keeps the messages between peers small."""
@@ -42,15 +45,46 @@ class NodeReport(Struct, frozen=True, rename="camel"):
         return RevertObstacle.REVERTING if self.faults else None
 
 
+def nodes_to_confirm(state: ClusterState, task: str | None) -> dict[str, list[UnrevertedFault]]:
+    """Return the nodes that must confirm that their faults are reverted, each with the faults that it is known to have.
+
+    For a task, these are the members that have an unconfirmed fault of it. Without a task, they are all members that
+    have ever started, because the state does not list the faults of the toxiproxy API.
+    """
+    nodes: dict[str, list[UnrevertedFault]] = {}
+    if task is None:
+        nodes = {name: [] for name, node in state.nodes.items() if node.incarnation}
+    for fault in unconfirmed_faults(state, task=task):
+        if not _is_unchecked(fault):
+            nodes.setdefault(fault.node, []).append(
+                UnrevertedFault(fault.run, ", ".join(fault.faults) or None, ", ".join(fault.targets) or None)
+            )
+    return nodes
+
+
+def unchecked_faults(state: ClusterState, task: str | None) -> list[UnconfirmedFault]:
+    """Return the unconfirmed faults about which no node is asked, with the dismissed ones last."""
+    return of_ended_runs(filter(_is_unchecked, unconfirmed_faults(state, task=task)))
+
+
+def _is_unchecked(fault: UnconfirmedFault) -> bool:
+    return fault.is_node_removed or fault.status is UnconfirmedStatus.DISMISSED
+
+
 def decide(
-    known_faults: Mapping[str, Sequence[UnrevertedFault]], reports: Mapping[str, NodeReport], *, knows_all_nodes: bool
+    known_faults: Mapping[str, Sequence[UnrevertedFault]],
+    reports: Mapping[str, NodeReport],
+    unchecked: Sequence[UnconfirmedFault],
+    *,
+    knows_all_nodes: bool,
 ) -> RevertConfirmation:
     """Decide which nodes have confirmed that their faults are reverted.
 
     Args:
-        known_faults: Each node that must confirm, with the faults that the replicated state lists for it.
+        known_faults: The result of `nodes_to_confirm`.
         reports: The latest report of each node that has responded.
-        knows_all_nodes: Whether `known_faults` comes from a state that is up to date.
+        unchecked: The result of `unchecked_faults`.
+        knows_all_nodes: Whether those results come from a state that is up to date.
     """
     confirmed = []
     unconfirmed = []
@@ -63,7 +97,7 @@ def decide(
             confirmed.append(name)
         else:
             unconfirmed.append(UnconfirmedNode(name, report.obstacle, report.faults, report.faults_omitted))
-    return _confirmation(confirmed, unconfirmed, knows_all_nodes=knows_all_nodes)
+    return _confirmation(confirmed, unconfirmed, unchecked, knows_all_nodes=knows_all_nodes)
 
 
 def merge(confirmations: Sequence[RevertConfirmation]) -> RevertConfirmation:
@@ -76,7 +110,13 @@ def merge(confirmations: Sequence[RevertConfirmation]) -> RevertConfirmation:
             if node.name not in confirmed and (earlier is None or _evidence(node) > _evidence(earlier)):
                 unconfirmed[node.name] = node
     knows_all_nodes = any(confirmation.knows_all_nodes for confirmation in confirmations)
-    return _confirmation(confirmed, unconfirmed.values(), knows_all_nodes=knows_all_nodes)
+    # A peer that is up to date knows of the latest dismissals, so its entry for a run replaces those of the others.
+    unchecked = {
+        fault.run: fault
+        for confirmation in sorted(confirmations, key=lambda confirmation: confirmation.knows_all_nodes)
+        for fault in confirmation.unchecked_faults
+    }
+    return _confirmation(confirmed, unconfirmed.values(), list(unchecked.values()), knows_all_nodes=knows_all_nodes)
 
 
 def combine_tasks(confirmations: Sequence[RevertConfirmation]) -> RevertConfirmation:
@@ -93,7 +133,8 @@ def combine_tasks(confirmations: Sequence[RevertConfirmation]) -> RevertConfirma
             )
     confirmed = {name for confirmation in confirmations for name in confirmation.confirmed_nodes} - unconfirmed.keys()
     knows_all_nodes = all(confirmation.knows_all_nodes for confirmation in confirmations)
-    return _confirmation(confirmed, unconfirmed.values(), knows_all_nodes=knows_all_nodes)
+    unchecked = [fault for confirmation in confirmations for fault in confirmation.unchecked_faults]
+    return _confirmation(confirmed, unconfirmed.values(), unchecked, knows_all_nodes=knows_all_nodes)
 
 
 def with_undo_journal(confirmation: RevertConfirmation, node: str, open_runs: Sequence[str]) -> RevertConfirmation:
@@ -110,11 +151,13 @@ def with_undo_journal(confirmation: RevertConfirmation, node: str, open_runs: Se
         for other in confirmation.unconfirmed_nodes
     ):
         return confirmation
+    dismissed_runs = {fault.run for fault in confirmation.unchecked_faults if not fault.is_left_behind}
+    open_runs = [run for run in open_runs if run not in dismissed_runs]
     if not open_runs:
-        return merge([confirmation, _confirmation([node], [], knows_all_nodes=False)])
+        return merge([confirmation, _confirmation([node], [], [], knows_all_nodes=False)])
     report = NodeReport.of(map(UnrevertedFault, open_runs), is_stopped=True)
     down_node = UnconfirmedNode(node, RevertObstacle.PEER_DOWN, report.faults, report.faults_omitted)
-    return merge([confirmation, _confirmation([], [down_node], knows_all_nodes=False)])
+    return merge([confirmation, _confirmation([], [down_node], [], knows_all_nodes=False)])
 
 
 def _evidence(node: UnconfirmedNode) -> tuple[bool, int]:
@@ -123,12 +166,19 @@ def _evidence(node: UnconfirmedNode) -> tuple[bool, int]:
 
 
 def _confirmation(
-    confirmed: Iterable[str], unconfirmed: Iterable[UnconfirmedNode], *, knows_all_nodes: bool
+    confirmed: Iterable[str],
+    unconfirmed: Iterable[UnconfirmedNode],
+    unchecked: Sequence[UnconfirmedFault],
+    *,
+    knows_all_nodes: bool,
 ) -> RevertConfirmation:
     unconfirmed_nodes = tuple(sorted(unconfirmed, key=lambda node: node.name))
+    settled = knows_all_nodes and not unconfirmed_nodes and not left_behind(unchecked)
     return RevertConfirmation(
-        reverted=knows_all_nodes and not unconfirmed_nodes,
+        reverted=settled and not unchecked,
+        settled=settled,
         confirmed_nodes=tuple(sorted(confirmed)),
         unconfirmed_nodes=unconfirmed_nodes,
         knows_all_nodes=knows_all_nodes,
+        unchecked_faults=tuple(unchecked),
     )

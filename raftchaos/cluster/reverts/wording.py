@@ -9,6 +9,7 @@ import msgspec
 
 from raftchaos.cluster.messages.reverts import RevertConfirmation, RevertObstacle, UnconfirmedNode, UnrevertedFault
 from raftchaos.common.errors import RevertFailed
+from raftchaos.experiments.results.unconfirmed import advise_on_faults, describe_faults
 
 _MAX_FAULTS_PER_LINE: Final = 3
 _MAX_LINES_PER_OBSTACLE: Final = 3
@@ -33,7 +34,7 @@ _ADVICE: Final = {
 
 
 def describe_unconfirmed(confirmation: RevertConfirmation) -> list[str]:
-    """Return lines that name every unconfirmed node, with the reason and its first faults."""
+    """Return lines that name every unconfirmed node with its first faults, and the dismissed faults."""
     lines = []
     for obstacle, obstacle_text in _OBSTACLE_TEXTS.items():
         nodes = [node for node in confirmation.unconfirmed_nodes if node.obstacle is obstacle]
@@ -41,6 +42,7 @@ def describe_unconfirmed(confirmation: RevertConfirmation) -> list[str]:
         lines += [
             f"{', '.join(node.name for node in group)}: {obstacle_text}{_faults_suffix(group)}" for group in groups
         ]
+    lines += describe_faults(confirmation.unchecked_faults)
     if not confirmation.knows_all_nodes:
         lines.append("The contacted peer is not in touch with a majority, so it may not know all nodes and faults.")
     return lines
@@ -50,7 +52,8 @@ def advise(confirmation: RevertConfirmation) -> list[str]:
     """Return a sentence for each thing that the user should do."""
     obstacles = {node.obstacle for node in confirmation.unconfirmed_nodes}
     advice = list(dict.fromkeys(text for obstacle, text in _ADVICE.items() if obstacle in obstacles))
-    if not advice and not confirmation.reverted:
+    advice += advise_on_faults(confirmation.unchecked_faults)
+    if not advice and not confirmation.settled:
         return ["Repeat the command when `raftchaos status` shows a quorum."]
     return advice
 
@@ -61,11 +64,6 @@ def unconfirmed_error(situation: str, confirmation: RevertConfirmation) -> Rever
     return RevertFailed(
         "\n  ".join(lines), hint=" ".join(advise(confirmation)), details={"reverts": msgspec.to_builtins(confirmation)}
     )
-
-
-def describe_lost_nodes(names: Sequence[str]) -> str:
-    """Return a clause about the nodes that fell silent during a fault of a task."""
-    return f"the revert is not confirmed by {', '.join(names)}"
 
 
 def _faults_suffix(nodes: Sequence[UnconfirmedNode]) -> str:

@@ -11,7 +11,7 @@ describe the change. The command handlers are in `apply`.
 - `invariants` lists the conditions that every state must satisfy.
 - `snapshot` and `backup` encode the state.
 - `task_summary` limits the size of a finished task's record, and `truncation` shortens the explanations in it.
-- `open_reverts` finds the faults whose revert the state does not show.
+- `unconfirmed_faults` says which faults may still be active.
 
 Four modules hold data that is not replicated: `events` buffers recent events, `audit` builds the audit trail, and
 `task_history` records what each node observed during a task, including the totals of `client_traffic`.

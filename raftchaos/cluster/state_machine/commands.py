@@ -340,6 +340,14 @@ class RunFinished(Command, frozen=True):
     """For each fault of the step, named counters that measure the fault's effect."""
 
 
+class DismissFault(Command, frozen=True):
+    """Stop waiting for the confirmation that the faults of an ended run are reverted."""
+
+    run: str
+    reason: str = ""
+    """The operator's explanation, for the audit trail."""
+
+
 class SaveSchedule(Command, frozen=True):
     """Add a schedule, or replace the one with the same name and keep its history."""
 

@@ -50,7 +50,7 @@ def _check_keys(state: ClusterState) -> Iterator[str]:
         ("node", {key: node.name for key, node in state.nodes.items()}),
         ("task", {key: task.id for key, task in state.tasks.items()}),
         ("run", {key: run.id for key, run in state.runs.items()}),
-        ("unreverted run", {key: run.id for key, run in state.unreverted_runs.items()}),
+        ("unreverted run", {key: record.id for key, record in state.unreverted_runs.items()}),
         ("halt", {key: record.id for key, record in state.halts.items()}),
         ("schedule", {key: schedule.name for key, schedule in state.schedules.items()}),
         ("freeze", {key: freeze.id for key, freeze in state.freezes.items()}),
@@ -84,10 +84,11 @@ def _check_references(state: ClusterState) -> Iterator[str]:
         elif key.node != ANY_NODE and key.node != run.node:
             yield f"the run {key} is on {run.node}, not on the node in its id"
     for key in sorted(state.unreverted_runs):
-        run = state.unreverted_runs[key]
-        if run.status is not RunStatus.REVERT_FAILED:
+        record = state.unreverted_runs[key]
+        run = record.run
+        if run.status not in (RunStatus.REVERT_FAILED, RunStatus.INTERRUPTED):
             yield f"the unreverted run {key} is {run.status}"
-        if run.node not in state.nodes:
+        if not record.is_node_removed and run.node not in state.nodes:
             yield f"the unreverted run {key} is on {run.node}, which is not a node"
 
 

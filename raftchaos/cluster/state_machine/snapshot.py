@@ -27,7 +27,7 @@ from raftchaos.common.records.record import Count, Record
 from raftchaos.common.records.record import pack as pack_record
 from raftchaos.common.records.record import unpack as unpack_record
 from raftchaos.experiments.state.nodes import Node
-from raftchaos.experiments.state.runs import Run
+from raftchaos.experiments.state.runs import Run, UnrevertedRun
 from raftchaos.experiments.state.schedules import Freeze, Schedule
 from raftchaos.experiments.state.tasks import Task
 
@@ -88,8 +88,8 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     nodes: tuple[Node, ...]
     tasks: tuple[Task, ...]
     runs: tuple[Run, ...]
-    unreverted: tuple[Run, ...]
-    """The runs whose faults could not be reverted."""
+    unreverted: tuple[UnrevertedRun, ...]
+    """The runs that have ended without a confirmed revert."""
     finished: tuple[bytes, ...]
     """The encoded summaries of the finished tasks."""
     retired_task_hashes: bytes

@@ -11,7 +11,7 @@ no access to the cluster's state. `DESIGN.md` explains the security model.
 - `keystore` stores a peer's keys, and `private_files` checks the permissions of secret files.
 - `tokens` creates and verifies tokens, and `joining` fetches the CA certificate that a join token identifies.
 - `tls` builds the TLS contexts, and `tls_listener` accepts connections, limiting the number and duration of handshakes.
-- `unix_socket` locates the API sockets of local peers.
+- `unix_socket` locates the API sockets of local peers, and `local_data_dirs` their data directories.
 - `usage_lock` counts the users of a temporary peer, and tracks the owners of its tasks.
 - `callers` identifies who sent a command, `roles` what they may do, and `impersonation` on whose behalf they act.
 - `address_book` stores how to reach the other members.

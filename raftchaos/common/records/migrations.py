@@ -110,6 +110,9 @@ def _snapshot_from_13(snapshot: list[Any]) -> list[Any]:
 
 # ---- The changes of release 0.2.0
 
+_SNAPSHOT_14_UNREVERTED_RUNS: Final = 9
+"""The position of the runs whose revert had failed. Each of them is now part of a record."""
+
 
 def _command_from_14(command: list[Any]) -> list[Any]:
     _version, *content = command
@@ -117,6 +120,7 @@ def _command_from_14(command: list[Any]) -> list[Any]:
 
 
 def _snapshot_from_14(snapshot: list[Any]) -> list[Any]:
+    snapshot[_SNAPSHOT_14_UNREVERTED_RUNS] = [{"run": run} for run in snapshot[_SNAPSHOT_14_UNREVERTED_RUNS]]
     magic, _version, *content = snapshot
     return [magic, 15, *content]
 

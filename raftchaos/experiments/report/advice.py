@@ -13,6 +13,7 @@ from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.report import fixes
 from raftchaos.experiments.report import text as report_text
 from raftchaos.experiments.results.report import TaskReport
+from raftchaos.experiments.results.unconfirmed import left_behind
 from raftchaos.experiments.state.resolved import AssertionKind
 from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus, Verdict
 
@@ -43,7 +44,9 @@ class Advice(NamedTuple):
 def advice_for(report: TaskReport) -> list[Advice]:
     """Return the suggested next steps for a report."""
     task = report.task
-    if task.is_scan and task.status is not TaskStatus.REVERT_FAILED:
+    if left_behind(task.unconfirmed_faults):
+        return [Advice("A fault may still be active. See which, where, and what to do.", "raftchaos fault list")]
+    if task.is_scan:
         return [Advice("This scan has no stored result. Run the scan again.")]
     return _advice_for_outcome(report)
 
@@ -52,7 +55,7 @@ def _advice_for_outcome(report: TaskReport) -> list[Advice]:
     task = report.task
     rerun = Advice("Then run the same experiment again and compare.", f"raftchaos task rerun {task.id}")
     if task.status is TaskStatus.REVERT_FAILED:
-        return [Advice("A fault may still be active. See which, and where.", "raftchaos fault list")]
+        return [Advice("Remove the cause of the failed revert."), rerun]
     if task.verdict is Verdict.PASSED:
         run_regularly = Advice("Run it again after each release.", "raftchaos run FILE --report report.xml")
         find_limit = Advice("Find the limit of the service: let a step search for the strength at which it breaks.")

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from raftchaos.common.text import format_names
 from raftchaos.experiments.report.markup import Markup, join, tag
-from raftchaos.experiments.report.text import all_runs, format_duration
+from raftchaos.experiments.report.text import UNKNOWN_TIME, all_runs, format_duration
 from raftchaos.experiments.results.report import ProbeState, TaskReport
 from raftchaos.experiments.results.tasks import RunView
 
@@ -226,15 +226,9 @@ def _fault_lanes(report: TaskReport, axis: TimeAxis) -> Iterator[Markup]:
             start_ms = min(run.active_ms for run in period_runs)
             end_ms = max(run.ended_ms for run in period_runs)
             places = format_names(step.pods or [run.node for run in period_runs])
-            bars.append(
-                _bar(
-                    axis,
-                    start_ms,
-                    end_ms,
-                    "fault",
-                    f"{fault_types} on {places} for {format_duration((end_ms - start_ms) / 1000)}",
-                )
-            )
+            is_end_unknown = any(run.has_ended_without_revert for run in period_runs)
+            duration = UNKNOWN_TIME if is_end_unknown else format_duration((end_ms - start_ms) / 1000)
+            bars.append(_bar(axis, start_ms, end_ms, "fault", f"{fault_types} on {places} for {duration}"))
         label = join(tag("b", step.name), " ", tag("span", fault_types) if fault_types != step.name else None)
         yield _row(label, tag("svg", *bars, class_="lane", width="100%", height=_LANE_HEIGHT_PX), "faults")
 

@@ -70,7 +70,9 @@ def _header(report: TaskReport) -> Iterable[Markup | None]:
         }
     )
     fault_duration = "not at all"
-    if report.faults_ended_ms and task.started_ms:
+    if any(run.granted_ms and run.has_ended_without_revert for _, run in report_text.all_runs(report)):
+        fault_duration = f"for {report_text.UNKNOWN_TIME}"
+    elif report.faults_ended_ms and task.started_ms:
         fault_duration = report_text.format_duration((report.faults_ended_ms - task.started_ms) / 1000)
     fault_names = ", ".join(faults)
     time_to_recovery_ms = task.service.time_to_recovery_ms if task.service else None
@@ -219,7 +221,7 @@ def _runs_section(report: TaskReport) -> Markup:
             ", ".join(map(report_text.target_label, run.targets)),
             ", ".join(fault.type for fault in step.faults),
             run.status,
-            report_text.format_duration(report_text.active_seconds(run)),
+            report_text.format_active_time(run),
             report_text.format_effects(run),
             explain_run_reason(run.reason),
         ]

@@ -1,6 +1,7 @@
 """Render the reports of experiments as JUnit XML, for the test pages of GitLab, Jenkins and other CI servers.
 
-There is one test case for the verdict, and one for each assertion, step and probe.
+There is one test case for the verdict, and one for each assertion, step and probe. A fault that was left behind
+adds another.
 
 A test case contains a `failure` element if it failed, `error` if it was inconclusive, and `skipped` if it did not run.
 An experiment without a report gets a suite too, so that a CI page never shows only the experiments that ran.
@@ -21,6 +22,7 @@ from raftchaos.experiments.report import text as report_text
 from raftchaos.experiments.results.explanations import explain_run_reason
 from raftchaos.experiments.results.report import ReportedProbe, TaskReport
 from raftchaos.experiments.results.tasks import StepView
+from raftchaos.experiments.results.unconfirmed import describe_faults, left_behind
 from raftchaos.experiments.state.statuses import Verdict
 
 _INVALID_XML_CHARACTERS: Final = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
@@ -85,6 +87,10 @@ def _report_suite(report: TaskReport) -> XML.Element:
             for step in task.steps
         ),
     ]
+    if left_behind(task.unconfirmed_faults):  # The verdict may be "passed" all the same.
+        cases.append(
+            build_case("reverts", "experiment", 0.0, ("error", "\n".join(describe_faults(task.unconfirmed_faults))))
+        )
     summary_lines = [
         f"{task.id}: {report_text.headline(report)}",
         *tables.clients_table(report).as_lines(),

@@ -47,7 +47,7 @@ def _lines(report: TaskReport) -> Iterator[str]:
             run.node,
             ", ".join(map(report_text.target_label, run.targets)),
             run.status,
-            report_text.format_duration(report_text.active_seconds(run)),
+            report_text.format_active_time(run),
             report_text.format_effects(run),
             explain_run_reason(run.reason),
         ]

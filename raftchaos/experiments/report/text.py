@@ -15,6 +15,7 @@ from raftchaos.common.schema.base import document_fields
 from raftchaos.common.text import format_names
 from raftchaos.experiments.results.report import ReportedProbe, TaskPeriod, TaskReport
 from raftchaos.experiments.results.tasks import AssertionOutcome, FaultView, RunView, StepView
+from raftchaos.experiments.results.unconfirmed import describe_faults
 from raftchaos.experiments.state.statuses import InterruptReason, ReasonCategory, Verdict
 from raftchaos.probes.traffic.operation_view import OperationView
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER, AWAY_MS_COUNTER, PROXY_TARGET_PREFIX
@@ -28,14 +29,23 @@ VERDICT_SYMBOLS: Final = {
 VERDICT_BY_ASSERTION_RESULT: Final = {True: Verdict.PASSED, False: Verdict.FAILED, None: Verdict.INCONCLUSIVE}
 PHASE_LABELS: Final[dict[TaskPeriod, str]] = {"before": "before", "faults": "under faults", "after": "afterwards"}
 ANOMALY_HEADERS: Final = ("since", "where", "what", "explained by the faults")
+UNKNOWN_TIME: Final = "an unknown time"
+"""The duration of a fault whose run has ended without a confirmed revert."""
 _IMMEDIATE_MS: Final = 100
 """A shorter delay would be shown as 0 s."""
 _MAX_TABLE_RUNS: Final = 200
 
 
 def headline(report: TaskReport) -> str:
-    """Return the explanation of the verdict as a sentence."""
-    return as_sentence(report.summary) if report.summary else "The reason is unknown."
+    """Return the explanation of the verdict as a sentence, followed by another if a revert is not confirmed."""
+    explanation = as_sentence(report.summary) if report.summary else "The reason is unknown."
+    return " ".join(filter(None, (explanation, unconfirmed_sentence(report))))
+
+
+def unconfirmed_sentence(report: TaskReport) -> str | None:
+    """Return a sentence that names the faults which may still be active, or None if there are none."""
+    lines = describe_faults(report.task.unconfirmed_faults)
+    return f"Not every revert is confirmed. {'; '.join(lines)}." if lines else None
 
 
 def as_sentence(clause: str) -> str:
@@ -184,6 +194,11 @@ def target_label(name: str) -> str:
 def active_seconds(run: RunView) -> float:
     """Return the number of seconds for which the faults of a run were active."""
     return max(0, run.ended_ms - run.active_ms) / 1000 if run.active_ms and run.ended_ms else 0.0
+
+
+def format_active_time(run: RunView) -> str:
+    """Format the time for which the faults of a run were active."""
+    return UNKNOWN_TIME if run.has_ended_without_revert and run.granted_ms else format_duration(active_seconds(run))
 
 
 def format_time_to_stop(report: TaskReport) -> str:

@@ -9,6 +9,7 @@ A class whose name ends in `Body` is a request. A *view* is the public form of s
 - `tasks` covers validating, previewing, submitting and inspecting tasks, and `report` covers a task's report.
 - `diagnosis` defines the causes of a failure that a report can name, and `scan_report` the report of a scan.
 - `finding_details` has the parts of a finding that stay on the user's machine.
+- `unconfirmed` has the faults that may still be active, and the sentences about them.
 - `explanations` explains a finished task in plain language.
 - `redaction` removes secrets from experiments before they are shown, and `request_names` names their requests.
 

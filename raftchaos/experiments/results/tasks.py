@@ -16,9 +16,10 @@ from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Reason
 from raftchaos.experiments.results.scan_report import ScanReport
+from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
 from raftchaos.experiments.state.dependency_calls import DependencyUse
 from raftchaos.experiments.state.runs import Effect
-from raftchaos.experiments.state.statuses import CoordinationMode, ReasonCategory, TaskStatus, Verdict
+from raftchaos.experiments.state.statuses import CoordinationMode, InterruptReason, ReasonCategory, TaskStatus, Verdict
 from raftchaos.faults.spec.common_parameters import CommonParameters
 from raftchaos.proxy.results.coverage import Coverage
 
@@ -163,6 +164,11 @@ class RunView(ApiObject, frozen=True):
     """`reason` in plain words."""
     coverage: tuple[Coverage, ...] = ()
     """For each of `effects`, what the fault affected, what it did not match, and what it could not affect."""
+
+    @property
+    def has_ended_without_revert(self) -> bool:
+        """Whether the run ended without a confirmed revert, so that `ended_ms` does not tell when its faults ended."""
+        return self.status is RunStatus.REVERT_FAILED or self.reason == InterruptReason.NODE_FAILED
 
 
 class StepDefinition(ApiObject, frozen=True, omit_defaults=True):
@@ -359,8 +365,8 @@ class TaskRow(ApiResponse, frozen=True):
     """The completed fraction of the task, from 0 to 1."""
     failed_steps: tuple[str, ...] = ()
     """The names of the steps that failed on at least one node."""
-    lost_nodes: tuple[str, ...] = ()
-    """The nodes that fell silent during a fault of the task, and did not confirm its revert before the task ended."""
+    unconfirmed_faults: tuple[UnconfirmedFault, ...] = ()
+    """The faults of the task that may still be active. The list can change after the task has ended."""
     nodes: dict[str, NodeOutcome] | None = None
     """The outcome on each node.
 

@@ -6,7 +6,7 @@ from msgspec import Struct, field
 
 from raftchaos.common.runs import RunId
 from raftchaos.experiments.state.nodes import Node
-from raftchaos.experiments.state.runs import Run
+from raftchaos.experiments.state.runs import Run, UnrevertedRun
 from raftchaos.experiments.state.tasks import Task
 
 
@@ -23,12 +23,12 @@ class ExecutionState(Struct, frozen=True):
 
     Each summary is encoded by `raftchaos.cluster.state_machine.task_summary.summarize`.
     """
-    unreverted_runs: dict[RunId, Run] = field(default_factory=dict)
-    """The runs whose faults could not be reverted, including runs of finished tasks.
+    unreverted_runs: dict[RunId, UnrevertedRun] = field(default_factory=dict)
+    """The runs that have ended without a confirmed revert, including those of finished tasks and of removed nodes."""
 
-    Such a run counts toward the limits on simultaneous faults until its node reports a successful revert, restarts or
-    is removed.
-    """
+    def fault_types_of(self, run: RunId) -> tuple[str, ...]:
+        """Return the types of the faults of a run of an unfinished task."""
+        return tuple(fault.type for fault in self.tasks[run.task].orchestration.steps[run.step].faults)
 
     def runs_of(self, task: str) -> list[Run]:
         """Return the runs of a task, sorted by ID."""

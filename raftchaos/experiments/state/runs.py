@@ -89,3 +89,36 @@ class Run(Record, frozen=True, array_like=True):
     def ended(self) -> bool:
         """Whether the run is over. Only its effects can still change."""
         return self.status in ENDED_RUN_STATUSES
+
+
+class UnrevertedRun(Record, frozen=True, omit_defaults=True):
+    """The record of a run whose revert is not confirmed. It outlives the run's task and the run's node."""
+
+    run: Run
+    """The run with its targets, as it was when it ended."""
+    fault_types: tuple[str, ...] = ()
+    is_node_removed: bool = False
+    dismissed_by: str | None = None
+    """The name of the operator who has taken over the responsibility for the faults, or None."""
+
+    @property
+    def id(self) -> RunId:
+        """The ID of the run."""
+        return self.run.id
+
+    @property
+    def is_dismissed(self) -> bool:
+        """Whether an operator has dismissed the record."""
+        return self.dismissed_by is not None
+
+    @property
+    def is_known_active(self) -> bool:
+        """Whether the node has reported that the faults remain, and no operator has dismissed them.
+
+        The faults of a lost node are merely unconfirmed: they end with its lease, unless its processes cannot run.
+        """
+        return self.run.status is RunStatus.REVERT_FAILED and not self.is_dismissed
+
+    def can_be_confirmed_by(self, node: str) -> bool:
+        """Return whether the member with this name is the one that executed the run."""
+        return self.run.node == node and not self.is_node_removed

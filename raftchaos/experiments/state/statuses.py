@@ -41,7 +41,7 @@ class TaskStatus(StrEnum):
     PAUSED = "paused"
     REVERTING = "reverting"
     RECOVERING = "recovering"
-    """All faults are reverted, and the task is waiting for the service to recover."""
+    """All runs have ended, and the task is waiting for the service to recover."""
     COMPLETED = "completed"
     FAILED = "failed"
     ABORTED = "aborted"
@@ -79,13 +79,11 @@ EXIT_CODES = {Verdict.PASSED: 0, Verdict.OBSERVED: 0, Verdict.FAILED: 1, Verdict
 
 
 def exit_code(status: TaskStatus, verdict: Verdict | None) -> int:
-    """Return the exit code of a command that has waited for a task.
+    """Return the exit code of a command that has waited for a task which has left no fault behind.
 
     The code is 0 if the verdict is `passed` or `observed`, and 1 if it is `failed`. It is 4 if the verdict is
-    `inconclusive` or absent, or if the task was cancelled or halted. It is 6 if a fault could not be reverted.
+    `inconclusive` or absent, or if the task was cancelled or halted.
     """
-    if status is TaskStatus.REVERT_FAILED:
-        return 6
     if status in (TaskStatus.CANCELLED, TaskStatus.HALTED) or verdict is None:
         return 4
     return EXIT_CODES[verdict]

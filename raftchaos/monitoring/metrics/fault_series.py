@@ -11,9 +11,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.faults.results.observed_faults import ObservedFault
-from raftchaos.monitoring.metrics.catalog.faults import FAULT_VALUES, MISMATCH_KINDS
+from raftchaos.monitoring.metrics.catalog.faults import FAULT_VALUES, MISMATCH_KINDS, UNCONFIRMED_STATUSES
 from raftchaos.monitoring.metrics.catalog.metric import OTHER
 from raftchaos.monitoring.metrics.counts import PeerCounters, increment
 from raftchaos.monitoring.metrics.families import (
@@ -44,6 +45,8 @@ def fault_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Fami
     yield by_label("raftchaos_revert_failures_total", counts.failed_reverts)
     yield histogram("raftchaos_revert_seconds", counts.revert_durations)
     yield _count_by_fault_type("raftchaos_active_faults", (active.fault for active in source.active_faults()))
+    statuses = [str(fault.status) for fault in unconfirmed_faults(source.state)]
+    yield by_label("raftchaos_unconfirmed_reverts", {status: statuses.count(status) for status in UNCONFIRMED_STATUSES})
     # Despite its name, `drift_check.observed` lists every fault that was checked, including the missing ones. `journal`
     # is true if the undo journal lists the fault.
     wanted_types = (

@@ -21,6 +21,7 @@ from raftchaos.cluster.messages.faults import ActiveFault
 from raftchaos.cluster.messages.reverts import UnrevertedFault
 from raftchaos.cluster.planning.blast_radius import fault_keys
 from raftchaos.cluster.state_machine.commands import RunActive, RunFinished, StartRun
+from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common import limits
 from raftchaos.common.errors import ApiServerFailed, NotFound, RaftchaosError, Refused
 from raftchaos.common.runs import RunId, RunStatus
@@ -96,13 +97,22 @@ class Agent:
         self.wake()
 
     def active_faults(self) -> tuple[ActiveFault, ...]:
-        """Return the faults that are, or may still be, active on this node."""
-        return tuple(
+        """Return the faults that are, or may still be, active on this node, including those from before a restart."""
+        faults = [
             ActiveFault(str(run), fault, target, local.problem or "")
             for run, local in sorted(self._runs.items())
             if local.may_be_active
             for fault, target in self._executor.injections(str(run))
-        )
+        ]
+        # This process has not injected the leftovers of the undo journal, so only the cluster knows what they are.
+        if leftover_runs := self._executor.unfinished_runs() - set(map(str, self._runs)):
+            faults += [
+                ActiveFault(unconfirmed.run, fault, ", ".join(unconfirmed.targets), unconfirmed.problem or "")
+                for unconfirmed in unconfirmed_faults(self._peer.state, node=self._peer.name)
+                if unconfirmed.run in leftover_runs
+                for fault in unconfirmed.faults
+            ]
+        return tuple(faults)
 
     def unreverted_faults(self) -> list[UnrevertedFault]:
         """Return every fault on this node that is not known to be reverted.
@@ -198,7 +208,7 @@ class Agent:
         self._offered_at = decision.offered_at
         for action in decision.actions:
             self._perform(action)
-        self._reporter.keep_only({*view.state.runs, *self._runs})
+        self._reporter.keep_only({*view.state.runs, *view.state.unreverted_runs, *self._runs})
         self._throttle.keep_only(set(view.state.runs))
         self._retry_start_at = {run: due for run, due in self._retry_start_at.items() if run in self._grant_epochs}
         if self._is_stopping and not any(local.may_be_active for local in self._runs.values()):
@@ -233,7 +243,9 @@ class Agent:
     @property
     def _is_idle(self) -> bool:
         """Whether there are no runs here or in the cluster, so that only a log entry can bring new work."""
-        return self._is_log_replayed and not (self._runs or self._peer.state.runs)
+        state = self._peer.state
+        has_runs = self._runs or state.runs or reconcile.runs_to_confirm(state, self._peer.name)
+        return self._is_log_replayed and not has_runs
 
     def _seconds_until_next_tick(self) -> float | None:
         """Return the seconds until the next deadline, or None if the agent is idle.

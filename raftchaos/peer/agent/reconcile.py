@@ -162,7 +162,13 @@ def reconcile(view: View) -> Decision:
     if view.log_replayed:
         for run_id in sorted(view.state.runs):
             actions.extend(_reconcile_desired(view, view.state.runs[run_id], grant_epochs, offered_at))
+        actions.extend(_confirm_untracked(view))
     return Decision(tuple(actions), grant_epochs, offered_at)
+
+
+def runs_to_confirm(state: ClusterState, node: str) -> list[RunId]:
+    """Return the ended runs for which the cluster still waits for this node's confirmation of the revert."""
+    return sorted(record.id for record in state.unreverted_runs.values() if record.can_be_confirmed_by(node))
 
 
 def offer_delay(node: str, run: RunId) -> float:
@@ -250,8 +256,8 @@ def _reconcile_reverted(view: View, local: LocalRun, desired: Run | None) -> Ite
     report = ReportFinished(local.id, local.status, local.reason, local.effects)
     if desired is not None and desired.live and _is_own_run(view, desired):
         yield report
-    elif local.id in view.state.unreverted_runs:
-        yield report  # The revert was reported as failed, and has now succeeded.
+    elif local.id in runs_to_confirm(view.state, view.node):
+        yield report  # The cluster has ended the run without the confirmation of its revert.
     elif (
         desired is not None
         and desired.node == view.node
@@ -303,6 +309,15 @@ def _reconcile_untracked(view: View, run: Run, grant_epochs: Mapping[RunId, int]
         and _are_targets_free(view, run)
     ):
         yield Start(run.id)
+
+
+def _confirm_untracked(view: View) -> Iterator[Action]:
+    """Confirm the revert of each run that the cluster granted, and then ended before this node had started it."""
+    for run_id in runs_to_confirm(view.state, view.node):
+        was_never_started = run_id not in view.local_runs and str(run_id) not in view.unfinished_runs
+        # The runs of earlier incarnations are confirmed by the registration.
+        if was_never_started and _is_own_run(view, view.state.unreverted_runs[run_id].run):
+            yield ReportFinished(run_id, RunStatus.INTERRUPTED, str(InterruptReason.LEASE))
 
 
 def _may_request(view: View, run: Run, offered_at: Mapping[RunId, float]) -> bool:

@@ -11,13 +11,24 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos.cluster.messages.reverts import RevertConfirmation, UnrevertedFault
 from raftchaos.cluster.replicated_log import ReplicaStatus
-from raftchaos.cluster.reverts.confirmation import NodeReport, decide
-from raftchaos.cluster.state_machine.open_reverts import is_stopped, nodes_to_confirm
+from raftchaos.cluster.reverts.confirmation import (
+    MAX_LISTED_FAULTS,
+    NodeReport,
+    decide,
+    nodes_to_confirm,
+    unchecked_faults,
+)
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common.records.record import PeerMessage
 from raftchaos.common.system.clock import Backoff
+from raftchaos.experiments.results.unconfirmed import UnconfirmedFault, UnconfirmedStatus
 from raftchaos.experiments.state.nodes import NodeStatus
+from raftchaos.experiments.state.statuses import TaskStatus
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.agent.wakeups import wait_for_event
 
@@ -46,6 +57,8 @@ class RevertResponse(PeerMessage, frozen=True):
     report: NodeReport
     nodes: tuple[str, ...] | None = None
     """The nodes that must confirm, if the request asks for them and the state of `node` is up to date."""
+    unchecked_faults: tuple[UnconfirmedFault, ...] = ()
+    """The first faults about which no node is asked, if `nodes` is set. They lack their targets, to save space."""
 
 
 @dataclass(slots=True)
@@ -58,6 +71,8 @@ class _Check:
     """The nodes that have not confirmed, but still may."""
     reported_nodes: set[str] | None = None
     """The nodes that must confirm according to other peers, or None if none with an up-to-date state has named them."""
+    reported_faults: tuple[UnconfirmedFault, ...] = ()
+    """The faults about which no node is asked, according to the latest peer that has named the nodes."""
     complete: asyncio.Event = field(default_factory=asyncio.Event)
 
 
@@ -88,21 +103,21 @@ class RevertChecker:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout
         backoff = Backoff(_FIRST_POLL_SECONDS, _MAX_POLL_SECONDS)
-        known_faults: dict[str, list[UnrevertedFault]] = {peer.name: []}
         check_id = peer.request_ids.next()
         check = _Check()
         self._checks[check_id] = check
         try:
             while True:
                 status = peer.log.status()
-                # Earlier entries stay, because the state forgets the faults of a task that ends meanwhile.
-                for name, faults in nodes_to_confirm(peer.state, task).items():
-                    known_faults[name] = faults or known_faults.get(name, [])
-                for name in check.reported_nodes or ():
+                known_faults = nodes_to_confirm(peer.state, task)
+                for name in (peer.name, *(check.reported_nodes or ())):
                     known_faults.setdefault(name, [])
+                unchecked = (
+                    unchecked_faults(peer.state, task) if check.reported_nodes is None else check.reported_faults
+                )
                 check.reports[peer.name] = self._report(task)
                 knows_all_nodes = _knows_all_nodes(status) or check.reported_nodes is not None
-                result = decide(known_faults, check.reports, knows_all_nodes=knows_all_nodes)
+                result = decide(known_faults, check.reports, unchecked, knows_all_nodes=knows_all_nodes)
                 check.awaited = {
                     node.name for node in result.unconfirmed_nodes if self._request_report(check_id, node.name, task)
                 }
@@ -131,18 +146,28 @@ class RevertChecker:
 
     def _report(self, task: str | None) -> NodeReport:
         state = self._peer.state
-        faults = [fault for fault in self._unreverted_faults() if task is None or fault.run.startswith(f"{task}/")]
+        recorded_faults = unconfirmed_faults(state, node=self._peer.name)
+        dismissed_runs = {fault.run for fault in recorded_faults if fault.status is UnconfirmedStatus.DISMISSED}
+        faults = [
+            fault
+            for fault in self._unreverted_faults()
+            if fault.run not in dismissed_runs and (task is None or fault.run.startswith(f"{task}/"))
+        ]
         is_halted = self._is_halted() or state.halted
-        return NodeReport.of(faults, is_stopped=is_halted or (task is not None and is_stopped(state, task)))
+        return NodeReport.of(faults, is_stopped=is_halted or (task is not None and _is_stopped(state, task)))
 
     def _on_request(self, sender: str, request: RevertRequest) -> None:
         if request.to != self._peer.name:
             self._peer.bus.relay(request.to, request)
             return
-        nodes = None
+        response = RevertResponse(request.id, self._peer.name, request.requester, self._report(request.task))
         if request.needs_nodes and _knows_all_nodes(self._peer.log.status()):
-            nodes = tuple(nodes_to_confirm(self._peer.state, request.task))
-        response = RevertResponse(request.id, self._peer.name, request.requester, self._report(request.task), nodes)
+            faults = unchecked_faults(self._peer.state, request.task)[:MAX_LISTED_FAULTS]
+            response = replace(
+                response,
+                nodes=tuple(nodes_to_confirm(self._peer.state, request.task)),
+                unchecked_faults=tuple(replace(fault, targets=()) for fault in faults),
+            )
         self._peer.bus.send(sender, response)  # It returns the way the request came.
 
     def _on_response(self, sender: str, response: RevertResponse) -> None:
@@ -152,6 +177,7 @@ class RevertChecker:
             check.reports[response.node] = response.report
             if response.nodes is not None:
                 check.reported_nodes = {*(check.reported_nodes or ()), *response.nodes}
+                check.reported_faults = response.unchecked_faults
             if response.report.obstacle is None and response.node in check.awaited:
                 check.awaited.remove(response.node)
                 if not check.awaited:
@@ -164,3 +190,11 @@ def _knows_all_nodes(status: ReplicaStatus) -> bool:
         # No node can have joined without the only member.
         return status.quorum.voters == (status.name,) and not status.observers
     return status.ready and status.quorum.has_quorum
+
+
+def _is_stopped(state: ClusterState, task_id: str) -> bool:
+    """Return whether the state shows that a task may inject no faults now."""
+    task = state.tasks.get(task_id)
+    if task is None:
+        return task_id in state.finished_tasks
+    return task.final_status is not None or task.status in (TaskStatus.PAUSED, TaskStatus.RECOVERING)

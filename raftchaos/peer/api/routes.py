@@ -17,7 +17,7 @@ from raftchaos.cluster.messages import cluster, faults
 from raftchaos.cluster.messages import scans as scan_types
 from raftchaos.cluster.messages import scenarios as scenario_types
 from raftchaos.cluster.messages import schedules as schedule_types
-from raftchaos.cluster.messages.reverts import RevertConfirmation
+from raftchaos.cluster.messages.reverts import DismissalBody, DismissalResponse, RevertConfirmation
 from raftchaos.cluster.messages.temporary_proxies import OwnedProxies, RedirectBody, TemporaryProxyBody
 from raftchaos.common import limits
 from raftchaos.common.identity.roles import Role
@@ -123,7 +123,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("POST", "/nodes/{name}/drain", Role.OPERATOR, mutations.drain, cluster.NodeView),
     _api("POST", "/nodes/{name}/uncordon", Role.OPERATOR, mutations.uncordon, cluster.NodeView),
     _api("POST", "/nodes/{name}/promote", Role.ADMIN, mutations.promote, cluster.NodeView),
-    _api("DELETE", "/nodes/{name}", Role.ADMIN, mutations.remove_node, cluster.RemovalResponse),
+    _api("DELETE", "/nodes/{name}", Role.ADMIN, mutations.remove_node, cluster.NodeRemovalResponse),
     _api("GET", "/tasks", Role.VIEWER, queries.tasks, tasks.Tasks, query=_PAGE_QUERY),
     _api("POST", "/tasks", Role.OPERATOR, mutations.submit, tasks.TaskView, body=tasks.TaskBody),
     _api("POST", "/tasks/preview", Role.VIEWER, mutations.preview, tasks.PreviewResponse, body=tasks.PreviewBody),
@@ -182,6 +182,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("GET", "/events", Role.VIEWER, events.events, query=_EVENTS_QUERY, media_type="text/event-stream"),
     _api("GET", "/audit", Role.ADMIN, queries.audit, access_types.AuditTrail, query=_AUDIT_QUERY),
     _api("POST", "/halt", Role.OPERATOR, mutations.halt, cluster.HaltResponse, body=cluster.HaltBody),
+    _api("POST", "/reverts/dismiss", Role.OPERATOR, mutations.dismiss, DismissalResponse, body=DismissalBody),
     _api("GET", "/reverts", Role.VIEWER, queries.reverts, RevertConfirmation, query=_REVERTS_QUERY),
     _api("POST", "/resume", Role.ADMIN, mutations.resume, cluster.ResumeResponse, body=cluster.ResumeBody),
     _api("GET", "/proxies", Role.VIEWER, forward_to_node(queries.proxies), faults.Proxies, query=_NODE_QUERY),

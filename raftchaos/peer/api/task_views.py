@@ -13,7 +13,6 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import asdict, replace
 
 from raftchaos.cluster.planning.estimate import completed_fraction, current_step
-from raftchaos.cluster.state_machine.open_reverts import lost_nodes, lost_nodes_of_summary
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.cluster.state_machine.task_history import TaskWithRuns
 from raftchaos.cluster.state_machine.task_summary import (
@@ -23,6 +22,7 @@ from raftchaos.cluster.state_machine.task_summary import (
     full_summary,
     worst_status,
 )
+from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common.errors import NotFound, UsageError
 from raftchaos.common.hints import DidYouMean, InspectWith
 from raftchaos.common.runs import RunStatus
@@ -48,6 +48,7 @@ from raftchaos.experiments.results.tasks import (
     TaskRow,
     TaskView,
 )
+from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
 from raftchaos.experiments.state.evaluation import Evaluation, ResponseTimePercentiles, StoredProbeSummary
 from raftchaos.experiments.state.progress import Progress
 from raftchaos.experiments.state.runs import Run
@@ -65,8 +66,10 @@ def find_task(state: ClusterState, task: str, now_ms: int) -> TaskView:
     """Return the view of a task, with its steps and runs. Raise NotFound for an unknown id."""
     require_task(state, task)
     if task in state.tasks:
-        return _unfinished_view(state.tasks[task], state.runs_of(task), now_ms)
-    return _summary_view(decode_summary(state.finished_tasks[task]), now_ms)
+        view = _unfinished_view(state.tasks[task], state.runs_of(task), now_ms)
+    else:
+        view = _summary_view(decode_summary(state.finished_tasks[task]), now_ms)
+    return replace(view, unconfirmed_faults=unconfirmed_faults(state, task=task))
 
 
 def require_task(state: ClusterState, task: str) -> None:
@@ -134,13 +137,17 @@ def _ordered_task_ids(state: ClusterState) -> list[str]:
 
 
 def _rows(state: ClusterState, runs: dict[str, list[Run]], now_ms: int) -> Iterator[TaskRow]:
+    faults_by_task: dict[str, list[UnconfirmedFault]] = {}
+    for fault in unconfirmed_faults(state):
+        faults_by_task.setdefault(fault.task, []).append(fault)
     for task_id, task_runs in runs.items():
         unfinished_task = state.tasks.get(task_id)
-        yield (
+        row = (
             _unfinished_row(unfinished_task, task_runs, now_ms)
             if unfinished_task
             else _summary_row(decode_summary(state.finished_tasks[task_id]))
         )
+        yield replace(row, unconfirmed_faults=tuple(faults_by_task.get(task_id, ())))
 
 
 def _unfinished_view(task: Task, runs: Sequence[Run], now_ms: int) -> TaskView:
@@ -232,7 +239,6 @@ def _summary_row(task: FinishedTask) -> TaskRow:
         current_step=0 if steps_omitted else max(started_step_numbers, default=0),
         progress=1.0,
         failed_steps=tuple(step.name for step in task.steps if step.status in FAILED_STATUSES),
-        lost_nodes=lost_nodes_of_summary(task),
         nodes={
             name: NodeOutcome(node.outcome, node.reason, node.runs, node.affected_count, node.effects)
             for name, node in task.nodes.items()
@@ -326,7 +332,6 @@ def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
         url=first_url(task.orchestration),
         progress=round(completed_fraction(task, runs, now_ms), 4),
         failed_steps=tuple(task.orchestration.steps[step].name for step in sorted(failed_step_indexes)),
-        lost_nodes=lost_nodes(runs),
         approved_by=task.approved_by,
         breach=_breach_point(task.evaluation),
     )

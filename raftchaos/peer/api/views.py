@@ -6,7 +6,7 @@ A run is *live* while its faults may be active. An *observer* is a node that rec
 from __future__ import annotations
 
 import functools
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import TypedDict
 
 from raftchaos._version import VERSION
@@ -15,11 +15,12 @@ from raftchaos.analytics.results.views import UncheckedCause
 from raftchaos.cluster.messages.cluster import ClusterStatus, HaltView, NodeCounts, NodeView, NotificationCounts
 from raftchaos.cluster.messages.faults import FaultTypeView, ProxyView
 from raftchaos.cluster.no_quorum import no_quorum_hint, no_quorum_message
-from raftchaos.cluster.planning.blast_radius import nodes_of, runs_in_blast_radius
 from raftchaos.cluster.replicated_log import ReplicaStatus
 from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common.schema.json_schema import schema_of
 from raftchaos.common.text import format_names
+from raftchaos.experiments.results.unconfirmed import UnconfirmedFault, UnconfirmedStatus, left_behind, node_names
 from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.peer.api.interface import PeerServices, ProxyRecord
@@ -57,8 +58,8 @@ def status_view(services: PeerServices, survey: Survey, envelope_fields: Envelop
     local_halts = [halt for halt in services.local_halts() if halt.id not in state.halts]
     halts = sorted([*state.halts.values(), *local_halts], key=lambda halt: (halt.wall_ms, halt.id))
     node = state.nodes.get(services.name)
-    nodes_with_faults = sorted(nodes_of(runs_in_blast_radius(state)))
-    unsafe_reasons = list(_unsafe_reasons(state, replica, nodes_with_faults, survey, halted=bool(halts)))
+    faults = unconfirmed_faults(state)
+    unsafe_reasons = list(_unsafe_reasons(state, replica, faults, survey, halted=bool(halts)))
     if health.is_expected_by_other_cluster:
         unsafe_reasons.append("another cluster takes this peer for one of its members")
     return ClusterStatus(
@@ -78,7 +79,10 @@ def status_view(services: PeerServices, survey: Survey, envelope_fields: Envelop
         halted=bool(halts),
         halts=tuple(HaltView(halt.id, halt.reason, halt.origin, halt.wall_ms) for halt in halts),
         unsafe_reasons=tuple(unsafe_reasons),
-        nodes_with_faults=tuple(nodes_with_faults),
+        nodes_with_faults=tuple(
+            node_names(fault for fault in faults if fault.status is not UnconfirmedStatus.DISMISSED)
+        ),
+        unconfirmed_faults=faults,
         nodes=node_counts(state),
         tasks_unfinished=len(state.tasks),
         tasks_finished=len(state.finished_tasks),
@@ -100,7 +104,7 @@ def status_view(services: PeerServices, survey: Survey, envelope_fields: Envelop
 def _unsafe_reasons(
     state: ClusterState,
     replica: ReplicaStatus,
-    nodes_with_faults: list[str],
+    faults: Sequence[UnconfirmedFault],
     survey: Survey,
     *,
     halted: bool,
@@ -119,7 +123,9 @@ def _unsafe_reasons(
     # Without a quorum, nodes revert their faults but cannot record this in the replicated state. The state would then
     # list disruptions that have already ended.
     if has_quorum:
-        yield from _ongoing_disruptions(state, nodes_with_faults)
+        yield from _ongoing_disruptions(state, faults)
+    if nodes := node_names(left_behind(faults)):
+        yield f"a revert is not confirmed at {format_names(nodes)}"
     yield from _service_problems(survey)
     if has_quorum:  # Otherwise, the first reason already says that nodes are missing.
         yield from _unknown_conditions(survey)
@@ -151,7 +157,7 @@ def _unknown_conditions(survey: Survey) -> Iterator[str]:
             yield f"{prefix}: {format_names(names)}"
 
 
-def _ongoing_disruptions(state: ClusterState, nodes_with_faults: list[str]) -> Iterator[str]:
+def _ongoing_disruptions(state: ClusterState, faults: Sequence[UnconfirmedFault]) -> Iterator[str]:
     """Yield descriptions of the failed nodes, unfinished experiments and active faults in the cluster."""
     failed_nodes = sorted(name for name, node in state.nodes.items() if node.status is NodeStatus.FAILED)
     if failed_nodes:
@@ -159,8 +165,8 @@ def _ongoing_disruptions(state: ClusterState, nodes_with_faults: list[str]) -> I
     if state.tasks:
         subject = "1 experiment is" if len(state.tasks) == 1 else f"{len(state.tasks)} experiments are"
         yield f"{subject} under way"
-    if nodes_with_faults:
-        yield f"faults are active at {format_names(nodes_with_faults)}"
+    if nodes := node_names(fault for fault in faults if fault.status is UnconfirmedStatus.LIVE):
+        yield f"faults are active at {format_names(nodes)}"
 
 
 def node_counts(state: ClusterState) -> NodeCounts:
@@ -179,28 +185,24 @@ def nodes_view(services: PeerServices, state: ClusterState) -> tuple[NodeView, .
     """Return the views of all nodes, sorted by name."""
     replica = services.status()
     replication_lag = services.replication_lag()
-    live_runs: dict[str, list[str]] = {}
-    for run_id in sorted(state.runs):
-        if state.runs[run_id].live:
-            live_runs.setdefault(state.runs[run_id].node, []).append(str(run_id))
+    faults_by_node: dict[str, list[UnconfirmedFault]] = {}
+    for fault in unconfirmed_faults(state):
+        faults_by_node.setdefault(fault.node, []).append(fault)
     return tuple(
-        _node_view(node, live_runs.get(name, []), replica, replication_lag, {})
+        _node_view(node, faults_by_node.get(name, []), replica, replication_lag, {})
         for name, node in sorted(state.nodes.items())
     )
 
 
 def node_view(services: PeerServices, state: ClusterState, node: Node, envelope_fields: EnvelopeFields) -> NodeView:
     """Return the view of a node, with its Raft role and its live runs."""
-    live_runs = [
-        str(run_id)
-        for run_id in sorted(run_id for run_id, run in state.runs.items() if run.node == node.name and run.live)
-    ]
-    return _node_view(node, live_runs, services.status(), services.replication_lag(), envelope_fields)
+    faults = unconfirmed_faults(state, node=node.name)
+    return _node_view(node, faults, services.status(), services.replication_lag(), envelope_fields)
 
 
 def _node_view(
     node: Node,
-    live_runs: list[str],
+    faults: Sequence[UnconfirmedFault],
     replica: ReplicaStatus,
     replication_lag: Mapping[str, int],
     envelope_fields: EnvelopeFields,
@@ -240,7 +242,8 @@ def _node_view(
         # node's status instead: the leader marks an unresponsive observer as failed.
         reachable=node.status is not NodeStatus.FAILED if is_observer else name in quorum.reachable,
         lag_entries=0 if name == replica.leader else replication_lag.get(name),
-        live_runs=tuple(live_runs),
+        live_runs=tuple(fault.run for fault in faults if fault.status is UnconfirmedStatus.LIVE),
+        unconfirmed_faults=tuple(faults),
         **envelope_fields,
     )
 

@@ -8,6 +8,7 @@ import logging
 from raftchaos.common.errors import HostEnvironmentError, RaftchaosError
 from raftchaos.common.identity.address_book import AddressBook, TlsFiles, write_address_book
 from raftchaos.common.identity.keystore import AUTHORITIES_FILE, KEYSTORE_DIRECTORY, PEER_FILE
+from raftchaos.common.identity.local_data_dirs import remember_data_dir
 from raftchaos.common.identity.unix_socket import server_socket_path
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.agent.wakeups import watch_state
@@ -18,6 +19,10 @@ LOGGER = logging.getLogger(__name__)
 
 async def keep_address_book(settings: PeerSettings, peer: PeerContext) -> None:
     """Write the address book whenever the members or their addresses change, until cancelled."""
+    try:
+        await asyncio.to_thread(remember_data_dir, settings.data_dir)
+    except (HostEnvironmentError, OSError) as error:  # This is usual in a container.
+        LOGGER.info("once this peer has stopped, commands will not find its data directory by themselves: %s", error)
     changed = watch_state(peer, lambda state: state.nodes)
     changed.set()
     written_members = None

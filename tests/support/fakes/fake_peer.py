@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from raftchaos._version import VERSION
 from raftchaos.analytics.health import compute_health
 from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.views import HealthScore, Insight, Insights
@@ -21,13 +22,12 @@ from raftchaos.cluster.messages.reverts import RevertConfirmation, UnrevertedFau
 from raftchaos.cluster.messages.scans import ExchangeResponse
 from raftchaos.cluster.messages.temporary_proxies import TemporaryProxyBody
 from raftchaos.cluster.replicated_log import CommittedEntry, ProposalResult, ReplicaStatus
-from raftchaos.cluster.reverts.confirmation import NodeReport, decide
+from raftchaos.cluster.reverts.confirmation import NodeReport, decide, nodes_to_confirm, unchecked_faults
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.backup import Backup
 from raftchaos.cluster.state_machine.backup import encode as encode_backup
 from raftchaos.cluster.state_machine.commands import Command
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.cluster.state_machine.open_reverts import nodes_to_confirm
 from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
 from raftchaos.cluster.state_machine.task_history import TaskRecord
 from raftchaos.common.errors import AnalystUnavailable, Conflict, NoQuorum, NotFound, RaftchaosError, Refused
@@ -72,7 +72,7 @@ class SharedLog:
                     api_address=f"127.0.0.1:{7480 + 10 * number}",
                     capabilities=FAULTS,
                     proxies=["payments"],
-                    version="0.1.0",
+                    version=VERSION,
                 )
             )
 
@@ -362,7 +362,8 @@ class FakePeer:
             for peer in self._log.peers
             if peer is self or (self.quorum and peer.quorum)
         }
-        return decide({self.name: [], **nodes_to_confirm(self.state, task)}, reports, knows_all_nodes=self.quorum)
+        known_faults = {self.name: [], **nodes_to_confirm(self.state, task)}
+        return decide(known_faults, reports, unchecked_faults(self.state, task), knows_all_nodes=self.quorum)
 
     async def resume(self, halts: Sequence[str] | None) -> Sequence[str]:
         halt_ids = sorted(self.machine.state.halts) if halts is None else list(halts)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -16,29 +18,13 @@ import pytest
 
 from raftchaos.common.identity.address_book import read_address_book
 from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
+from raftchaos.peer.config import default_name
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
+from tests.support.processes.stuck_plugin import write_stuck_plugin
 
 
 def obstacles(response: dict[str, Any]) -> dict[str, str]:
     return {node["name"]: node["obstacle"] for node in response["reverts"]["unconfirmedNodes"]}
-
-
-def write_stuck_plugin(folder: Path) -> dict[str, Any]:
-    """Write a plug-in whose fault is the file `active`, and whose revert fails until the file `repaired` exists.
-
-    Returns:
-        An experiment with that fault on node-1.
-    """
-    plugin = folder / "plugins" / "stuck"
-    plugin.mkdir(parents=True, mode=0o755)
-    (plugin / "inject").write_text(f"#!/bin/sh\ntouch {folder}/active\n")
-    (plugin / "revert").write_text(f"#!/bin/sh\n[ -e {folder}/repaired ] && rm -f {folder}/active\n")
-    for script in plugin.iterdir():
-        script.chmod(0o755)
-    step = {"name": "stuck", "scenario": "custom", "durationSeconds": 300, "parameters": {"plugin": "stuck"}}
-    document = orchestration("parallel", [step])
-    document["spec"]["targetNodes"] = {"names": ["node-1"]}
-    return document
 
 
 def test_a_failed_revert_is_named_by_every_interface(cluster: Cluster, tmp_path: Path) -> None:
@@ -84,13 +70,15 @@ def test_an_observer_confirms_through_the_leader(cluster: Cluster) -> None:
 
 
 class Machine:
-    """A machine on which only node-1 runs. The other peers have another runtime directory, so only TLS reaches them."""
+    """A machine on which only node-1 runs. The other peers have another runtime directory, so only TLS reaches them.
+
+    The peer's data directory is not in the default place, as the guide recommends.
+    """
 
     def __init__(self, cluster: Cluster, folder: Path, runtime_dir: str) -> None:
         self._environment = {RUNTIME_DIR_VARIABLE: runtime_dir, "XDG_STATE_HOME": str(folder / "state")}
         self._environment["XDG_CONFIG_HOME"] = str(folder / "config")
         self.peer = PeerProcess("node-1", folder)
-        self.peer.data = folder / "state" / "raftchaos" / "node-1"
         self.stuck_experiment = write_stuck_plugin(folder)
         cluster.peers["node-1"] = self.peer
 
@@ -168,8 +156,35 @@ def test_halt_names_the_faults_that_a_killed_peer_has_left(cluster: Cluster, mac
     halt = machine.cli("halt")
     assert halt.returncode == 6, halt.stdout + halt.stderr
     assert f"node-1: the peer is not running, and its undo journal has open records: run {task}/" in halt.stdout
-    assert f"--data-dir {machine.peer.data}" in halt.stderr
     assert cluster["node-3"].status()["halted"]
     (tmp_path / "repaired").touch()
     assert machine.cli("fault", "revert", "--all").returncode == 0
     assert machine.cli("halt").returncode == 0
+
+
+def test_revert_all_finds_a_frozen_peer_beside_the_folder_of_an_earlier_one(
+    cluster: Cluster, machine: Machine, tmp_path: Path
+) -> None:
+    (tmp_path / "state" / "raftchaos" / default_name() / "undo").mkdir(parents=True)
+    cluster.submit(machine.stuck_experiment, cluster["node-2"])
+    wait_until((tmp_path / "active").exists, 60, "the fault is on")
+    machine.peer.signal(signal.SIGSTOP)
+    for child in machine.peer.children():
+        child.send_signal(signal.SIGSTOP)
+    (tmp_path / "repaired").touch()
+    result = machine.cli("fault", "revert", "--all")
+    assert (result.returncode, (tmp_path / "active").exists()) == (0, False), result.stdout + result.stderr
+
+
+def test_the_advice_of_a_run_whose_peer_freezes_works(cluster: Cluster, machine: Machine, tmp_path: Path) -> None:
+    file = tmp_path / "stuck.yaml"
+    file.write_text(json.dumps(machine.stuck_experiment))
+    with ThreadPoolExecutor(1) as pool:
+        waiting = pool.submit(machine.cli, "run", str(file), "--wait", "--peer", f"127.0.0.1:{machine.peer.api}")
+        wait_until((tmp_path / "active").exists, 60, "the fault is on")
+        machine.peer.signal(signal.SIGSTOP)
+        result = waiting.result()
+    (task,) = re.findall(r'"raftchaos task cancel (\S+)"', result.stderr)
+    assert (result.returncode, "--peer" in result.stderr) == (6, False), result.stderr
+    assert "node-1: no response" in cluster["node-2"].cli("task", "cancel", task).stdout
+    assert "halted" in machine.cli("halt").stdout

@@ -112,7 +112,7 @@ def test_a_cluster_is_restored_from_a_backup(cluster: Cluster, shop: Shop, tmp_p
     follower = next(peer for peer in cluster.running() if peer is not leader)
     task = run_experiment(cluster, leader)
     long_task = cluster.submit(orchestration("parallel", [outage("long", 300)]), leader)
-    wait_until(lambda: leader.get(f"/api/v1/tasks/{long_task}")["status"] == "running", 10, "the long task runs")
+    wait_until(lambda: leader.status()["nodesWithFaults"], 30, "the long task has faults")
     file = tmp_path / "cluster.backup"
     backup = run_json("backup", str(file), "--strong", "--peer", f"127.0.0.1:{follower.api}")
     assert backup["bytes"] == file.stat().st_size
@@ -122,7 +122,10 @@ def test_a_cluster_is_restored_from_a_backup(cluster: Cluster, shop: Shop, tmp_p
 
     new = cluster.peers["new-1"] = PeerProcess("new-1", tmp_path, shop.proxies("new-1"))
     arguments = ("--data-dir", str(new.data), "--name", "new-1", "--raft-listen", f"127.0.0.1:{new.raft}")
-    restored = run_json("restore", str(file), *arguments)
+    restoration = run_raftchaos("restore", str(file), *arguments, "-o", "json")
+    restored = json.loads(restoration.stdout)
+    assert restoration.returncode == 6
+    assert {fault["task"] for fault in restored["unconfirmedFaults"]} == {long_task}
     assert restored["tasksEnded"] == [long_task]
     assert restored["nodesDropped"] == ["node-1", "node-2", "node-3"]
     assert run_raftchaos("restore", str(file), *arguments).returncode == 5, "a used folder is refused"

@@ -54,7 +54,7 @@ def home_of_another(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator
 def test_an_inaccessible_home_counts_as_no_home(raftchaos: Command, home_of_another: Path) -> None:
     assert raftchaos("status", "--peer", "127.0.0.1:1").code == 3
     result = raftchaos("fault", "revert", "--all")
-    assert (result.code, f"cannot use {home_of_another}" in result.err) == (5, True)
+    assert (result.code, "run the command as the user of the peer" in result.err) == (2, True)
 
 
 def test_a_command_on_files_finds_the_only_peer_of_the_machine(
@@ -65,8 +65,8 @@ def test_a_command_on_files_finds_the_only_peer_of_the_machine(
     without_peer = raftchaos("fault", "revert", "--all")
     assert (without_peer.code, "found no peer" in without_peer.err) == (2, True)
     (tmp_path / "raftchaos" / "node-1").mkdir(parents=True)
-    with_one_peer = raftchaos("fault", "revert", "--all")
+    with_one_peer = raftchaos("node", "force-new-cluster")
     assert str(tmp_path / "raftchaos" / "node-1") in with_one_peer.err
     (tmp_path / "raftchaos" / "node-2").mkdir()
-    with_two_peers = raftchaos("fault", "revert", "--all")
-    assert (with_two_peers.code, "the peers node-1, node-2" in with_two_peers.err) == (2, True)
+    with_two_peers = raftchaos("node", "force-new-cluster")
+    assert (with_two_peers.code, "node-2 on this machine, expected one" in with_two_peers.err) == (2, True)

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from raftchaos.common.identity.local_data_dirs import default_folder, remember_data_dir
 from raftchaos.faults.journal import offline_revert
 from raftchaos.faults.journal.store import UndoJournal
 from tests.support.cli import CliResult
@@ -35,7 +36,7 @@ def test_a_fault_whose_proxy_process_is_gone_counts_as_reverted(
     result = raftchaos("fault", "revert", "--all", "--data-dir", str(tmp_path), "-o", "json")
     assert (result.code, json.loads(result.out)) == (
         0,
-        {"dataDir": str(tmp_path), "reverted": [RUN], "notReverted": {}},
+        {"dataDirs": [str(tmp_path)], "reverted": [RUN], "notReverted": {}},
     )
     assert [(record.done, record.reverted_by) for record in journal.records().values()] == [(True, "command")]
     assert journal.epoch == 1
@@ -115,3 +116,15 @@ def test_an_unwritable_disk_does_not_prevent_reverting(
     assert result.code == 0, result.err
     assert proxy.asked
     assert not journal.open_records()
+
+
+def test_every_peer_of_the_machine_is_reverted_despite_a_damaged_one(
+    raftchaos: Command, journal: UndoJournal, tmp_path: Path
+) -> None:
+    damaged_journal = default_folder() / "damaged" / "undo" / "journal"
+    damaged_journal.parent.mkdir(parents=True)
+    damaged_journal.write_bytes(b"this is not an undo journal\n" * 10)
+    remember_data_dir(tmp_path)
+    result = raftchaos("fault", "revert", "--all")
+    assert (result.code, str(damaged_journal) in result.err) == (6, True)
+    assert [record.done for record in journal.records().values()] == [True]

@@ -5,12 +5,17 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+from pathlib import Path
 
 import pytest
 
 from raftchaos.cluster.messages.reverts import UnrevertedFault
-from tests.support.cli import AsyncCliRunner
+from raftchaos.cluster.state_machine import snapshot
+from raftchaos.cluster.state_machine.apply.restore import prepare_restored_state
+from raftchaos.peer.lifecycle.recovery import read_backup
+from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
+from tests.support.processes.cluster_driver import run_raftchaos
 from tests.support.waiting import until
 
 STUCK = UnrevertedFault("t/1/0/node-1/1", "latency", "proxy:payments", "latency on proxy:payments: [no] way")
@@ -65,3 +70,22 @@ async def test_a_timeout_names_a_failed_revert(served: ServedPeers, ask: AsyncCl
     assert (result.code, json.loads(result.out)["code"]) == (6, "revert-failed")
     assert "node-1: the revert failed" in result.err
     assert "are reverted" not in result.err
+
+
+async def test_a_backup_without_a_quorum_may_be_old(served: ServedPeers, ask: AsyncCliRunner, tmp_path: Path) -> None:
+    assert "may be old" not in (await ask("backup", str(tmp_path / "current"))).err
+    for peer in served.peers:
+        peer.quorum = False
+    result = await ask("backup", str(tmp_path / "old"))
+    assert (result.code, "may be old" in result.err) == (0, True)
+
+
+async def test_a_restored_cluster_injects_nothing_by_schedule(ask: AsyncCliRunner, tmp_path: Path) -> None:
+    file = tmp_path / "scheduled.yaml"
+    file.write_text(LATENCY_EXPERIMENT + "  schedule: {cron: '* * * * *'}\n")
+    assert (await ask("run", str(file))).code == 0
+    assert (await ask("backup", str(tmp_path / "backup"))).code == 0
+    restored = prepare_restored_state(read_backup(tmp_path / "backup").state, 0)
+    assert snapshot.unpack(restored.state).state.schedules["slow-payments"].suspended
+    arguments = ["restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new"), "--name", "new"]
+    assert "raftchaos schedule resume slow-payments" in (await asyncio.to_thread(run_raftchaos, *arguments)).stdout

@@ -34,6 +34,8 @@ from raftchaos.experiments.results.tasks import PreviewResponse
 from raftchaos.experiments.state.statuses import CoordinationMode
 from tests.support.api.task_views import run, step, task
 
+LOST_FAULT = {"run": "t/1/0/node-2/1", "task": "t", "node": "node-2", "status": "nodeLost"}
+
 
 def test_a_task_with_its_runs(capsys: pytest.CaptureFixture[str]) -> None:
     ended_run = run(status="succeeded", endedMs=11_200, effects=[{"affected": 7, "requests": 9}, {"affected": 1}])
@@ -50,7 +52,7 @@ def test_a_task_with_its_runs(capsys: pytest.CaptureFixture[str]) -> None:
     [
         (11_200, "", "10.2"),
         (5_000, "cancelled", "4.0"),
-        (5_000, "nodeFailed", "≤ 4.0"),
+        (5_000, "nodeFailed", "unknown"),
         # The node was cut off when the run ended, and could report the end only much later.
         (60_200, "", "≤ 59.2"),
     ],
@@ -213,7 +215,7 @@ def test_a_task_that_recovers_says_what_it_waits_for(capsys: pytest.CaptureFixtu
     bars.update(task(status="recovering"))
     render(bars.render())
     assert capsys.readouterr().out.count("its faults are reverted; waiting for the service to recover") == 2
-    render(*task_parts(task(status="recovering", lostNodes=["node-2"])))
+    render(*task_parts(task(status="recovering", unconfirmedFaults=[LOST_FAULT])))
     assert "(the revert is not confirmed by node-2; waiting" in capsys.readouterr().out
 
 
@@ -227,11 +229,12 @@ def test_a_task_that_recovers_says_what_it_waits_for(capsys: pytest.CaptureFixtu
         ("completed", "inconclusive", 4),
         ("cancelled", "inconclusive", 4),
         ("halted", None, 4),
-        ("revertFailed", "failed", 6),
+        ("revertFailed", "failed", 1),
     ],
 )
 def test_exit_codes_of_tasks(status: str, verdict: str | None, code: int) -> None:
     assert task_exit_code(task(status=status, verdict=verdict)) == code
+    assert task_exit_code(task(status=status, verdict=verdict, unconfirmedFaults=[LOST_FAULT])) == 6
 
 
 def test_the_line_display_prints_each_change_once() -> None:

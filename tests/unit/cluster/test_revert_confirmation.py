@@ -11,9 +11,15 @@ from raftchaos.cluster.reverts.confirmation import (
     combine_tasks,
     decide,
     merge,
+    nodes_to_confirm,
+    unchecked_faults,
     with_undo_journal,
 )
 from raftchaos.cluster.reverts.wording import advise, describe_unconfirmed
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.experiments.state.nodes import Node
+from raftchaos.experiments.state.runs import Run, UnrevertedRun
 
 CLEAN = NodeReport(is_stopped=True)
 ACTIVE = UnrevertedFault("t/1/0/b/1", "latency", "proxy:web")
@@ -22,7 +28,7 @@ STUCK = UnrevertedFault("u/1/0/b/1", "custom", "plugin:lock", "custom on plugin:
 
 def confirmation(*, knows_all_nodes: bool = True, **reports: NodeReport) -> RevertConfirmation:
     """Decide for the nodes a and b, of which b is known to have a fault."""
-    return decide({"a": [], "b": [ACTIVE]}, reports, knows_all_nodes=knows_all_nodes)
+    return decide({"a": [], "b": [ACTIVE]}, reports, (), knows_all_nodes=knows_all_nodes)
 
 
 def obstacles(result: RevertConfirmation) -> dict[str, RevertObstacle]:
@@ -47,7 +53,7 @@ def test_faults_are_reverted_once_every_node_has_confirmed() -> None:
 def test_one_node_is_enough_to_withhold_the_claim(
     reports: dict[str, NodeReport], obstacle: RevertObstacle, faults: tuple[UnrevertedFault, ...]
 ) -> None:
-    result = decide({"a": [], "b": [ACTIVE]}, {"a": CLEAN, **reports}, knows_all_nodes=True)
+    result = confirmation(knows_all_nodes=True, a=CLEAN, **reports)
     assert (result.reverted, result.confirmed_nodes, obstacles(result)) == (False, ("a",), {"b": obstacle})
     assert result.unconfirmed_nodes[0].faults == faults
     (line,) = describe_unconfirmed(result)
@@ -90,8 +96,21 @@ def test_an_empty_undo_journal_does_not_overrule_the_report_of_a_running_node() 
 
 def test_many_nodes_are_all_named_in_one_line() -> None:
     names = [f"node-{number:02}" for number in range(25)]
-    result = decide({name: [ACTIVE] * 30 for name in names}, {}, knows_all_nodes=True)
+    result = decide({name: [ACTIVE] * 30 for name in names}, {}, (), knows_all_nodes=True)
     assert {len(node.faults) for node in result.unconfirmed_nodes} == {MAX_LISTED_FAULTS}
     (line,) = describe_unconfirmed(result)
     assert line.startswith(", ".join(names))
     assert line.endswith("and 747 more")
+
+
+@pytest.mark.parametrize(("dismissed_by", "is_settled"), [(None, False), ("alice", True)])
+def test_a_new_node_does_not_confirm_for_a_removed_one(dismissed_by: str | None, is_settled: bool) -> None:
+    run = Run(RunId.parse(ACTIVE.run), RunStatus.INTERRUPTED, "b")
+    state = ClusterState(
+        nodes={"b": Node("b", 1, "another directory", "", "")},
+        unreverted_runs={run.id: UnrevertedRun(run, is_node_removed=True, dismissed_by=dismissed_by)},
+    )
+    decision = decide(nodes_to_confirm(state, None), {"b": CLEAN}, unchecked_faults(state, None), knows_all_nodes=True)
+    for result in decision, merge([decision]), combine_tasks([decision]), with_undo_journal(decision, "b", []):
+        assert (result.reverted, result.settled, bool(advise(result))) == (False, is_settled, not is_settled)
+        assert ACTIVE.run in describe_unconfirmed(result)[0]

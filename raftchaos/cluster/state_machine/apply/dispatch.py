@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from raftchaos.cluster.state_machine import commands, results
-from raftchaos.cluster.state_machine.apply import access, halts, nodes, outbox, runs, scans, schedules, tasks
+from raftchaos.cluster.state_machine.apply import access, halts, nodes, outbox, reverts, runs, scans, schedules, tasks
 from raftchaos.cluster.state_machine.apply.transaction import EntryContext, Transaction
 from raftchaos.cluster.state_machine.commands import Command
 from raftchaos.cluster.state_machine.results import CommandResult
@@ -53,6 +53,7 @@ HANDLERS: dict[type[Command], Handler] = {
     commands.StartRun: runs.start_run,
     commands.RunActive: runs.run_active,
     commands.RunFinished: runs.run_finished,
+    commands.DismissFault: reverts.dismiss_fault,
     commands.SaveSchedule: schedules.save_schedule,
     commands.SuspendSchedule: schedules.suspend_schedule,
     commands.DropSchedule: schedules.drop_schedule,

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.planning import admission
 from raftchaos.cluster.state_machine import commands, results
-from raftchaos.cluster.state_machine.apply import outbox, transitions
+from raftchaos.cluster.state_machine.apply import outbox, reverts, transitions
 from raftchaos.cluster.state_machine.apply.access import admitted_key, pin_key, revoke_node
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.cluster.state_machine.results import CommandResult
@@ -160,7 +160,7 @@ def update_proxies(transaction: Transaction, command: commands.UpdateProxies) ->
 
 
 def node_failed(transaction: Transaction, command: commands.NodeFailed) -> CommandResult:
-    """Mark a node as failed and end its runs. The node's lease has expired, so its faults are already reverted."""
+    """Mark a node as failed and end its runs. Its lease has expired, but only the node can confirm its reverts."""
     node = transaction.nodes.get(command.name)
     if node is None or node.incarnation != command.incarnation:
         return _incarnation_not_found(command.name, command.incarnation)
@@ -178,6 +178,8 @@ def node_failed(transaction: Transaction, command: commands.NodeFailed) -> Comma
             continue
         if run.live:
             transaction.transition_run(run, command.kind, RunStatus.INTERRUPTED, reason=run_reasons.NODE_FAILED)
+            if not reverts.is_first_release_cluster(transaction):
+                reverts.record_lost_run(transaction, run)
         elif run.status is RunStatus.PLANNED:
             skip_reason = run_reasons.NODE_DRAINED if node.drained else run_reasons.NODE_FAILED
             transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=skip_reason)
@@ -227,7 +229,7 @@ def drain_node(transaction: Transaction, command: commands.DrainNode) -> Command
 
 
 def remove_node(transaction: Transaction, command: commands.RemoveNode) -> CommandResult:
-    """Remove a node from the registry, which frees its name for a new peer."""
+    """Remove a node from the registry, which frees its name for a new peer. Its unconfirmed faults stay listed."""
     node = transaction.nodes.get(command.name)
     if node is None or command.directory not in ("", node.data_directory_id):
         return _node_not_found(command.name)
@@ -242,8 +244,10 @@ def remove_node(transaction: Transaction, command: commands.RemoveNode) -> Comma
         return results.refuse(results.REFUSED, f"{node.name} is the last node", hint="stop its peer instead")
     transaction.nodes.drop(node.name)
     revoke_node(transaction, node.name, node.data_directory_id)
-    for run_id in sorted(run_id for run_id, run in transaction.unreverted_runs.items() if run.node == node.name):
-        transaction.unreverted_runs.drop(run_id)
+    if reverts.is_first_release_cluster(transaction):
+        reverts.drop_records_of(transaction, node.name)
+    else:
+        reverts.mark_node_removed(transaction, node.name)
     for run_id in sorted(transaction.runs):
         run = transaction.runs[run_id]
         if run.node == node.name and run.status is RunStatus.PLANNED:
@@ -316,8 +320,7 @@ def _end_earlier_runs(transaction: Transaction, node: Node) -> None:
             transaction.transition_run(
                 run, transitions.REGISTER, RunStatus.INTERRUPTED, reason=run_reasons.PEER_RESTARTED
             )
-    for run_id in sorted(run_id for run_id, run in transaction.unreverted_runs.items() if run.node == node.name):
-        transaction.unreverted_runs.drop(run_id)
+    reverts.drop_records_of(transaction, node.name)
 
 
 def _updated_incidents(node: Node, now_ms: int, new_reason: str = "", until_ms: int = 0) -> tuple[NodeIncident, ...]:

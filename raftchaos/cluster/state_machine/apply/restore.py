@@ -5,15 +5,19 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos.cluster.state_machine import commands, snapshot
 from raftchaos.cluster.state_machine.access import Access
-from raftchaos.cluster.state_machine.apply import outbox
+from raftchaos.cluster.state_machine.apply import outbox, reverts
 from raftchaos.cluster.state_machine.apply.tasks import finish, wind_down
 from raftchaos.cluster.state_machine.apply.transaction import EntryContext, Transaction
 from raftchaos.cluster.state_machine.dedup import ResultCache
+from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.reasons.execution import RestoredFromBackup
 from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
 from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.statuses import TaskStatus
 
@@ -32,6 +36,10 @@ class RestoredState:
     """The IDs of the tasks that were unfinished."""
     dropped_nodes: tuple[str, ...]
     """The names of the old cluster's nodes."""
+    suspended_schedules: tuple[str, ...]
+    """The names of the schedules that were active."""
+    unconfirmed_faults: tuple[UnconfirmedFault, ...]
+    """The faults that may have been active at the time of the backup."""
 
 
 def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
@@ -40,6 +48,9 @@ def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
     All nodes, access tokens and certificate authorities are dropped. An unfinished task ends as halted, unless it was
     already ending with another status. The finished tasks, the halts in effect and the IDs of earlier tasks are kept.
     The audit trail continues from the position that the backup records.
+
+    Faults whose revert the backup does not show stay listed, as those of removed nodes. Schedules are suspended,
+    because the new cluster would otherwise inject faults before anyone has looked at it.
 
     Raises:
         ValueError: If the snapshot is invalid.
@@ -51,17 +62,26 @@ def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
     for task_id in unfinished_task_ids:
         _halt_task(transaction, task_id)
     node_names = tuple(sorted(transaction.nodes))
-    for run_id in sorted(transaction.unreverted_runs):
-        transaction.unreverted_runs.drop(run_id)
     for name in node_names:
         transaction.nodes.drop(name)
+        reverts.mark_node_removed(transaction, name)
+    schedule_names = tuple(sorted(name for name, schedule in transaction.schedules.items() if not schedule.suspended))
+    for name in schedule_names:
+        transaction.schedules.put(name, replace(transaction.schedules[name], suspended=True))
     outbox.drop_unknown_receivers(transaction)
     # The new cluster has no term and no leader yet.
     transaction.leadership = (0, "", 0)
     transaction.access = Access()
     state = transaction.commit()
     encoded_state = snapshot.pack(snapshot.Snapshot(index, state, ResultCache(), backup.last_audited_index))
-    return RestoredState(encoded_state, index, unfinished_task_ids, node_names)
+    return RestoredState(
+        state=encoded_state,
+        index=index,
+        ended_tasks=unfinished_task_ids,
+        dropped_nodes=node_names,
+        suspended_schedules=schedule_names,
+        unconfirmed_faults=unconfirmed_faults(state),
+    )
 
 
 def _halt_task(transaction: Transaction, task_id: str) -> None:
@@ -74,5 +94,6 @@ def _halt_task(transaction: Transaction, task_id: str) -> None:
             transaction.transition_run(
                 run, commands.NodeFailed.kind, RunStatus.INTERRUPTED, reason=run_reasons.NODE_FAILED
             )
+            reverts.record_lost_run(transaction, run)
     task = transaction.tasks[task_id]
     finish(transaction, task, commands.FinishTask.kind)

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.planning import admission, blast_radius, capability
 from raftchaos.cluster.state_machine import commands, results
-from raftchaos.cluster.state_machine.apply import transitions
+from raftchaos.cluster.state_machine.apply import reverts, transitions
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.common import limits
@@ -172,7 +172,8 @@ def run_finished(transaction: Transaction, command: commands.RunFinished) -> Com
     """Record the end of a run. If the cluster has already ended the run, only its effects are added."""
     run = _find_run(transaction, command.run)
     run_id = _parse_run_id(command.run)
-    unreverted_run = None if run_id is None else transaction.unreverted_runs.get(run_id)
+    record = None if run_id is None else transaction.unreverted_runs.get(run_id)
+    unreverted_run = None if record is None else record.run
     if run is None and unreverted_run is None:
         return _run_not_found(command.run)
     reported_run = run if run is not None else unreverted_run
@@ -181,6 +182,7 @@ def run_finished(transaction: Transaction, command: commands.RunFinished) -> Com
         reported_run.node != command.node
         or command.incarnation < reported_run.incarnation
         or not reported_run.incarnation
+        or (record is not None and record.is_node_removed)  # The sender is a new node with the same name.
     ):
         return results.refuse(results.REFUSED, f"the run was not granted to this incarnation of {command.node}")
     if command.status not in transitions.REPORTABLE_STATUSES:
@@ -198,9 +200,11 @@ def run_finished(transaction: Transaction, command: commands.RunFinished) -> Com
             reason = run.reason
         if status is RunStatus.INTERRUPTED and reason == run_reasons.SCAN_FINISHED and run.active_ms:
             status = RunStatus.SUCCEEDED
-        transaction.transition_run(run, command.kind, status, reason=reason, effects=effects)
+        ended_run = transaction.transition_run(run, command.kind, status, reason=reason, effects=effects)
+        if status is RunStatus.REVERT_FAILED:
+            reverts.record_failed_revert(transaction, ended_run)
         return results.ok()
-    # Late effects show that a lost run is reverted (see `open_reverts`), so those of a failed revert are not stored.
+    # The effects of a fault that is still active are not final.
     if run.ended and not run.effects and effects and status is not RunStatus.REVERT_FAILED:
         _add_late_effects(transaction, run, effects)
         return results.ok(late=True)
@@ -312,9 +316,9 @@ def _add_late_effects(transaction: Transaction, run: Run, effects: tuple[Effect,
 def _record_late_revert(
     transaction: Transaction, unreverted_run: Run, run: Run | None, command: commands.RunFinished
 ) -> CommandResult:
-    """Record that a node has now reverted the faults of a run, after an earlier attempt to revert them failed.
+    """Record that a node has now reverted the faults of a run that had ended without a confirmed revert.
 
-    The run no longer counts toward the blast radius, but its task stays failed.
+    The run no longer counts toward the blast radius, but its status and that of its task stay as they are.
     """
     transaction.unreverted_runs.drop(unreverted_run.id)
     if run is not None:

@@ -22,7 +22,7 @@ from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.common.text import clip
 from raftchaos.experiments.reasons.sentences import describe_explanation
 from raftchaos.experiments.state.nodes import Node
-from raftchaos.experiments.state.runs import Run
+from raftchaos.experiments.state.runs import Run, UnrevertedRun
 from raftchaos.experiments.state.schedules import Freeze, Schedule
 from raftchaos.experiments.state.statuses import TaskStatus
 from raftchaos.experiments.state.tasks import Task
@@ -94,8 +94,8 @@ class Transaction:
     """The encoded summaries of finished tasks."""
     retired_task_hashes: CopyOnWriteDict[bytes, None]
     """The hashed IDs of the tasks that were evicted from `finished_tasks`."""
-    unreverted_runs: CopyOnWriteDict[RunId, Run]
-    """The runs whose faults could not be reverted."""
+    unreverted_runs: CopyOnWriteDict[RunId, UnrevertedRun]
+    """The runs that have ended without a confirmed revert."""
     halts: CopyOnWriteDict[str, HaltRecord]
     """The emergency stops that are in effect."""
     lifted_halts: CopyOnWriteDict[str, None]
@@ -172,8 +172,6 @@ class Transaction:
             targets = updated.targets if status is RunStatus.REVERT_FAILED else ()
             updated = replace(updated, ended_ms=self.context.wall_ms, targets=targets)
         self.runs.put(run.id, updated)
-        if status is RunStatus.REVERT_FAILED:
-            self.unreverted_runs.put(run.id, updated)
         self._emit_run_status(updated, str(run.status))
         return updated
 

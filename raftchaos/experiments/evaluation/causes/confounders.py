@@ -211,7 +211,7 @@ def _other_tasks(state: ExecutionState, task: Task, since_ms: int, until_ms: int
     """Yield a confounder if faults that could reach the task's service were active in the period or shortly before."""
     period_start_ms = since_ms
     since_ms -= _AFTEREFFECT_MS
-    unreverted_tasks = {run.id.task for run in state.unreverted_runs.values()}
+    unreverted_tasks = {record.id.task for record in state.unreverted_runs.values() if record.is_known_active}
     task_ids = unreverted_tasks | {
         run.id.task for run in state.runs.values() if was_active_between(run, since_ms, until_ms)
     }

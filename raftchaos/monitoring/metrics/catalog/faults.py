@@ -10,11 +10,13 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.common import limits
+from raftchaos.experiments.results.unconfirmed import UnconfirmedStatus
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.monitoring.metrics.catalog.metric import OTHER, Metric
 
 FAULT_VALUES: Final = (*FAULTS, OTHER)
 """The values of the `fault` label: the name of every fault type, and `OTHER` for unknown types."""
+UNCONFIRMED_STATUSES: Final = tuple(str(status) for status in UnconfirmedStatus if status is not UnconfirmedStatus.LIVE)
 MISMATCH_KINDS: Final = ("missing", "leftOver", "unreadable")
 """The ways in which the undo journal and the machine can disagree. See `raftchaos_fault_mismatches` below."""
 REVERT_BUCKETS: Final = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 15.0, 60.0)
@@ -59,6 +61,13 @@ METRICS: Final = (
         unit="faults",
         description="Active faults on this peer",
         labels={"fault": FAULT_VALUES},
+    ),
+    Metric(
+        name="raftchaos_unconfirmed_reverts",
+        type="gauge",
+        unit="runs",
+        description="Runs in the cluster that have ended without a confirmed revert, including those of removed nodes",
+        labels={"status": UNCONFIRMED_STATUSES},
     ),
     Metric(
         name="raftchaos_desired_faults",

@@ -20,15 +20,25 @@ from raftchaos.cluster.messages.cluster import (
     HaltBody,
     JoinBody,
     JoiningRelease,
+    NodeRemovalResponse,
     RemovalResponse,
     ResumeBody,
     ResumeResponse,
 )
 from raftchaos.cluster.messages.faults import ProxyBody
+from raftchaos.cluster.messages.reverts import DismissalBody, DismissalResponse
 from raftchaos.cluster.planning.dry_run import dry_run_from_plain, pack_dry_run_state
-from raftchaos.cluster.state_machine.commands import ApproveTask, CancelTask, DrainNode, PauseTask, ResumeTask
+from raftchaos.cluster.state_machine.commands import (
+    ApproveTask,
+    CancelTask,
+    DismissFault,
+    DrainNode,
+    PauseTask,
+    ResumeTask,
+)
 from raftchaos.cluster.state_machine.task_history import TaskRecord
 from raftchaos.cluster.state_machine.task_summary import decode_summary, fingerprint
+from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common import limits
 from raftchaos.common.errors import Conflict, Forbidden, Refused, Unauthenticated, UsageError
 from raftchaos.common.hints import RunCommand
@@ -164,7 +174,8 @@ async def remove_node(context: Context, request: web.Request) -> web.StreamRespo
     """Remove a node from the cluster. This is refused while the node is alive and has runs."""
     name = request.match_info["name"]
     await await_write(context, context.services.remove_node(name))
-    return json_response(RemovalResponse(name, **context.envelope_after_write))
+    faults = unconfirmed_faults(context.services.state, node=name)
+    return json_response(NodeRemovalResponse(name, faults, **context.envelope_after_write))
 
 
 async def promote(context: Context, request: web.Request) -> web.StreamResponse:
@@ -238,7 +249,15 @@ async def resume(context: Context, request: web.Request) -> web.StreamResponse:
     """Lift the named halts, or all of them."""
     body = await parse_body(request, ResumeBody)
     lifted_halts = await await_write(context, context.services.resume(body.halts))
-    return json_response(ResumeResponse(tuple(lifted_halts), **context.envelope_after_write))
+    faults = unconfirmed_faults(context.services.state)
+    return json_response(ResumeResponse(tuple(lifted_halts), faults, **context.envelope_after_write))
+
+
+async def dismiss(context: Context, request: web.Request) -> web.StreamResponse:
+    """Stop waiting for the confirmation that the faults of an ended run are reverted. This reverts nothing."""
+    body = await parse_body(request, DismissalBody)
+    await await_write(context, context.services.execute(DismissFault(body.run, body.reason)))
+    return json_response(DismissalResponse(body.run, **context.envelope_after_write))
 
 
 async def add_proxy(context: Context, request: web.Request) -> web.StreamResponse:

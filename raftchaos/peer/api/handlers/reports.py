@@ -101,7 +101,8 @@ async def _build_report(context: Context, request: web.Request) -> TaskReport:
         caller_queue_class(), merge_report, services.name, local_record, peer_responses, summary, context.now_ms()
     )
     anomalies = None if request.query.get("anomalies") == "false" else await _anomalies_during(context, view)
-    return replace(merged_report, anomalies=anomalies, **read.envelope)
+    task = replace(merged_report.task, unconfirmed_faults=view.unconfirmed_faults)
+    return replace(merged_report, task=task, anomalies=anomalies, **read.envelope)
 
 
 async def _build_interim_report(context: Context, view: TaskView) -> TaskReport:

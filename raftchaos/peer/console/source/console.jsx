@@ -11,7 +11,7 @@ import { Nodes } from "./nodes.jsx";
 import { Overview } from "./overview.jsx";
 import { ActionButton, ApiMessage, ProblemAlert, RelativeTime } from "./components.jsx";
 import { Proxies } from "./proxies.jsx";
-import { UnconfirmedReverts, useReverts } from "./reverts.jsx";
+import { LeftBehindBanner, UnconfirmedReverts, useReverts } from "./reverts.jsx";
 import { Schedules } from "./schedules.jsx";
 import { Session, clearCredential, requestCredentialFromTabs, saveCredential, useHasRole } from "./session.js";
 import { SignIn } from "./signin.jsx";
@@ -145,6 +145,7 @@ function Shell({ onSignOut }) {
         </span>
       </header>
       {status?.halted && <HaltBanner status={status} />}
+      {status && <LeftBehindBanner status={status} />}
       {reach < MAJORITY && (
         <StaleDataBanner
           status={status}
@@ -270,9 +271,10 @@ function HaltBanner({ status: { name, quorum, halts } }) {
     <aside class="halted" aria-label="Halt">
       <div>
         <p role="alert">
-          {reverts?.reverted ? (
+          {reverts?.settled ? (
             <>
-              <strong>Everything is halted.</strong> No experiment can start, and all faults are reverted.
+              <strong>Everything is halted.</strong> No experiment can start, and{" "}
+              {reverts.reverted ? "all faults are reverted." : "no fault remains, except possibly dismissed ones."}
             </>
           ) : quorum.hasQuorum ? (
             <>

@@ -1,4 +1,4 @@
-// The nodes' confirmations that their faults are reverted after a halt.
+// The faults that may still be active, and the nodes' confirmations that their faults are reverted after a halt.
 
 import { ApiMessage } from "./components.jsx";
 import { useQuery } from "./live.js";
@@ -46,4 +46,49 @@ export function UnconfirmedReverts({ reverts }) {
       </p>
     );
   });
+}
+
+const MAX_LISTED_FAULTS = 10;
+
+/** Return whether an entry of `unconfirmedFaults` needs attention: its run has ended, and no one has dismissed it. */
+export const isLeftBehind = ({ status }) => status === "revertFailed" || status === "nodeLost";
+
+function describeUnconfirmedFault({ run, status, faults, targets, problem, dismissedBy }) {
+  const reason = {
+    revertFailed: "the revert failed",
+    nodeLost: "the cluster lost the node during the fault, which may still be active",
+    dismissed: `dismissed by ${dismissedBy}, and not known to be reverted`,
+  }[status];
+  const subject = problem ?? [faults.join(", "), targets.join(", ")].filter(Boolean).join(" on ");
+  return `${[reason, subject].filter(Boolean).join(": ")} (run ${run})`;
+}
+
+/** A line for each entry of `unconfirmedFaults` whose run has ended. */
+export function UnconfirmedFaults({ faults = [] }) {
+  const ended = faults.filter((fault) => fault.status !== "live");
+  return (
+    <>
+      {ended.slice(0, MAX_LISTED_FAULTS).map((fault) => (
+        <p key={fault.run}>
+          <strong>{fault.isNodeRemoved ? `${fault.node} (removed)` : fault.node}</strong>:{" "}
+          {describeUnconfirmedFault(fault)}.
+        </p>
+      ))}
+      {ended.length > MAX_LISTED_FAULTS && <p>And {ended.length - MAX_LISTED_FAULTS} more.</p>}
+    </>
+  );
+}
+
+/** A banner that names the faults which were left behind, if there are any. */
+export function LeftBehindBanner({ status: { unconfirmedFaults = [] } }) {
+  const faults = unconfirmedFaults.filter(isLeftBehind);
+  if (!faults.length) return null;
+  return (
+    <aside class="notice" aria-label="Unconfirmed reverts">
+      <p role="alert">
+        <strong>Not every revert is confirmed.</strong> <ApiMessage text="`raftchaos fault list` says what to do." />
+      </p>
+      <UnconfirmedFaults faults={faults} />
+    </aside>
+  );
 }

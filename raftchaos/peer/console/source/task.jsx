@@ -2,6 +2,7 @@
 import { useContext, useEffect, useRef } from "preact/hooks";
 import { encodePath, openApiPage, post } from "./api.js";
 import { Connectivity, PEER, useQuery } from "./live.js";
+import { UnconfirmedFaults } from "./reverts.jsx";
 import {
   ActionButton,
   Card,
@@ -142,7 +143,6 @@ function TaskActions({ task }) {
   );
 }
 
-const UNREVERTED_RUN_STATUSES = ["granted", "active", "reverting", "revertFailed"];
 const STATUS_EXPLANATIONS = {
   awaitingApproval: "It waits until another operator approves it.",
   pending: "It is waiting to start: its service has to be healthy first.",
@@ -151,11 +151,10 @@ const STATUS_EXPLANATIONS = {
   recovering: "Waiting for the service to recover.",
 };
 
-/** Say whether the faults of a paused or recovering task are reverted. A node ends a run only after reverting it. */
-function describeReverts({ status, steps, lostNodes = [] }) {
+/** Say whether the faults of a paused or recovering task are reverted. */
+function describeReverts({ status, unconfirmedFaults = [] }) {
   if (status !== "paused" && status !== "recovering") return "";
-  const openRuns = steps.flatMap((step) => step.runs).filter((run) => UNREVERTED_RUN_STATUSES.includes(run.status));
-  const nodes = [...new Set([...lostNodes, ...openRuns.map((run) => run.node)])];
+  const nodes = [...new Set(unconfirmedFaults.map((fault) => fault.node))];
   return nodes.length ? `The revert is not confirmed by ${formatNames(nodes)}. ` : "All faults are reverted. ";
 }
 
@@ -198,6 +197,7 @@ function Verdict({ task, report }) {
           {!ended && progressText} {conclusion}
         </p>
       )}
+      <UnconfirmedFaults faults={task.unconfirmedFaults} />
       {report && !task.isScan && <Impact task={task} report={report} />}
       {!ended && !task.isScan && (
         <progress value={task.progress} aria-label="Progress">
@@ -211,25 +211,24 @@ function Verdict({ task, report }) {
 /**
  * The state of faults, clients and probes: the current one, or for an ended task the one while the faults were active.
  */
-function Impact({ task: { breach, steps }, report: { traffic, probes } }) {
+function Impact({ task: { breach, unconfirmedFaults = [] }, report: { traffic, probes } }) {
   const { reach, lacksQuorum } = useContext(Connectivity);
   const { now: currentTraffic, faults: trafficUnderFaults } = traffic.phases;
   const clientTraffic = currentTraffic ?? trafficUnderFaults;
   const probesByState = Map.groupBy(probes, latestState);
   const probeNamesIn = (state) => formatNames(probesByState.get(state).map((probe) => probe.name));
   const timeLabel = reach ? "now" : "then";
-  const nodesWithFaults = steps.flatMap((step) =>
-    step.runs.filter((run) => run.status === "active").map((run) => run.node),
-  );
+  const nodesWithFaults = unconfirmedFaults.map((fault) => fault.node);
+  const areAllLive = unconfirmedFaults.every((fault) => fault.status === "live");
   const facts = {
     "First failure after": breach?.afterMs > 0 && formatDuration(breach.afterMs / 1000),
     Faults:
       currentTraffic &&
       (!nodesWithFaults.length
         ? "none is active"
-        : lacksQuorum
+        : lacksQuorum && areAllLive
           ? "end by themselves"
-          : `active at ${formatNames([...new Set(nodesWithFaults)].sort(compareNames))}`),
+          : `${areAllLive ? "active" : "may be active"} at ${formatNames([...new Set(nodesWithFaults)].sort(compareNames))}`),
     [currentTraffic ? `Clients ${timeLabel}` : "Clients under faults"]:
       clientTraffic?.requests > 0 &&
       `${formatNumber((100 * clientTraffic.failed) / clientTraffic.requests)} % of ${formatNumber(clientTraffic.requests)} requests failed`,

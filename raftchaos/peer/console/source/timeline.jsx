@@ -82,7 +82,7 @@ export function Timeline({ task, report }) {
                     from={run.activeMs}
                     to={run.endedMs || openRunsEndMs}
                     tone={`run ${toneOf(run.status)}`}
-                    title={`${step.name} on ${node}: ${camelCaseToWords(run.status)}${run.endedMs ? ` after ${formatDuration((run.endedMs - run.activeMs) / 1000)}` : ""}`}
+                    title={`${step.name} on ${node}: ${camelCaseToWords(run.status)}${hasKnownDuration(run) ? ` after ${formatDuration((run.endedMs - run.activeMs) / 1000)}` : ""}`}
                   />
                 )),
             )}
@@ -256,4 +256,9 @@ function groupEqualStates(states) {
     else if (state) groups.push([state, index, index + 1]);
   });
   return groups;
+}
+
+/** Return whether the end of a run tells when its faults ended, which needs a confirmed revert. */
+function hasKnownDuration(run) {
+  return run.endedMs > 0 && run.status !== "revertFailed" && run.reason !== "nodeFailed";
 }

@@ -79,13 +79,7 @@ def test_a_restored_state_is_consistent_and_has_no_old_nodes_or_unfinished_tasks
     machine.restore(restored.state)
     state = machine.state
     assert check(state) == []
-    assert (machine.applied_index, state.tasks, state.runs, state.nodes, state.unreverted_runs) == (
-        restored.index,
-        {},
-        {},
-        {},
-        {},
-    )
+    assert (machine.applied_index, state.tasks, state.runs, state.nodes) == (restored.index, {}, {}, {})
     ended = {task: decode_summary(data) for task, data in state.finished_tasks.items()}
     for task in ("paused", "going", "offered"):
         assert (ended[task].status, ended[task].explanation.reasons) == (

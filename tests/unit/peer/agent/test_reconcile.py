@@ -16,7 +16,7 @@ from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.experiments.state.resolved import ResolvedOrchestration, SafetyLimits
 from raftchaos.experiments.state.run_reasons import ONE_SHOT_OUTCOME_UNKNOWN
-from raftchaos.experiments.state.runs import ANY_NODE, Run
+from raftchaos.experiments.state.runs import ANY_NODE, Run, UnrevertedRun
 from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.results.early_end_reasons import TARGET_RECOVERED
@@ -247,7 +247,7 @@ def test_decisions(node_view: View, expected: list[object]) -> None:
 def test_a_revert_that_finally_succeeds_is_reported() -> None:
     node_view = view(local_run=LOCAL_REVERTED)
     node_view = dataclasses.replace(
-        node_view, state=replace(node_view.state, unreverted_runs={RUN: run(RunStatus.REVERT_FAILED)})
+        node_view, state=replace(node_view.state, unreverted_runs={RUN: UnrevertedRun(run(RunStatus.REVERT_FAILED))})
     )
     assert list(reconcile(node_view).actions) == [REPORT_SUCCEEDED]
 
@@ -376,3 +376,11 @@ def test_properties_of_every_decision(node_view: View) -> None:
             assert str(RUN) not in node_view.unfinished_runs
         if isinstance(action, Forget | ReportFinished) and local_run is not None:
             assert local_run.phase is LocalRunPhase.REVERTED or local_run.stuck
+
+
+def test_a_lost_run_is_confirmed_only_if_nothing_of_it_remains() -> None:
+    state = replace(view().state, unreverted_runs={RUN: UnrevertedRun(run(RunStatus.INTERRUPTED))})
+    never_started = dataclasses.replace(view(), state=state)
+    assert list(reconcile(never_started).actions) == [ReportFinished(RUN, RunStatus.INTERRUPTED, "leaseEnded")]
+    assert not reconcile(dataclasses.replace(never_started, unfinished_runs=frozenset({str(RUN)}))).actions
+    assert not reconcile(dataclasses.replace(never_started, local_runs={RUN: local(LocalRunPhase.REVERTING)})).actions

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from raftchaos.cluster.messages.reverts import RevertConfirmation, RevertObstacle
-from raftchaos.cluster.state_machine.commands import CancelTask, FinishTask, NodeFailed, RunFinished
+from raftchaos.cluster.state_machine.commands import CancelTask, DismissFault, FinishTask, NodeFailed, RunFinished
+from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.peer.api.task_views import find_task
 from tests.support.agent.agent_driver import TIMEOUT_SECONDS, AgentCluster, status_is
@@ -97,13 +98,25 @@ async def test_a_lost_node_stays_unconfirmed_after_its_task_has_ended(cluster: A
     await cluster.say(NodeFailed(1, "b", 1))
     await cluster.say(CancelTask(run.task))
     await until(lambda: not any(other.live for other in first.state.runs.values()))
-    assert find_task(first.state, run.task, 0).lost_nodes == ("b",)
+    assert [fault.node for fault in find_task(first.state, run.task, 0).unconfirmed_faults] == ["b"]
     assert (await cluster.say(FinishTask(1, run.task)))["ok"]
-    assert find_task(first.state, run.task, 0).lost_nodes == ("b",)
+    assert [fault.node for fault in find_task(first.state, run.task, 0).unconfirmed_faults] == ["b"]
     result = await confirm_until(cluster, run.task, {"b": RevertObstacle.UNREACHABLE})
     assert [fault.fault for fault in result.unconfirmed_nodes[0].faults] == ["latency"]
     cluster.network.heal()
     assert (await first.revert_checker.confirm(run.task, TIMEOUT_SECONDS)).reverted
+    await until(lambda: not unconfirmed_faults(first.state))
+    assert not cluster.nodes["b"].proxy.faults
+
+
+async def test_a_dismissed_fault_is_settled_but_not_reverted(cluster: AgentCluster, run: RunId) -> None:
+    cluster.nodes["b"].proxy.answers = False
+    await cluster.say(NodeFailed(1, "b", 1))
+    await cluster.say(DismissFault(str(run)))
+    await cluster.nodes["a"].halts.halt("enough")
+    result = await cluster.nodes["a"].revert_checker.confirm(None, TIMEOUT_SECONDS)
+    assert cluster.nodes["b"].proxy.faults
+    assert (result.settled, result.reverted) == (True, False)
 
 
 async def test_a_lost_node_that_reports_a_failed_revert_stays_unconfirmed(cluster: AgentCluster, run: RunId) -> None:
@@ -116,7 +129,7 @@ async def test_a_lost_node_that_reports_a_failed_revert_stays_unconfirmed(cluste
     assert (await cluster.say(report))["ok"]
     await cluster.say(CancelTask(run.task))
     await until(lambda: not any(other.live for other in first.state.runs.values()))
-    assert find_task(first.state, run.task, 0).lost_nodes == ("b",)
+    assert [fault.node for fault in find_task(first.state, run.task, 0).unconfirmed_faults] == ["b"]
     await confirm_until(cluster, run.task, {"b": RevertObstacle.UNREACHABLE})
 
 

@@ -83,6 +83,7 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("GET", "/status"): ("", None),
         ("POST", "/tasks/{id}/cancel"): ("new", {"reason": "enough"}),
         ("GET", "/reverts"): ("", None),
+        ("POST", "/reverts/dismiss"): ("", {"run": "stuck/1/0/node-2/1", "reason": "rebuilt"}),
         ("POST", "/halt"): ("", {"reason": "customers complain"}),
         ("POST", "/resume"): ("", {}),
         ("GET", "/audit"): ("?all=true", None),
@@ -151,7 +152,7 @@ def _analyst_with_history(folder: Path) -> FakeAnalyst:
 
 
 async def _populate_cluster(served: ServedPeers, document: dict[str, object]) -> None:
-    """Give the routes something to report: an ended task, a running task and active faults."""
+    """Give the routes something to report: an ended task, a running task, active faults and a failed revert."""
     for task in ("ended", "running"):
         await served.client.submit(document, task_id=task)
         driver = TaskDriver(served.log, task)
@@ -160,6 +161,11 @@ async def _populate_cluster(served: ServedPeers, document: dict[str, object]) ->
         if task == "ended":
             driver.end("node-1")
             driver.finish()
+    await served.client.submit(document, task_id="stuck")
+    driver = TaskDriver(served.log, "stuck")
+    driver.plan("node-2")
+    driver.start("node-2")
+    driver.end("node-2", status="revertFailed")
     needs_approval = replace(served.peers[0].state.tasks["running"].orchestration, require_approval=True)
     served.log.append(commands.SubmitTask("careful", needs_approval))
     served.log.append(commands.TrustAuthority("a" * 64, "pem"))

@@ -1,0 +1,96 @@
+"""The records of runs that have ended without a confirmed revert (`ClusterState.unreverted_runs`).
+
+A record is deleted only when the run's node confirms the revert, by a report or by registering after a restart. An
+operator can dismiss a record. It is then kept, so that its faults are never taken for reverted.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos.cluster.state_machine import commands, results
+from raftchaos.cluster.state_machine.apply.transaction import Transaction
+from raftchaos.cluster.state_machine.results import CommandResult
+from raftchaos.common import limits
+from raftchaos.common.hints import InspectWith
+from raftchaos.common.text import clip
+from raftchaos.experiments.state.runs import Run, UnrevertedRun
+
+MAX_OLD_DISMISSALS: Final = 20
+"""The number of dismissed records that are kept after their tasks have left the history."""
+_UNKNOWN_CALLER: Final = "an unknown caller"
+
+
+def is_first_release_cluster(transaction: Transaction) -> bool:
+    """Return whether the command was first applied by release 0.1.0, which kept fewer records.
+
+    After an upgrade, each peer applies the log again from its own latest snapshot. All peers reach the same state only
+    if the old commands have their old effect.
+    """
+    versions = {node.version for node in transaction.base.nodes.values() if node.incarnation}
+    return versions == {commands.FIRST_RELEASE}
+
+
+def record_failed_revert(transaction: Transaction, run: Run) -> None:
+    """Record that a run has ended because its node could not revert it."""
+    fault_types = () if is_first_release_cluster(transaction) else transaction.base.fault_types_of(run.id)
+    transaction.unreverted_runs.put(run.id, UnrevertedRun(run, fault_types))
+
+
+def record_lost_run(transaction: Transaction, live_run: Run) -> None:
+    """Record that the cluster has just ended a live run without a report from its node."""
+    run_id = live_run.id
+    if transaction.tasks[run_id.task].orchestration.steps[run_id.step].one_shot:
+        return  # There is nothing to revert.
+    run = replace(transaction.runs[run_id], targets=live_run.targets)
+    transaction.unreverted_runs.put(run_id, UnrevertedRun(run, transaction.base.fault_types_of(run_id)))
+
+
+def drop_records_of(transaction: Transaction, node: str) -> None:
+    """Delete the records of a node, but not those of a removed node that had the same name."""
+    for record in _records_of(transaction, node):
+        transaction.unreverted_runs.drop(record.id)
+
+
+def mark_node_removed(transaction: Transaction, node: str) -> None:
+    """Detach the records of a node from its name, so that a new peer with that name cannot confirm them."""
+    for record in _records_of(transaction, node):
+        transaction.unreverted_runs.put(record.id, replace(record, is_node_removed=True))
+
+
+def dismiss_fault(transaction: Transaction, command: commands.DismissFault) -> CommandResult:
+    """Record that an operator has taken over the responsibility for the faults of an ended run."""
+    record = next((record for record in transaction.unreverted_runs.values() if str(record.id) == command.run), None)
+    if record is None:
+        return results.refuse(
+            results.NOT_FOUND,
+            f"found {results.quoted(command.run)}, expected the ID of a run that has ended without a confirmed revert",
+            hint=InspectWith("raftchaos fault list", "those runs"),
+        )
+    if record.is_dismissed:
+        return results.ok(existing=True)
+    _evict_old_dismissals(transaction)
+    caller = transaction.context.caller
+    name = _UNKNOWN_CALLER if caller is None else clip(caller.name, limits.MAX_NAME_LENGTH)
+    transaction.unreverted_runs.put(record.id, replace(record, dismissed_by=name))
+    return results.ok()
+
+
+def _evict_old_dismissals(transaction: Transaction) -> None:
+    """Bound the number of dismissed records. One whose task can still be shown is never evicted."""
+    old_records = [
+        record
+        for record in transaction.unreverted_runs.values()
+        if record.is_dismissed
+        and record.id.task not in transaction.tasks
+        and record.id.task not in transaction.finished_tasks
+    ]
+    old_records.sort(key=lambda record: (record.run.ended_ms, record.id))
+    for record in old_records[:-MAX_OLD_DISMISSALS]:
+        transaction.unreverted_runs.drop(record.id)
+
+
+def _records_of(transaction: Transaction, node: str) -> list[UnrevertedRun]:
+    return [record for record in transaction.unreverted_runs.values() if record.can_be_confirmed_by(node)]

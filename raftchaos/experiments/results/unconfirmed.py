@@ -1,0 +1,118 @@
+"""The faults that may still be active, as the API presents them, and the sentences about them.
+
+`raftchaos.cluster.state_machine.unconfirmed_faults` computes them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from enum import StrEnum
+from typing import Final
+
+from raftchaos.common.schema.api_body import ApiObject
+from raftchaos.common.text import format_names
+
+_MAX_DESCRIBED_FAULTS: Final = 10
+
+
+class UnconfirmedStatus(StrEnum):
+    """The reason why the revert of a fault is not confirmed."""
+
+    LIVE = "live"
+    """The run has not ended, so its faults are expected to be active, or are being reverted."""
+    REVERT_FAILED = "revertFailed"
+    """The node has reported that it cannot revert the fault."""
+    NODE_LOST = "nodeLost"
+    """The cluster has ended the run because it lost contact with the node, which has not reported a revert since."""
+    DISMISSED = "dismissed"
+    """An operator has taken over the responsibility for the fault. It is not known to be reverted."""
+
+
+class UnconfirmedFault(ApiObject, frozen=True):
+    """The faults of a run, whose revert no node has confirmed."""
+
+    run: str
+    task: str
+    node: str
+    status: UnconfirmedStatus
+    faults: tuple[str, ...] = ()
+    """The fault types. The list is empty if they are unknown."""
+    targets: tuple[str, ...] = ()
+    problem: str | None = None
+    """The reason why the revert has failed, or null if no failure was reported."""
+    is_node_removed: bool = False
+    """Whether the node has left the cluster, so that it can no longer confirm the revert."""
+    dismissed_by: str | None = None
+    """The name of the caller who has dismissed the fault, or null."""
+
+    @property
+    def is_left_behind(self) -> bool:
+        """Whether the fault needs attention: its run has ended, and no one has dismissed it."""
+        return self.status in (UnconfirmedStatus.REVERT_FAILED, UnconfirmedStatus.NODE_LOST)
+
+
+def left_behind(faults: Iterable[UnconfirmedFault]) -> list[UnconfirmedFault]:
+    """Return the faults that need attention."""
+    return [fault for fault in faults if fault.is_left_behind]
+
+
+def of_ended_runs(faults: Iterable[UnconfirmedFault]) -> list[UnconfirmedFault]:
+    """Return the faults that need attention, followed by the dismissed ones."""
+    ended = [fault for fault in faults if fault.status is not UnconfirmedStatus.LIVE]
+    return sorted(ended, key=lambda fault: not fault.is_left_behind)
+
+
+def node_names(faults: Iterable[UnconfirmedFault]) -> list[str]:
+    """Return the sorted names of the nodes that these faults are on."""
+    return sorted({fault.node for fault in faults})
+
+
+def summarize_reverts(faults: Sequence[UnconfirmedFault]) -> str:
+    """Return a clause that says whether the faults of a task are reverted, given those that are unconfirmed."""
+    if not faults:
+        return "its faults are reverted"
+    return f"the revert is not confirmed by {format_names(node_names(faults))}"
+
+
+def describe_faults(faults: Iterable[UnconfirmedFault]) -> list[str]:
+    """Return a line for each of the first faults whose run has ended, with its node and the reason."""
+    ended = of_ended_runs(faults)
+    lines = list(map(_describe_fault, ended[:_MAX_DESCRIBED_FAULTS]))
+    if omitted := ended[_MAX_DESCRIBED_FAULTS:]:
+        lines.append(f"and {len(omitted)} more on {format_names(node_names(omitted))}")
+    return lines
+
+
+def _describe_fault(fault: UnconfirmedFault) -> str:
+    node = f"{fault.node} (removed)" if fault.is_node_removed else fault.node
+    subject = " on ".join(filter(None, (", ".join(fault.faults), format_names(fault.targets) if fault.targets else "")))
+    if fault.status is UnconfirmedStatus.DISMISSED:
+        reason = f"dismissed by {fault.dismissed_by}, and not known to be reverted"
+    elif fault.status is UnconfirmedStatus.REVERT_FAILED:
+        reason = "the revert failed"
+        subject = " ".join((fault.problem or subject).split())  # A problem names the fault and its target.
+    else:
+        reason = "the cluster lost the node during the fault, which may still be active"
+    return f"{node}: {reason}: {subject} (run {fault.run})" if subject else f"{node}: {reason} (run {fault.run})"
+
+
+def advise_on_faults(faults: Iterable[UnconfirmedFault]) -> list[str]:
+    """Return a sentence for each thing that the user should do about the faults that need attention."""
+    open_faults = left_behind(faults)
+    if not open_faults:
+        return []
+    run = open_faults[0].run if len(open_faults) == 1 else "RUN"
+    if "*" in run:  # The ID of a run that any node could claim. A shell would expand it.
+        run = f"'{run}'"
+    return [
+        *dict.fromkeys(map(_advice, open_faults)),
+        f"If the node cannot confirm the revert, check its machine yourself, and run `raftchaos fault dismiss {run}`.",
+    ]
+
+
+def _advice(fault: UnconfirmedFault) -> str:
+    if fault.is_node_removed:
+        return "Run `raftchaos fault revert --all` on the machine of the removed node."
+    if fault.status is UnconfirmedStatus.REVERT_FAILED:
+        return "Remove the cause of the failure; the node keeps trying to revert."
+    return "Start or reconnect the peer of the lost node, or run `raftchaos fault revert --all` on its machine."

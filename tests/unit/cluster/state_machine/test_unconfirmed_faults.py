@@ -1,0 +1,142 @@
+"""Tests that a fault stays listed until its node confirms the revert, whatever else happens to the cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgpack
+import pytest
+
+from raftchaos.cluster.state_machine import commands as c
+from raftchaos.cluster.state_machine import snapshot
+from raftchaos.cluster.state_machine.apply.restore import prepare_restored_state
+from raftchaos.cluster.state_machine.apply.reverts import MAX_OLD_DISMISSALS
+from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
+from raftchaos.common import limits
+from raftchaos.experiments.results.unconfirmed import UnconfirmedStatus
+from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
+
+RUN = "t/1/0/n1/1"
+Failure = Callable[[StateMachineDriver], None]
+
+
+def lose_node(driver: StateMachineDriver) -> None:
+    driver.fail("n1")
+
+
+def fail_revert(driver: StateMachineDriver) -> None:
+    driver.nodes["n1"].stuck = True
+
+
+FAILURES = pytest.mark.parametrize(
+    ("failure", "status"), [(lose_node, UnconfirmedStatus.NODE_LOST), (fail_revert, UnconfirmedStatus.REVERT_FAILED)]
+)
+
+
+def after_failure(failure: Failure, driver: StateMachineDriver | None = None, task: str = "t") -> StateMachineDriver:
+    """Run a task during which the node n1 leaves its fault behind."""
+    driver = driver or StateMachineDriver(2)
+    driver.accept(task, orchestration("parallel", step("one", 5)))
+    driver.until(lambda: [run.status for run in driver.state.runs.values()] == ["active"] * 2)
+    assert {fault.status for fault in unconfirmed_faults(driver.state, task=task)} == {UnconfirmedStatus.LIVE}
+    failure(driver)
+    driver.finish(task)
+    return driver
+
+
+def listed(driver: StateMachineDriver) -> list[tuple[str, UnconfirmedStatus]]:
+    return [(fault.run, fault.status) for fault in unconfirmed_faults(driver.state)]
+
+
+@FAILURES
+def test_a_fault_outlives_its_task_its_node_and_a_snapshot(
+    failure: Failure, status: UnconfirmedStatus, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "MAX_FINISHED_TASKS", 1)
+    driver = after_failure(failure)
+    driver.must(c.RemoveNode("n1"))
+    driver.accept("later", orchestration())
+    driver.must(c.CancelTask("later"))
+    driver.finish("later")
+    assert "t" not in driver.state.finished_tasks
+    (fault,) = unconfirmed_faults(snapshot.unpack(driver.machine.snapshot()).state)
+    assert (fault.run, fault.status, fault.is_node_removed) == (RUN, status, True)
+    assert (fault.faults, fault.targets) == (("latency",), ("proxy:web",))
+
+
+@FAILURES
+@pytest.mark.parametrize("is_dismissed", [False, True])
+def test_its_node_confirms_it_by_a_report_or_a_restart(
+    failure: Failure, status: UnconfirmedStatus, is_dismissed: bool
+) -> None:
+    reporting = after_failure(failure)
+    restarting = after_failure(failure)
+    if is_dismissed:
+        reporting.must(c.DismissFault(RUN))
+    reporting.must(c.RunFinished(RUN, "n1", 1, "revertFailed"))
+    assert listed(reporting) == [(RUN, UnconfirmedStatus.DISMISSED if is_dismissed else status)]
+    reporting.must(c.RunFinished(RUN, "n1", 1, "interrupted"))
+    restarting.restart("n1")
+    assert listed(reporting) == listed(restarting) == []
+
+
+@FAILURES
+def test_a_new_node_with_the_same_name_confirms_nothing(failure: Failure, status: UnconfirmedStatus) -> None:
+    driver = after_failure(failure)
+    driver.must(c.RemoveNode("n1"))
+    driver.must(driver.registration("n1", directory="another"))
+    assert not driver.do(c.RunFinished(RUN, "n1", 1, "interrupted"))["ok"]
+    assert listed(driver) == [(RUN, status)]
+
+
+def test_a_dismissal_names_its_caller_and_frees_the_target() -> None:
+    driver = after_failure(fail_revert)
+    driver.nodes["n1"].stuck = False
+    driver.accept("next", orchestration("parallel", step("one", 5)))
+    driver.pass_time(2)
+    assert driver.run("next/1/0/n1/1").status == "planned"
+    assert not driver.do(c.DismissFault("next/1/0/n2/1"))["ok"], "a live run cannot be dismissed"
+    assert driver.do(c.DismissFault(RUN), by="alice")["ok"]
+    assert driver.finish("next").status == "completed"
+    assert [(fault.status, fault.dismissed_by) for fault in unconfirmed_faults(driver.state)] == [
+        ("dismissed", "alice")
+    ]
+
+
+def test_the_dismissals_of_evicted_tasks_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "MAX_FINISHED_TASKS", 1)
+    driver = StateMachineDriver(2)
+    for number in range(MAX_OLD_DISMISSALS + 3):
+        after_failure(lose_node, driver, f"t{number:02}")
+        driver.must(c.DismissFault(f"t{number:02}/1/0/n1/1"))
+        driver.back("n1")
+    assert [fault.task for fault in unconfirmed_faults(driver.state)] == [
+        f"t{number:02}" for number in range(2, MAX_OLD_DISMISSALS + 3)
+    ]
+
+
+def test_a_restored_cluster_lists_the_faults_of_the_old_one() -> None:
+    driver = after_failure(lose_node)
+    driver.accept("u", orchestration())
+    driver.until(lambda: any(run.live for run in driver.state.runs.values()))
+    faults = prepare_restored_state(driver.machine.snapshot(), driver.now_ms).unconfirmed_faults
+    assert [(fault.run, fault.is_left_behind, fault.is_node_removed) for fault in faults] == [
+        (RUN, True, True),
+        ("u/1/0/n2/1", True, True),
+    ]
+
+
+@pytest.mark.parametrize("failure", [lose_node, fail_revert])
+def test_the_log_of_the_first_release_gives_the_same_state_as_its_snapshot(failure: Failure) -> None:
+    driver = StateMachineDriver(2)
+    for name, node in driver.nodes.items():
+        node.incarnation += 1
+        driver.must(driver.registration(name, version=c.FIRST_RELEASE))
+    after_failure(failure, driver)
+    # That release stored only the runs whose revert had failed, and nothing else about them.
+    old_snapshot = msgpack.unpackb(driver.machine.snapshot(), strict_map_key=False)
+    old_snapshot[1] = 14
+    old_snapshot[9] = [record["run"] for record in old_snapshot[9] if record["run"][1] == "revertFailed"]
+    assert snapshot.unpack(msgpack.packb(old_snapshot)).state == driver.state
+    driver.must(c.RemoveNode("n1"))
+    assert listed(driver) == []
