@@ -271,6 +271,19 @@ MUTANTS = (
         "async with self._journal.locked(): await fault.renew(lease_end)",
     ),
     Mutant(
+        "the reaper also reverts in the proxy processes from before an upgrade",
+        "faults.journal.plan:UndoPass._revert_on_all_processes",
+        "",
+        "unit/proxy/test_handover.py",
+        "return self._revert_on_data_plane(path, keys)",
+    ),
+    Mutant(
+        "a revert is not confirmed while a proxy process from before an upgrade is silent",
+        "proxy.control.draining:DrainingProcess.call",
+        "is_alive",
+        "unit/proxy/test_handover.py",
+    ),
+    Mutant(
         "a busy proxy is not taken for dead",
         "proxy.control.supervisor:ProxySupervisor._wait_for_failure",
         "is_hung",

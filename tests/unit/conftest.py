@@ -21,7 +21,7 @@ from raftchaos.probes.http import sequence
 from raftchaos.probes.load import runner as load_runner
 from raftchaos.probes.probers import tcp
 from raftchaos.probes.runtime import runner
-from raftchaos.proxy.control.supervisor import ProxyProcessHandle
+from raftchaos.proxy.control.process_handle import ProxyProcessHandle
 from tests.support.idle_time import new_idle_time_loop, use_idle_time
 from tests.support.proxy.fork_server import ProxyForkServer
 from tests.support.virtual_time import VirtualClock, running_loop_in_virtual_time

@@ -30,6 +30,8 @@ from raftchaos.common.records.wire import send_request
 from raftchaos.common.system.portability import short_socket_path
 from raftchaos.faults.journal.records import Effects, UndoRecord, UndoStep
 from raftchaos.faults.runtime import counters
+from raftchaos.proxy.control.socket_paths import draining_socket_paths
+from raftchaos.proxy.measurement.effects import merge_effects_by_key
 
 STEP_TIMEOUT_SECONDS: Final = 0.7
 """The time that a data plane has to respond. After a timeout, the step is retried in the next pass."""
@@ -194,12 +196,28 @@ class UndoPass:
         keys_by_socket: dict[str, list[str]] = {}
         for step in steps:
             keys_by_socket.setdefault(str(step["socket"]), []).append(str(step["key"]))
-        responses = {path: self._revert_on_data_plane(path, keys) for path, keys in keys_by_socket.items()}
+        responses = {path: self._revert_on_all_processes(path, keys) for path, keys in keys_by_socket.items()}
         outcomes: list[StepOutcome] = []
         for step in steps:
             response = responses[str(step["socket"])]
             outcomes.append(response if isinstance(response, RevertFailed) else response.get(str(step["key"]), {}))
         return outcomes
+
+    def _revert_on_all_processes(self, path: str, keys: list[str]) -> dict[str, dict[str, int]] | RevertFailed:
+        """Revert faults in the data plane, and in the processes that still relay connections from before an upgrade."""
+        responses = [self._revert_on_data_plane(path, keys)]
+        # The listing comes second, so that it includes a process whose socket has just been renamed.
+        try:
+            draining_paths = draining_socket_paths(Path(path))
+        except OSError as error:
+            return RevertFailed(f"cannot look for the draining proxy processes beside {path}: {error.strerror}")
+        responses += [self._revert_on_data_plane(str(draining_path), keys) for draining_path in draining_paths]
+        effects = []
+        for response in responses:
+            if isinstance(response, RevertFailed):
+                return response
+            effects.append(response)
+        return merge_effects_by_key(effects)
 
     def _revert_on_data_plane(self, path: str, keys: list[str]) -> dict[str, dict[str, int]] | RevertFailed:
         try:

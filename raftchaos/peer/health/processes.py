@@ -39,7 +39,8 @@ class PeerProcesses:
 
     def pids(self) -> frozenset[int]:
         """Return the IDs of all running processes, including the main process. Faults must never target them."""
-        return frozenset({os.getpid(), *(child.pid for child in self._children.values() if child.pid)})
+        child_pids = (child.pid for child in self._children.values() if child.pid)
+        return frozenset({os.getpid(), *child_pids, *self._proxy.draining_pids})
 
     def resource_usage(self) -> dict[str, ProcessUsage | None]:
         """Return the current resource usage of each process, or None for one that is not running."""

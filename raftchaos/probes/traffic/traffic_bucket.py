@@ -399,7 +399,9 @@ class BucketClock:
             at: The bucket's own start time (`TrafficBucket.at`), in seconds.
         """
         offset_ms = now_ms - self._lag_ms - 1000 * at
-        if not self._has_offset or abs(offset_ms - self.offset_ms) > _MAX_OFFSET_JITTER_MS:
+        # A bucket can be late but not early, so the offset may have been measured on the backlog of a restart.
+        was_measured_late = self.offset_ms > 0 and offset_ms < self.offset_ms - _NEGLIGIBLE_OFFSET_MS
+        if not self._has_offset or was_measured_late or abs(offset_ms - self.offset_ms) > _MAX_OFFSET_JITTER_MS:
             self._has_offset = True
             self.offset_ms = 0 if abs(offset_ms) <= _NEGLIGIBLE_OFFSET_MS else offset_ms
         return 1000 * at + self.offset_ms

@@ -12,12 +12,15 @@ Used by both processes:
 
 - `messages` defines the requests, the responses and their payloads, and `scan_messages` those of a scan.
 - `protocol` describes how messages are sent, and provides a blocking client.
+- `installation` identifies the code that a process runs.
 - `client` provides the asyncio client, and the channel that carries messages and file descriptors.
 
 In the main process:
 
 - `interface` is how the other components control the proxy process.
-- `supervisor` starts or adopts the proxy process, pings it, and replaces it if it exits or hangs.
+- `supervisor` starts or adopts the proxy process, pings it, and replaces it if it exits, hangs or is out of date.
+- `draining` controls the replaced processes that still have connections, and `socket_paths` finds them.
+- `process_handle` watches and kills one process.
 
 In the proxy process:
 

@@ -287,6 +287,10 @@ class ProxyClient:
             raise ProxyUnavailable(f"received {len(fds)} sockets for {len(names)} proxies")
         return {name: socket.socket(fileno=fd) for name, fd in zip(names, fds, strict=True)}
 
+    async def drain(self) -> None:
+        """Have the process close its copies of the listening sockets, and keep its connections. Idempotent."""
+        await self.call("drain")
+
     async def set_faults(self, specs: Sequence[FaultSpec]) -> dict[str, str]:
         """Replace all active faults with `specs`. Return the reason for each refused fault, by key."""
         return await self.call("set_faults", specs, dict[str, str])

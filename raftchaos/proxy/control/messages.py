@@ -60,6 +60,8 @@ class ProcessInfo(ControlMessage, frozen=True):
     """The end time of the lease that the cluster has granted to this node."""
     faults: list[str]
     """The keys of the active faults."""
+    installation: str | None = None
+    """The `installation_id` at the start of the process. Release 0.1.0 reports none."""
 
 
 class Telemetry(ControlMessage, frozen=True):
@@ -77,3 +79,5 @@ class Telemetry(ControlMessage, frozen=True):
     """The level and the text of each log line."""
     traffic: dict[str, Any]
     """The traffic totals since the process started, as returned by `TrafficTotals.to_builtins`."""
+    is_drained: bool = False
+    """Whether the process has been told to drain, has no connection left, and has now sent all of their traffic."""

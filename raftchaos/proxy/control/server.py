@@ -29,6 +29,7 @@ from raftchaos.common.records.wire import FrameError
 from raftchaos.common.system import logs
 from raftchaos.common.system.portability import private_socket_credentials, short_socket_path
 from raftchaos.proxy.control.client import ControlChannel, close_all
+from raftchaos.proxy.control.installation import installation_id
 from raftchaos.proxy.control.messages import ControlRequest, ControlResponse, LeaseExtension, ProcessInfo, Telemetry
 from raftchaos.proxy.control.scan_messages import ScanCommand
 from raftchaos.proxy.runtime.data_plane import DataPlane
@@ -56,6 +57,7 @@ class ControlServer:
         self._data_plane = data_plane
         self._log_buffer = log_buffer
         self._path = path
+        self._installation = installation_id()
         self._orphan_timeout = orphan_timeout
         self._main_channels: set[ControlChannel] = set()
         self._orphan_timer: asyncio.TimerHandle | None = None
@@ -167,7 +169,7 @@ class ControlServer:
         """Return the identity and state of this process. The argument is the client's role, such as "main"."""
         table = self._data_plane.fault_table
         proxies = [proxy.spec for proxy in self._data_plane.proxies.values()]
-        return ProcessInfo(os.getpid(), VERSION, proxies, table.lease_end, table.keys()), []
+        return ProcessInfo(os.getpid(), VERSION, proxies, table.lease_end, table.keys(), self._installation), []
 
     async def _do_lease(self, argument: LeaseExtension, fds: list[int]) -> HandlerResult:
         """Extend a lease, which is the time until which faults may stay active."""
@@ -192,9 +194,14 @@ class ControlServer:
         return None, []
 
     async def _do_take_sockets(self, argument: None, fds: list[int]) -> HandlerResult:
-        """Return the names of all proxies, and the descriptor of each one's first socket in the same order."""
-        proxies = self._data_plane.proxies
+        """Return the names of the proxies that listen, and in the same order the descriptors of their first sockets."""
+        proxies = {name: proxy for name, proxy in self._data_plane.proxies.items() if proxy.sockets}
         return list(proxies), [proxy.sockets[0].fileno() for proxy in proxies.values()]
+
+    async def _do_drain(self, argument: None, fds: list[int]) -> HandlerResult:
+        """Close the listening sockets, which another process has taken over, and keep the connections."""
+        await self._data_plane.drain()
+        return None, []
 
     async def _do_set_faults(self, argument: list[FaultSpec], fds: list[int]) -> HandlerResult:
         """Replace all active faults with the given ones. Return the reason for each refused fault, by key."""
@@ -230,7 +237,8 @@ class ControlServer:
         """Return the unsent per-second traffic statistics ("cells") and log lines, along with the traffic totals."""
         buckets, dropped_count = self._data_plane.take_buckets()
         log_lines = self._log_buffer.drain()
-        return Telemetry(buckets, dropped_count, log_lines, self._data_plane.aggregator.traffic.to_builtins()), []
+        traffic = self._data_plane.aggregator.traffic.to_builtins()
+        return Telemetry(buckets, dropped_count, log_lines, traffic, self._data_plane.is_drained), []
 
     async def _do_stats(self, argument: None, fds: list[int]) -> HandlerResult:
         """Return the counters of each proxy, by name."""

@@ -4,7 +4,8 @@ The supervisor starts the proxy process, or *adopts* one that has outlived the p
 keeps the *desired state*: the listening sockets, the leases and the faults. If the proxy process exits or hangs, the
 supervisor starts another and restores that state.
 
-`ProxyProcessHandle` represents the operating system process, whether it was started or adopted.
+If the process that it finds runs other code than is installed now, the supervisor starts a new one and passes the
+listening sockets to it. The old process then *drains*: it keeps its connections until their clients close them.
 
 A fault's *key* is its unique ID, and its *effects* are counters of what it has affected. A *traffic bucket* holds the
 statistics for one second.
@@ -15,146 +16,47 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import os
 from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
-from typing import Any, Final, Self, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 from msgspec import structs
 
-from raftchaos._version import VERSION
 from raftchaos.common import limits
-from raftchaos.common.errors import HostEnvironmentError, ProxyUnavailable, RaftchaosError
-from raftchaos.common.subprocesses import spawn
-from raftchaos.common.system import portability
+from raftchaos.common.errors import (
+    FaultRefused,
+    HostEnvironmentError,
+    ProxyUnavailable,
+    RaftchaosError,
+    Refused,
+    UsageError,
+)
+from raftchaos.common.identity.unix_socket import listener_pid
 from raftchaos.common.system.clock import Backoff, Clock
 from raftchaos.common.system.threads import shielded
+from raftchaos.probes.traffic.merging import BucketMerger
 from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 from raftchaos.proxy.control.client import ProxyClient
+from raftchaos.proxy.control.draining import DrainingProcess, DrainingProcesses
+from raftchaos.proxy.control.installation import installation_id
 from raftchaos.proxy.control.interface import HasFileno
+from raftchaos.proxy.control.messages import Telemetry
+from raftchaos.proxy.control.process_handle import CONTROL_BUSY_TIMEOUT, ProxyProcessHandle
 from raftchaos.proxy.control.scan_messages import ScanCommand, ScanReply
-from raftchaos.proxy.measurement.effects import Effects, merge_effects
+from raftchaos.proxy.control.socket_paths import draining_socket_path, draining_socket_paths
+from raftchaos.proxy.measurement.effects import Effects, merge_effects, merge_effects_by_key
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.spec.proxy_spec import LEASES, NODE_LEASE, FaultSpec, ProxySpec
 
 CONTROL_PING_INTERVAL: Final = 1.0
 """The main process checks this often whether the proxy process responds."""
-CONTROL_BUSY_TIMEOUT: Final = 30.0
-"""Even a busy proxy process counts as hung after this long without a response."""
 _START_TIMEOUT_SECONDS: Final = 30.0  # This is long enough even for an overloaded machine.
 _MAX_RESTART_BACKOFF_SECONDS: Final = 2.0  # This caps the pause between restarts of a process that keeps failing.
 
 T = TypeVar("T")
 
 log = logging.getLogger("raftchaos.proxy")
-
-
-class ProxyProcessHandle:
-    """A handle on a process. Its signals do not reach a later process with the same ID."""
-
-    def __init__(self, pid: int, popen: spawn.Process | None) -> None:
-        """Open a handle on the process `pid`. Raises ProcessLookupError if the process does not exist.
-
-        `popen` is None if the process was adopted.
-        """
-        self.pid = pid
-        self._popen = popen
-        self._exited = asyncio.Event()
-        self._watch = portability.watch_exit(asyncio.get_running_loop(), pid, self._on_exit)
-
-    @classmethod
-    def start(cls, socket_path: Path, log_path: Path | None, arguments: Sequence[str] = ()) -> Self:
-        """Start a proxy process in its own session, so that signals to the main process's group do not reach it.
-
-        Its output is appended to `log_path`, or discarded if that is None.
-
-        Raises:
-            HostEnvironmentError: The process cannot be started.
-        """
-        command = spawn.python_command("-m", "raftchaos.proxy", "--socket", os.path.abspath(socket_path), *arguments)
-        try:
-            with open(log_path or os.devnull, "ab") as log_file:
-                popen = spawn.start(
-                    command, spawn.inherited_environment(), stdout=log_file, stderr=log_file, start_new_session=True
-                )
-        except OSError as error:
-            raise HostEnvironmentError(f"cannot start the proxy process: {error}") from None
-        return cls(popen.pid, popen)
-
-    @property
-    def is_alive(self) -> bool:
-        """Whether the process has not exited yet."""
-        return not self._exited.is_set()
-
-    def cpu_ticks(self) -> int:
-        """Return the CPU time that the process has used, in clock ticks."""
-        _state, ticks = self._read_stat()
-        return ticks
-
-    def is_hung(self, previous_ticks: int) -> bool:
-        """Return whether the process is making no progress.
-
-        A stopped or dead process counts as hung. Any other process is hung if its CPU time has not grown beyond
-        `previous_ticks`, unless it is waiting for a CPU or a disk.
-        """
-        state, ticks = self._read_stat()
-        is_stopped_or_dead = state in "TtZX"
-        is_waiting_for_cpu_or_disk = state in "RD"
-        return is_stopped_or_dead or (ticks <= previous_ticks and not is_waiting_for_cpu_or_disk)
-
-    def _read_stat(self) -> tuple[str, int]:
-        """Return the state letter of the process and its CPU time in clock ticks, as proc_pid_stat(5) defines them."""
-        if not portability.IS_LINUX:
-            process = portability.inspect_process(self.pid)
-            return ("X", 0) if process is None else (process.state, process.cpu_ticks)
-        try:
-            text = Path(f"/proc/{self.pid}/stat").read_text(errors="replace")
-        except OSError:
-            return "X", 0
-        fields = text.rpartition(")")[2].split()  # These are the fields after the command name, from field 3 on.
-        user_ticks = int(fields[11])
-        system_ticks = int(fields[12])
-        return fields[0], user_ticks + system_ticks
-
-    async def wait(self) -> None:
-        """Wait until the process has exited."""
-        await self._exited.wait()
-
-    def kill(self) -> None:
-        """Send SIGKILL if the process is still running."""
-        if self.is_alive:
-            self._watch.kill()
-
-    async def wait_or_kill(self, timeout: float) -> None:
-        """Wait for the process to exit, and release the handle.
-
-        Kill the process if it is still running after `timeout` seconds, or if this call is cancelled.
-        """
-        try:
-            async with asyncio.timeout(timeout):
-                await self.wait()
-        except TimeoutError:
-            self.kill()
-            await self.wait()
-        finally:
-            self.kill()
-            self.release()
-
-    def release(self) -> None:
-        """Stop watching the process, whether or not it has exited. Idempotent."""
-        self._watch.close()
-
-    def _on_exit(self) -> None:
-        if self._popen is not None:
-            self._popen.wait()  # The process has exited, so this does not block.
-        self._exited.set()
-
-    def detach(self) -> None:
-        """Release the handle and leave the process running."""
-        self.release()
-        if self._popen is not None:
-            self._popen.returncode = 0  # Otherwise, Python warns that the process is still running.
 
 
 class ProxySupervisor:
@@ -185,10 +87,12 @@ class ProxySupervisor:
         self._desired_faults: dict[str, FaultSpec] = {}
         self._current_effects: dict[str, Effects] = {}  # The running process reported these at its last ping.
         self._lost_process_effects: dict[str, Effects] = {}
-        # The listening sockets that were taken over from a proxy process of another raftchaos release.
-        self._inherited_sockets: dict[str, HasFileno] = {}
+        self._draining = DrainingProcesses()
+        self._bucket_merger = BucketMerger()
+        self._own_traffic = TrafficTotals()
         self._lease_ends = dict.fromkeys(LEASES, 0.0)
         self._lease_changed = asyncio.Event()
+        self._draining_lease_changed = asyncio.Event()
         self._injections_in_flight = 0
         self._start_lock = asyncio.Lock()
         self._task: asyncio.Task[None] | None = None
@@ -198,14 +102,9 @@ class ProxySupervisor:
         self._reverted_effects: dict[str, Effects] = {}  # These are kept until `forget` is called.
         self._revert_lock = asyncio.Lock()
         self._buckets: deque[bytes] = deque(maxlen=limits.MAX_QUEUED_BUCKETS)
-        self.dropped_buckets = 0
-        """The number of traffic buckets that were dropped because they were not fetched in time."""
-        self.traffic = TrafficTotals()
-        """The traffic totals of the process at its last ping.
-
-        When a process is lost, its totals are kept until the next process reports its own. If a counter were reset to 0
-        and then returned to its old value, the increase would look like new traffic.
-        """
+        self._dropped_buckets = 0
+        self.has_inherited_process = False
+        """Whether `start` has found a process of the previous main process, on which a service may depend."""
         self.restarts = 0
         """The number of times that a lost process was replaced."""
 
@@ -214,16 +113,22 @@ class ProxySupervisor:
     async def start(self) -> None:
         """Adopt the process that answers on the control socket, or start one, and then supervise it.
 
+        The faults of the previous main process are reverted. No connection is lost, even if this method fails.
+
         Raises:
             HostEnvironmentError: The process cannot be started.
             ProxyUnavailable: The process does not respond.
         """
-        if not await self._adopt():
+        is_adopted = await self._adopt()
+        await self._find_replaced_processes()
+        if not is_adopted:
             await self._start_process()
+        for process in self._draining.processes:
+            await self._take_over_listeners(process)
         self._task = asyncio.get_running_loop().create_task(self._run())
 
     async def stop(self, *, shutdown: bool = True) -> None:
-        """Stop supervising. If `shutdown` is true, end the process; otherwise, leave it running for adoption."""
+        """Stop supervising. If `shutdown` is true, end all processes; otherwise, leave them running for adoption."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
@@ -236,6 +141,7 @@ class ProxySupervisor:
                     await client.shutdown()
         finally:
             self._set_client(None)
+            await self._draining.stop(shutdown=shutdown)
             if child is not None and shutdown:
                 await child.wait_or_kill(limits.CONTROL_CALL_TIMEOUT)
         if child is not None and not shutdown:
@@ -257,10 +163,30 @@ class ProxySupervisor:
         """The ID of the current proxy process, or None if there is none."""
         return None if self._child is None else self._child.pid
 
+    @property
+    def draining_pids(self) -> list[int]:
+        """The IDs of the replaced processes that still have connections."""
+        return [process.handle.pid for process in self._draining.processes]
+
+    @property
+    def traffic(self) -> TrafficTotals:
+        """The traffic totals of all processes at their last ping.
+
+        When a process is lost, its totals are kept until the next process reports its own. If a counter were reset to 0
+        and then returned to its old value, the increase would look like new traffic.
+        """
+        return self._draining.add_traffic(self._own_traffic)
+
+    @property
+    def dropped_buckets(self) -> int:
+        """The number of traffic buckets that were dropped because they were not fetched in time."""
+        return self._dropped_buckets + self._bucket_merger.dropped_buckets
+
     async def _run(self) -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._supervise())
             group.create_task(self._forward_lease_changes())
+            group.create_task(self._forward_leases_to_draining())
 
     async def _supervise(self) -> None:
         backoff = Backoff(limits.CONTROL_RETRY_DELAY, _MAX_RESTART_BACKOFF_SECONDS)
@@ -294,10 +220,8 @@ class ProxySupervisor:
                 if self._desired_faults or self._current_effects:
                     self._current_effects = await self._client.effects()
                 telemetry = await self._client.telemetry()
-                self._store_buckets(telemetry.buckets, telemetry.dropped_buckets)
-                self.traffic = TrafficTotals.from_builtins(telemetry.traffic)
-                for level, text in telemetry.log_lines:
-                    log.log(level, "%s", text, extra={"component": "proxy"})
+                # The draining processes come second, so that they have also closed each second that this one has.
+                self._store_telemetry(telemetry, await self._draining.poll())
                 cpu_ticks = child.cpu_ticks()
                 answered_at = self._clock.boot()
             except RaftchaosError as error:
@@ -320,35 +244,79 @@ class ProxySupervisor:
             await child.wait_or_kill(0.0)
 
     async def _adopt(self) -> bool:
-        """Take over a running proxy process, and return whether that succeeded.
+        """Take control of the process at the control socket if it runs the installed code, and return whether it does.
 
-        If the process runs another release of raftchaos, take over only its listening sockets, shut it down, and return
-        False.
+        The socket of any other process is renamed, which makes room for a new one.
         """
         try:
             client = await ProxyClient.connect(self._socket_path)
+        except ProxyUnavailable:
+            return False
+        self.has_inherited_process = True
+        try:
             process_info = await client.hello()
-            self._child = ProxyProcessHandle(process_info.pid, None)
+            child = ProxyProcessHandle(process_info.pid, None)
         except (ProxyUnavailable, ProcessLookupError):
-            return False
-        if process_info.version != VERSION:
-            log.info(
-                "replacing the proxy process %d, which runs a different release (%s)",
-                self._child.pid,
-                process_info.version,
-            )
-            self._inherited_sockets = dict(await client.take_sockets())
-            await client.shutdown()
             client.close()
-            child = self._child
-            self._child = None
-            await child.wait_or_kill(limits.CONTROL_CALL_TIMEOUT)
             return False
-        log.info("adopted the proxy process %d, which outlived the previous main process", self._child.pid)
+        if process_info.installation != await asyncio.to_thread(installation_id):
+            log.info(
+                "replacing the proxy process %d, which runs the code of release %s", child.pid, process_info.version
+            )
+            client.close()
+            child.detach()
+            try:
+                self._socket_path.rename(draining_socket_path(self._socket_path, child.pid))
+            except OSError as error:
+                raise HostEnvironmentError(f"cannot rename {self._socket_path}: {error.strerror}") from None
+            return False
+        self._child = child
+        log.info("adopted the proxy process %d, which outlived the previous main process", child.pid)
         self._current_effects = await client.effects()
         await client.set_faults(())  # Revert the faults of the previous main process.
         self._set_client(client)
         return True
+
+    async def _find_replaced_processes(self) -> None:
+        """Take control of the processes whose sockets have been renamed, and revert their faults."""
+        for path in await asyncio.to_thread(draining_socket_paths, self._socket_path):
+            try:
+                process = await DrainingProcess.connect(path, self._clock)
+            except ProxyUnavailable:
+                # Its connections would escape all faults, so it cannot be left running.
+                log.warning("killing the draining proxy process at %s, which does not respond", path)
+                with contextlib.suppress(ProcessLookupError):
+                    await ProxyProcessHandle(listener_pid(path), None).wait_or_kill(0.0)
+                process = None
+            if process is None:
+                path.unlink(missing_ok=True)
+                continue
+            self.has_inherited_process = True
+            self._draining.processes.append(process)
+            await process.call(lambda client: client.set_faults(()))
+
+    async def _take_over_listeners(self, process: DrainingProcess) -> None:
+        """Let the current process accept on the sockets of a replaced one, and only then have that one stop.
+
+        The sockets stay open throughout. Each step can be repeated, so the next main process completes a takeover that
+        was interrupted.
+        """
+        client = self._require_client()
+        running_proxies = await self.proxies()
+        sockets = await process.call(ProxyClient.take_sockets) or {}
+        try:
+            for name, sock in sockets.items():
+                if name not in running_proxies:
+                    await client.add_proxy(process.proxies[name], sock)
+        finally:
+            for sock in sockets.values():
+                sock.close()
+        try:
+            await process.call(ProxyClient.drain)
+        except Refused:
+            log.warning("release %s cannot keep its connections during an upgrade; closing them", process.version)
+            await process.call(ProxyClient.shutdown)
+            await process.handle.wait_or_kill(limits.CONTROL_CALL_TIMEOUT)
 
     async def _start_process(self) -> None:
         """Start a process and send it the desired state."""
@@ -431,10 +399,20 @@ class ProxySupervisor:
             if end:
                 await client.set_lease(end, lease)
 
+    async def _forward_leases_to_draining(self) -> None:
+        """Forward the leases separately, so that a draining process that hangs cannot end the other's faults."""
+        while True:
+            await self._draining_lease_changed.wait()
+            self._draining_lease_changed.clear()
+            for lease, end in self._lease_ends.items():
+                with contextlib.suppress(RaftchaosError):  # The next poll kills a process that hangs.
+                    await self._draining.set_lease(end, lease)
+
     async def _forward_lease_changes(self) -> None:
         while True:
             await self._lease_changed.wait()
             self._lease_changed.clear()
+            self._draining_lease_changed.set()
             # If the process is lost, its replacement receives the leases.
             with contextlib.suppress(RaftchaosError):
                 if self._client is not None:
@@ -458,21 +436,44 @@ class ProxySupervisor:
             self._lease_changed.set()
         self._injections_in_flight += 1
         try:
-            await client.inject(spec)
+            await self._inject_everywhere(client, spec, existing_fault)
         finally:
             self._injections_in_flight -= 1
         self._desired_faults[fault.key] = spec
         if self._client is not client:  # The process was lost after it had responded.
             raise ProxyUnavailable("the proxy process exited while injecting the fault")
 
+    async def _inject_everywhere(self, client: ProxyClient, spec: FaultSpec, previous: FaultSpec | None) -> None:
+        """Inject a fault into all processes. If one of them refuses, the others return to the previous state."""
+        try:
+            # The draining processes come first. If they refuse, the fault has then not touched a new connection.
+            await self._draining.inject(self._with_lease(spec))
+            await client.inject(spec)
+        except FaultRefused:
+            if previous is None:
+                await self._draining.revert(spec.key)
+            else:
+                await self._draining.inject(self._with_lease(previous))
+            raise
+
     async def revert(self, key: str) -> Effects:
         """Revert a fault, remove it from the desired state, and return its effects. Idempotent.
 
         Raises:
-            ProxyUnavailable: The proxy process is running but does not respond. A process that has exited causes no
+            ProxyUnavailable: A proxy process is running but does not respond. A process that has exited causes no
                 error, because its faults have ended with it.
         """
         self._desired_faults.pop(key, None)
+        # A process that does not respond must not keep the fault active in the others.
+        outcomes = await asyncio.gather(
+            self._revert_in_current_process(key), self._draining.revert(key), return_exceptions=True
+        )
+        for outcome in outcomes:
+            if isinstance(outcome, BaseException):
+                raise outcome
+        return merge_effects(cast(list[Effects], outcomes))
+
+    async def _revert_in_current_process(self, key: str) -> Effects:
         final_effects: Effects = {}
         try:
             async with asyncio.timeout(limits.CONTROL_CALL_TIMEOUT):
@@ -510,10 +511,8 @@ class ProxySupervisor:
         """Return the effects of all active faults, and of reverted faults until `forget` is called, by key."""
         if self._client is not None:
             self._current_effects = await self._coalesce("effects", self._client.effects)
-        return {
-            key: merge_effects([self._lost_process_effects.get(key, {}), self._current_effects.get(key, {})])
-            for key in {**self._lost_process_effects, **self._current_effects}
-        }
+        draining_effects = await self._draining.effects()
+        return merge_effects_by_key([self._lost_process_effects, self._current_effects, draining_effects])
 
     async def types_and_proxies(self) -> dict[str, tuple[str, str]]:
         """Return the type and proxy of each active fault, as the process reports them. Raises ProxyUnavailable."""
@@ -536,6 +535,7 @@ class ProxySupervisor:
             effects_by_key.pop(key, None)
         if self._client is not None:
             await self._client.forget(key)
+        await self._draining.forget(key)
 
     async def exchange_scan(self, command: ScanCommand) -> ScanReply:
         """Pass a message of a scan's client to the proxy process. Raises Refused or ProxyUnavailable."""
@@ -559,12 +559,11 @@ class ProxySupervisor:
         self._desired_faults = {key: spec for key, spec in self._desired_faults.items() if spec.proxy != name}
         if self._client is not None:
             await self._client.remove_proxy(name)
+        await self._draining.remove_proxy(name)
 
     async def take_sockets(self) -> dict[str, HasFileno]:
         """Return copies of the process's listening sockets by proxy name. The caller must close them."""
-        inherited_sockets = self._inherited_sockets
-        self._inherited_sockets = {}
-        return {**await self._require_client().take_sockets(), **inherited_sockets}
+        return dict(await self._require_client().take_sockets())
 
     async def proxies(self) -> dict[str, ProxySpec]:
         """Return the proxies that the process is running, including any that the previous main process created."""
@@ -572,7 +571,7 @@ class ProxySupervisor:
 
     async def stats(self) -> dict[str, ProxyStatistics]:
         """Return the traffic counters of each proxy by name, or an empty dictionary while there is no process."""
-        return {} if self._client is None else await self._client.stats()
+        return {} if self._client is None else self._draining.add_stats(await self._client.stats())
 
     def take_buckets(self) -> list[bytes]:
         """Remove and return the encoded traffic buckets, one for each second, oldest first."""
@@ -580,7 +579,18 @@ class ProxySupervisor:
         self._buckets.clear()
         return buckets
 
-    def _store_buckets(self, buckets: Sequence[bytes], dropped_count: int) -> None:
-        free_capacity = limits.MAX_QUEUED_BUCKETS - len(self._buckets)
-        self.dropped_buckets += dropped_count + max(0, len(buckets) - free_capacity)
+    def _store_telemetry(self, own: Telemetry, draining: Sequence[Telemetry]) -> None:
+        """Keep the traffic statistics of the current and the draining processes, and log their log lines."""
+        for telemetry in (own, *draining):
+            self._dropped_buckets += telemetry.dropped_buckets
+            for level, text in telemetry.log_lines:
+                log.log(level, "%s", text, extra={"component": "proxy"})
+        self._own_traffic = TrafficTotals.from_builtins(own.traffic)
+        for telemetry in draining:
+            try:
+                self._bucket_merger.add_others(telemetry.buckets)
+            except UsageError as error:
+                log.warning("a draining proxy process sent invalid measurements: %s", error)
+        buckets = self._bucket_merger.merge(own.buckets)
+        self._dropped_buckets += max(0, len(self._buckets) + len(buckets) - limits.MAX_QUEUED_BUCKETS)
         self._buckets.extend(buckets)

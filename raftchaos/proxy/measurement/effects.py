@@ -18,3 +18,12 @@ def merge_effects(effects: Iterable[Mapping[str, int]]) -> Effects:
         for name, amount in effect.items():
             total[name] = total.get(name, 0) + amount
     return total
+
+
+def merge_effects_by_key(sources: Iterable[Mapping[str, Effects]]) -> dict[str, Effects]:
+    """Return the sum of the effects of each fault in several tables, by the fault's key."""
+    totals: dict[str, Effects] = {}
+    for effects_by_key in sources:
+        for key, effects in effects_by_key.items():
+            totals[key] = merge_effects([totals.get(key, {}), effects])
+    return totals

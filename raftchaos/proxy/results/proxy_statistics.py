@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 
 class ProxyStatistics(Struct, frozen=True, kw_only=True, rename="camel"):
@@ -36,3 +36,9 @@ class ProxyStatistics(Struct, frozen=True, kw_only=True, rename="camel"):
     """TLS handshakes that a client aborted because it rejected the proxy's certificate."""
     passthrough_connections: int = 0
     """Connections that were relayed without decryption, because their client had rejected the proxy's certificate."""
+
+    def plus(self, other: ProxyStatistics) -> ProxyStatistics:
+        """Return the sum of the counters that two processes have for the same proxy."""
+        other_values = structs.asdict(other)
+        sums = {name: value + other_values[name] for name, value in structs.asdict(self).items() if name != "protocol"}
+        return ProxyStatistics(protocol=self.protocol or other.protocol, **sums)

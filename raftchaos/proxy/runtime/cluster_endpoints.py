@@ -63,6 +63,7 @@ class ClusterPortMap:
         self._bootstrap_host, self._bootstrap_port = parse_address(spec.listen)
         self._port_by_server = {parse_address(server): port for server, port in zip(servers, self._ports, strict=False)}
         self._problems: list[str] = []
+        self._is_frozen = False
         self._is_dirty = False
         self._write_task: asyncio.Task[None] | None = None
 
@@ -106,6 +107,12 @@ class ClusterPortMap:
         if server not in self._port_by_server:
             host, port = server
             if not (is_host(host) and 0 < port < 65_536) or self._is_proxy(host, port, local_ip):
+                return server
+            if self._is_frozen:
+                self.report_problem(
+                    f"the server {format_address(host, port)} was announced on a connection from before the upgrade, "
+                    "whose client may now bypass raftchaos; restart that client"
+                )
                 return server
             if len(self._port_by_server) == len(self._ports):
                 self.report_problem(
@@ -163,12 +170,19 @@ class ClusterPortMap:
             log.error("the proxy %s: %s", self.spec.name, problem)
             self._schedule_save()
 
+    async def freeze(self) -> None:
+        """Stop assigning ports and writing the file, because another process does both from now on."""
+        self._is_frozen = True
+        await self.wait_until_saved()
+
     async def wait_until_saved(self) -> None:
         """Wait until the file is up to date."""
         if self._write_task is not None:
             await self._write_task
 
     def _schedule_save(self) -> None:
+        if self._is_frozen:
+            return
         self._is_dirty = True
         if self._write_task is None or self._write_task.done():
             self._write_task = asyncio.get_running_loop().create_task(self._write())

@@ -70,6 +70,8 @@ class DataPlane:
         self._bucket_timer = asyncio.get_running_loop().call_later(1.0, self._close_bucket)
         self._lease_timer: asyncio.TimerHandle | None = None
         self._pulse_timers: dict[str, asyncio.TimerHandle] = {}
+        self._is_draining = False
+        self._has_closed_last_bucket = False
 
     async def add_proxy(self, spec: ProxySpec, *sockets: socket.socket) -> str:
         """Start a proxy on listening sockets, and return its address. This takes ownership of the sockets.
@@ -115,6 +117,27 @@ class DataPlane:
             del self.proxies[name]
             self.aggregator.remove_proxy(name)
             await proxy.stop()
+
+    async def drain(self) -> None:
+        """Stop accepting connections for good. The open ones continue, and faults still act on them. Idempotent."""
+        for proxy in list(self.proxies.values()):
+            await proxy.drain()
+        self._is_draining = True
+
+    @property
+    def is_drained(self) -> bool:
+        """Whether all connections have closed since `drain`, and the buckets with their traffic have been taken."""
+        return self._has_closed_last_bucket and not self.buckets
+
+    def _has_connections(self) -> bool:
+        """Return whether a client is connected.
+
+        A proxy does not count a client during its TLS handshake, nor one whose TLS it passes through, and a transparent
+        proxy leaves its connections open when it is removed. The descriptors of the process show them all.
+        """
+        return any(proxy.stats.active for proxy in self.proxies.values()) or any(
+            map(_is_tcp_socket, portability.open_descriptors())
+        )
 
     def extend_lease(self, end: float, lease: str = NODE_LEASE) -> None:
         """Extend a lease to `end`. If the lease has already expired, its faults are reverted before it is extended."""
@@ -205,6 +228,7 @@ class DataPlane:
             bucket.call_log = take_call_log(call_counters, self._call_log_start_ms, int(1000 * now))
             self._call_log_start_ms = bucket.call_log.end_ms
             self.buckets.append(bucket.encode())
+            self._has_closed_last_bucket = self._is_draining and not self._has_connections()
         delay = 1.0 - self.clock.wall() % 1.0
         self._bucket_timer = asyncio.get_running_loop().call_later(delay, self._close_bucket)
 
@@ -273,6 +297,17 @@ class DataPlane:
             self._lease_timer = asyncio.get_running_loop().call_later(delay, self._schedule_lease_expiry)
         else:
             self.has_faults.clear()
+
+
+def _is_tcp_socket(fd: int) -> bool:
+    try:
+        sock = socket.socket(fileno=fd)
+    except OSError:  # The descriptor is closed, or is not a socket.
+        return False
+    try:
+        return sock.family in (socket.AF_INET, socket.AF_INET6) and sock.type == socket.SOCK_STREAM
+    finally:
+        sock.detach()
 
 
 def _close_all(sockets: Sequence[socket.socket]) -> None:

@@ -139,12 +139,16 @@ class ProxyListener:
             self._tls.refresh()
         return self._protocol_factory()
 
-    async def stop(self) -> None:
+    async def stop_accepting(self) -> None:
         """Stop accepting connections. The socket keeps listening, so new clients wait in its backlog."""
         if self._reopen_task is not None:
             self._reopen_task.cancel()
             await asyncio.gather(self._reopen_task, return_exceptions=True)
         self._close_servers()
+
+    async def stop(self) -> None:
+        """Stop accepting connections, and end the handshakes that are in progress."""
+        await self.stop_accepting()
         for task in self._handshake_tasks:
             task.cancel()
 

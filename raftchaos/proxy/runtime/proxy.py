@@ -109,7 +109,9 @@ class ProxyServer:
     ) -> None:
         self.cluster = cluster
         self.sockets = sockets
-        """The listening sockets. Only a temporary proxy has more than one."""
+        """The listening sockets. Only a temporary proxy has more than one, and a draining one has none."""
+        self.address = spec.listen if spec.unix_upstream else format_address(*sockets[0].getsockname()[:2])
+        """The address of the first socket."""
         self._own_addresses: list[Listener] = [
             sock.getsockname()[:2] for sock in sockets if sock.family != socket.AF_UNIX
         ]
@@ -172,15 +174,22 @@ class ProxyServer:
             return None
         return TlsTermination(self.spec.certificate, self.spec.key, self._on_certificate_rejected)
 
-    @property
-    def address(self) -> str:
-        """The address of the first socket."""
-        return self.spec.listen if self.spec.unix_upstream else format_address(*self.sockets[0].getsockname()[:2])
-
     async def start(self) -> None:
         """Start accepting connections."""
         for listener in self._listeners:
             await listener.start()
+
+    async def drain(self) -> None:
+        """Close this process's copies of the listening sockets, and keep the connections. Idempotent."""
+        sockets = self.sockets
+        self.sockets = ()
+        self._is_port_closed = False
+        for listener in self._listeners:
+            await listener.stop_accepting()
+        for sock in sockets:
+            sock.close()
+        if self.cluster is not None:
+            await self.cluster.freeze()
 
     async def stop(self) -> None:
         """Stop accepting, and close the open connections.
@@ -272,6 +281,8 @@ class ProxyServer:
         reset its first client, or at once if `close_immediately` is set. A Unix socket cannot listen again once it is
         closed, so all its clients are reset. Outside Linux, this also applies to a TCP socket.
         """
+        if not self.sockets:  # The port belongs to the process that has replaced this one.
+            return
         refusing_faults = self._refusing_faults()
         may_close = bool(refusing_faults) and not self.spec.unix_upstream and portability.IS_LINUX
         self._is_port_closed = may_close and all(fault.may_close_port for fault in refusing_faults)

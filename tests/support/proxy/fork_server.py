@@ -23,7 +23,7 @@ from subprocess import PIPE
 from typing import Self
 
 from raftchaos.proxy import __main__ as proxy_main
-from raftchaos.proxy.control.supervisor import ProxyProcessHandle
+from raftchaos.proxy.control.process_handle import ProxyProcessHandle
 from tests.support.paths import REPOSITORY_ROOT
 
 RESPONSE_TIMEOUT_SECONDS = 60.0

@@ -21,3 +21,10 @@ def test_buckets_from_a_skewed_clock_stay_one_second_apart() -> None:
     assert clock.start_ms(3_600_000 + 2_100, 0) == 3_600_100
     assert clock.start_ms(3_600_000 + 3_900, 1) == 3_601_100
     assert clock.start_ms(1000 * NOON + 2_000, NOON) == 1000 * NOON, "it was set right"
+
+
+def test_the_backlog_of_a_restart_does_not_shift_later_buckets() -> None:
+    clock = BucketClock(PROXY_BUCKET_LAG_MS)
+    for age_seconds in (3, 2, 1):
+        clock.start_ms(1000 * NOON + 1_900, NOON - age_seconds)
+    assert clock.start_ms(1000 * NOON + 1_900, NOON) == 1000 * NOON

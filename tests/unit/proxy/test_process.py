@@ -15,7 +15,8 @@ import pytest
 from raftchaos.common import limits
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.proxy.control.client import ProxyClient
-from raftchaos.proxy.control.supervisor import ProxyProcessHandle, ProxySupervisor
+from raftchaos.proxy.control.process_handle import ProxyProcessHandle
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from tests.support.proxy.process_driver import (
     ProxyProcessDriver,
@@ -142,25 +143,6 @@ async def test_a_new_main_process_adopts_the_running_proxy(socket_path: Path, tm
         assert (await driver.get())[0] == 200, "the sockets that were taken over serve the next process"
         for sock in sockets.values():
             sock.close()
-        await second.stop()
-
-
-async def test_a_process_of_another_release_is_replaced(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    first = ProxySupervisor(socket_path, SystemClock())
-    await first.start()
-    async with ProxyProcessDriver.open(first) as driver:
-        pid = first.pid
-        await first.stop(shutdown=False)
-        monkeypatch.setattr("raftchaos.proxy.control.supervisor.VERSION", "999")
-        driver.process = second = ProxySupervisor(socket_path, SystemClock())
-        await second.start()
-        assert second.pid != pid
-        for name, sock in (await second.take_sockets()).items():
-            server = driver.upstreams[name]
-            await second.add_proxy(ProxySpec(name, f"127.0.0.1:{driver.ports[name]}", server), sock)
-            driver.sockets[name].close()
-            driver.sockets[name] = sock  # type: ignore[assignment]
-        assert (await driver.get())[0] == 200
         await second.stop()
 
 
