@@ -59,6 +59,7 @@ OTHER_COMMANDS: dict[str, str] = {
     "merge": "Combine the reports of the shards of a scan.",
     "exec": "Run a program whose connections go through the proxies of the peer.",
     "node": "List, show, drain, uncordon, promote and remove nodes; create a cluster from a survivor.",
+    "reload": "Restart or upgrade a peer while its proxies keep relaying.",
     "schedule": "List, show, suspend, resume, trigger and remove scheduled experiments.",
     "freeze": "Add, list and remove periods in which no experiment starts.",
     "template": "Print a ready-made experiment, to run or to adapt.",
@@ -80,6 +81,7 @@ COMMANDS = {**COMMON_COMMANDS, **OTHER_COMMANDS}
 
 COMMAND_SYNONYMS = {
     "stop": RunCommand("to revert every fault at once", "raftchaos halt"),
+    "restart": RunCommand("to restart a peer while its proxies keep relaying", "raftchaos reload"),
     "start": RunCommand("to start an experiment", "raftchaos run FILE"),
 }
 """Suggestions for commands that users know from other programs."""

@@ -111,8 +111,21 @@ from raftchaos.peer.config import DEFAULT_RAFT_LISTEN, LOG_FORMATS, LOG_LEVELS, 
 @click.option("--for-run", is_flag=True, hidden=True, help="Set by `raftchaos run`, which submits a task right away.")
 @click.option("--temporary", is_flag=True, hidden=True, help="Stop when unused. Standard input is the usage lock.")
 @click.option("--scratch", hidden=True, help="Use a new data directory in this folder, and delete it at the end.")
-def command(config: Path | None, for_run: bool, temporary: bool, scratch: str | None, **flags: object) -> int:
-    """Run a peer until Ctrl-C or SIGTERM.
+@click.option(
+    "--check-reload",
+    nargs=3,
+    hidden=True,
+    help="Only check that the running peer with this name, data directory and address can reload.",
+)
+def command(
+    config: Path | None,
+    for_run: bool,
+    temporary: bool,
+    scratch: str | None,
+    check_reload: tuple[str, str, str] | None,
+    **flags: object,
+) -> int:
+    """Run a peer until Ctrl-C or SIGTERM, which also close its proxies. `raftchaos reload` restarts it without that.
 
     The first peer creates a cluster; others join it. A peer that was a member before finds its cluster from its data
     directory, and ignores --join and --observer. An observer runs steps and serves the API like any other peer;
@@ -136,11 +149,14 @@ def command(config: Path | None, for_run: bool, temporary: bool, scratch: str | 
 
         from raftchaos.common.identity.unix_socket import server_socket_path, usage_lock_path
         from raftchaos.common.identity.usage_lock import UsageLock
-        from raftchaos.peer.lifecycle.start import run_peer
+        from raftchaos.peer.lifecycle import start
 
+        if check_reload:
+            start.check_reload(settings, check_reload)
+            return 0
         usage_lock = None
         if temporary:
             usage_lock = UsageLock(usage_lock_path(server_socket_path(settings.listen)), sys.stdin.fileno())
             cleanup.callback(usage_lock.remove)
         # With `eager`, the peer starts its child processes right away instead of on demand.
-        return run_peer(settings, eager=for_run, usage_lock=usage_lock)
+        return start.run_peer(settings, eager=for_run, usage_lock=usage_lock)

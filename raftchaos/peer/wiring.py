@@ -8,15 +8,11 @@ reaper. *Toxics* are faults that were created through the toxiproxy-compatible A
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
-import os
 import socket
 import sys
 from dataclasses import replace
 from typing import Final
-
-import psutil
 
 from raftchaos._version import VERSION
 from raftchaos.cluster.log_clock import LogClock
@@ -59,6 +55,7 @@ from raftchaos.peer.lifecycle.address_book import keep_address_book
 from raftchaos.peer.lifecycle.join_hint import startup_message
 from raftchaos.peer.lifecycle.membership import PeerReplica, advertised_address, wait_for_membership
 from raftchaos.peer.lifecycle.owned_tasks import cancel_abandoned_tasks
+from raftchaos.peer.lifecycle.reload import Reloader
 from raftchaos.peer.lifecycle.shutdown import ShutdownMonitor
 from raftchaos.peer.observation.probe_manager import Monitoring
 from raftchaos.peer.observation.reporting import Reporting
@@ -87,6 +84,7 @@ class Peer:
         clock: Clock,
         log_clock: LogClock,
         tls_identity: PeerIdentity | None,
+        reloader: Reloader,
     ) -> None:
         assert directory.identity is not None
         self._tls_identity = tls_identity
@@ -210,6 +208,7 @@ class Peer:
             drift_checker=self.drift_checker,
             records=monitoring.report_store,
             scans=self.scan_relay,
+            reloader=reloader,
         )
         self._certificate_manager = None if tls_identity is None else CertificateManager(tls_identity, peer_context)
         self.scheduler = Scheduler(
@@ -406,11 +405,3 @@ class Peer:
         self.proxies.close()
         self.reporting.close()
         self.monitoring.report_store.close()
-
-    @property
-    def started_proxy_process(self) -> bool:
-        """Whether this process started the proxy process, rather than adopting a running one."""
-        pid = self.data_plane.proxy.pid
-        with contextlib.suppress(psutil.Error):
-            return pid is not None and psutil.Process(pid).ppid() == os.getpid()
-        return False

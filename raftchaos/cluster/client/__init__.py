@@ -49,6 +49,7 @@ from raftchaos.cluster.messages.cluster import (
     NodeRemovalResponse,
     Nodes,
     NodeView,
+    ReloadResponse,
     RemovalResponse,
     ResumeBody,
     ResumeResponse,
@@ -178,6 +179,14 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         # The response to an earlier attempt was lost.
         faults = (await self.status(other_nodes=False)).unconfirmed_faults
         return NodeRemovalResponse(name, tuple(fault for fault in faults if fault.node == name))
+
+    async def reload(self) -> ReloadResponse:
+        """Have the first peer that responds restart itself, while its proxies keep relaying. This does not wait for it.
+
+        Raise Refused if the installed code would not start, or if the restart would interrupt traffic.
+        """
+        timeout = limits.RELOAD_CHECK_TIMEOUT + ATTEMPT_TIMEOUT_SECONDS
+        return await self._post("/reload", ReloadResponse, attempt_timeout=timeout)
 
     async def join(self, body: JoinBody) -> JoinResponse:
         """Add a new peer to the cluster.

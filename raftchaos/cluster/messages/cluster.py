@@ -324,6 +324,14 @@ class ResumeResponse(ApiResponse, frozen=True):
     """The faults that may still be active. The field is omitted if there are none."""
 
 
+class ReloadResponse(ApiResponse, frozen=True):
+    """A peer that has begun to reload."""
+
+    name: str
+    incarnation: int
+    """The incarnation that is ending. The reload is complete when the node has a higher one, and the peer is ready."""
+
+
 class HealthCheck(ApiObject, frozen=True, omit_defaults=True):
     """The liveness and readiness of a peer. Unauthenticated callers get only `live` and `ready`."""
 

@@ -26,7 +26,7 @@ import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from raftchaos.common.system import portability
 
@@ -175,6 +175,13 @@ def start_user_command(command: Sequence[bytes], environment: Mapping[bytes, byt
     The peer never calls this.
     """
     return subprocess.Popen(command, env=environment, **options)
+
+
+def replace_this_process(command: Sequence[str], environment: Mapping[str, str]) -> NoReturn:
+    """Execute a program in this process, which keeps only its standard streams. Raises OSError."""
+    reset_inherited_state()
+    resolved_command = _resolve_command(command)
+    os.execve(resolved_command[0], resolved_command, environment)
 
 
 async def start_async(

@@ -100,6 +100,25 @@ class ProxyConfig:
         )
 
 
+def parse_configured_proxy(entry: tuple[str, ...]) -> ProxyConfig:
+    """Return a proxy of the configuration file, without validating it.
+
+    Args:
+        entry: The name, the listen address, the upstream, the fields of `TlsFiles`, and, for a cluster, the host and
+            port range of the server proxies.
+    """
+    name, listen, upstream, *options = entry
+    tls_field_count = len(TlsFiles._fields)
+    return ProxyConfig(
+        name=name,
+        requested_listen=listen,
+        listen=listen,
+        upstream=upstream,
+        cluster="".join(options[tls_field_count:]),
+        **TlsFiles(*options[:tls_field_count])._asdict(),
+    )
+
+
 def validate_proxy(config: ProxyConfig) -> None:
     """Raise `UsageError` if a name, address or certificate is invalid. This reads the proxy's TLS files."""
     listen = config.listen

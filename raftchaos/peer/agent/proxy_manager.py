@@ -50,6 +50,7 @@ from raftchaos.peer.agent.proxy_config import (
     call_resolving,
     format_socket_address,
     listen_on,
+    parse_configured_proxy,
     resolve_listen_address,
     validate_proxy,
 )
@@ -161,8 +162,7 @@ class ProxyManager:
         If a stored proxy is not in `configured` and another program has taken its port, that proxy is skipped.
 
         Args:
-            configured: One tuple per proxy, with its name, listen address, upstream, the fields of `TlsFiles`, and, for
-                a cluster, the host and port range of the server proxies.
+            configured: One tuple per proxy, as `parse_configured_proxy` describes.
 
         Raises:
             HostEnvironmentError: If a configured proxy cannot listen on its address.
@@ -171,18 +171,7 @@ class ProxyManager:
         async with self._lock:
             inherited_sockets = await self._control.take_sockets()
             try:
-                for name, listen, upstream, *options in configured:
-                    tls_field_count = len(TlsFiles._fields)
-                    tls_files = TlsFiles(*options[:tls_field_count])
-                    cluster_ports = "".join(options[tls_field_count:])
-                    config = ProxyConfig(
-                        name=name,
-                        requested_listen=listen,
-                        listen=listen,
-                        upstream=upstream,
-                        cluster=cluster_ports,
-                        **tls_files._asdict(),
-                    )
+                for config in map(parse_configured_proxy, configured):
                     await asyncio.to_thread(validate_proxy, config)
                     self._configure(config)
                 if len(self.names()) > limits.MAX_PROXIES:
@@ -198,10 +187,11 @@ class ProxyManager:
                         self._unavailable_configs[name] = self._configs.pop(name)
                         log.warning("%s; %s", self.problems()[-1], error)
             finally:
-                for name, sock in inherited_sockets.items():  # The unclaimed sockets belong to removed proxies.
+                for sock in inherited_sockets.values():
                     sock.close()
-                    if name not in self._sockets:
-                        await self._control.remove_proxy(name)
+            # The unclaimed sockets belong to removed proxies. After an error, they may belong to any proxy.
+            for name in inherited_sockets.keys() - self._sockets.keys():
+                await self._control.remove_proxy(name)
             try:
                 await self._write()
             except DiskFull as error:
@@ -445,7 +435,7 @@ class ProxyManager:
                 closing_clause = f", closing {open_connections} {noun}" if open_connections else ""
                 warnings.append(
                     f"the proxy {proxy.name} at {proxy.listen} stops when this peer exits{closing_clause}: "
-                    f"point your service at {proxy.upstream} again"
+                    f"point your service at {proxy.upstream} again (`raftchaos reload` restarts a peer without that)"
                 )
         return warnings
 

@@ -50,6 +50,7 @@ from raftchaos.peer.health.processes import PeerProcesses
 from raftchaos.peer.health.readiness import ReadinessMonitor
 from raftchaos.peer.health.score import NodeHealth
 from raftchaos.peer.kubernetes.pod_lookup import resolve_pods
+from raftchaos.peer.lifecycle.reload import Reloader
 from raftchaos.peer.observation.analytics_feed import AnalyticsFeed
 from raftchaos.peer.observation.report_store import ReportStore
 from raftchaos.peer.security.access import AccessManager
@@ -91,6 +92,7 @@ class PeerBackend:
     records: ReportStore
     """The stored data from which reports are built."""
     scans: ScanRelay
+    reloader: Reloader
 
     def __post_init__(self) -> None:
         # The following members of `PeerServices` need no wrapper method. `SingleFlight` lets concurrent callers share
@@ -277,6 +279,11 @@ class PeerBackend:
         outcome = await self.peer.write(Resume(ids_to_lift))
         lifted_ids: Sequence[str] = outcome.result["lifted"]
         return lifted_ids
+
+    async def reload(self) -> int:
+        """Begin to restart this peer in place, and return the incarnation that ends."""
+        await self.reloader.request(self.temporary_proxies.names)
+        return self.peer.incarnation
 
     # ---- Proxies
 

@@ -426,6 +426,10 @@ class PeerServices(Protocol):
         """
         ...
 
+    async def reload(self) -> int:
+        """Begin to restart this peer in place, and return the incarnation that ends. Raises `Refused`."""
+        ...
+
     def backup(self) -> bytes:
         """Return a consistent backup of the state, in the format of `raftchaos.cluster.state_machine.backup`."""
         ...

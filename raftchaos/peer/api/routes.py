@@ -185,6 +185,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("POST", "/reverts/dismiss", Role.OPERATOR, mutations.dismiss, DismissalResponse, body=DismissalBody),
     _api("GET", "/reverts", Role.VIEWER, queries.reverts, RevertConfirmation, query=_REVERTS_QUERY),
     _api("POST", "/resume", Role.ADMIN, mutations.resume, cluster.ResumeResponse, body=cluster.ResumeBody),
+    _api("POST", "/reload", Role.ADMIN, mutations.reload, cluster.ReloadResponse),
     _api("GET", "/proxies", Role.VIEWER, forward_to_node(queries.proxies), faults.Proxies, query=_NODE_QUERY),
     _api(
         "POST",

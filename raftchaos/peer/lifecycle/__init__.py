@@ -4,5 +4,6 @@
 - `membership` founds or joins a cluster, or reopens the peer's Raft data. `join_hint` builds the startup message.
 - `address_book` keeps the addresses of the other members up to date.
 - `owned_tasks` cancels the tasks whose owner has ended, and `shutdown` detects when the peer must stop.
+- `reload` starts the main process anew while the proxies keep relaying.
 - `recovery` restores a lost cluster from a backup or from the data of a stopped peer.
 """

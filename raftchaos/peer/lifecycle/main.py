@@ -13,6 +13,7 @@ import logging
 import resource
 import signal
 from collections.abc import Coroutine
+from functools import partial
 from typing import Any, Final, TypeVar
 
 from raftchaos.cluster.log_clock import LogClock
@@ -23,11 +24,13 @@ from raftchaos.common.identity.usage_lock import TaskOwners, UsageLock
 from raftchaos.common.subprocesses.spawn import new_event_loop
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.common.system.threads import shorten_gil_waits
+from raftchaos.common.text import join_names
 from raftchaos.experiments import validator_pool
 from raftchaos.faults.plugins import packages
 from raftchaos.peer.agent.data_directory import DataDirectory
 from raftchaos.peer.config import PeerSettings
 from raftchaos.peer.lifecycle.membership import open_replica
+from raftchaos.peer.lifecycle.reload import Invocation, Reloader
 from raftchaos.peer.lifecycle.shutdown import await_unwrapped
 from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.peer.wiring import Peer
@@ -51,13 +54,15 @@ def run(
     directory: DataDirectory,
     token_text: str,
     *,
+    invocation: Invocation | None = None,
     eager: bool = False,
     usage_lock: UsageLock | None = None,
-) -> None:
-    """Run a peer until SIGTERM or SIGINT.
+) -> bool:
+    """Run a peer until SIGTERM, SIGINT or a request to reload, and return whether it must now be started again.
 
     Args:
         token_text: The token for joining a cluster, taken from the environment. It is empty if there is none.
+        invocation: How the peer is started again after a reload, or None if it cannot be reloaded.
         eager: Whether to start the child processes for document validation and for probes immediately. By default, they
             start on demand.
         usage_lock: The lock of a temporary peer, which also stops when it has no user and no task.
@@ -73,7 +78,10 @@ def run(
             "--insecure: anyone who can connect to %s or %s controls this peer", settings.listen, settings.raft_listen
         )
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
-        runner.run(_run(settings, directory, token_text, usage_lock, eager=eager))
+        stop_requested = asyncio.Event()
+        reloader = Reloader(settings, invocation, partial(_request_stop, stop_requested))
+        runner.run(_run(settings, directory, token_text, usage_lock, stop_requested, reloader, eager=eager))
+    return reloader.is_requested
 
 
 def _raise_descriptor_limit() -> None:
@@ -90,12 +98,18 @@ class _StopRequestedError(Exception):
 
 
 async def _run(
-    settings: PeerSettings, directory: DataDirectory, token_text: str, usage_lock: UsageLock | None, *, eager: bool
+    settings: PeerSettings,
+    directory: DataDirectory,
+    token_text: str,
+    usage_lock: UsageLock | None,
+    stop_requested: asyncio.Event,
+    reloader: Reloader,
+    *,
+    eager: bool,
 ) -> None:
     if eager:
         validator_pool.prepare()
-    stop_requested = asyncio.Event()
-    _install_signal_handlers(stop_requested)
+    _install_signal_handlers(stop_requested, reloader)
     clock = SystemClock()
     try:
         # Record this start of the peer in the data directory.
@@ -114,12 +128,12 @@ async def _run(
         replica = await _run_unless_stopped(
             stop_requested, open_replica(settings, directory, state_machine, tls_identity, log_clock)
         )
-        peer = Peer(settings, directory, replica, state_machine, clock, log_clock, tls_identity)
+        peer = Peer(settings, directory, replica, state_machine, clock, log_clock, tls_identity, reloader)
         if usage_lock is not None and not owners.is_enabled:
             peer.monitoring.analytics_feed.wants_recording = lambda: not _serves_only_scans(usage_lock, state_machine)
         if eager:
             peer.monitoring.probes.prestart()
-        await _serve(settings, peer, stop_requested)
+        await _serve(settings, peer, stop_requested, reloader, is_temporary=usage_lock is not None)
     except _StopRequestedError:
         LOGGER.info("%s was stopped during startup", settings.name)
 
@@ -153,15 +167,20 @@ def _stop_without_owners(usage_lock: UsageLock, owners_lock: UsageLock, stop_req
         )
 
 
-def _install_signal_handlers(stop_requested: asyncio.Event) -> None:
+def _install_signal_handlers(stop_requested: asyncio.Event, reloader: Reloader) -> None:
     def on_signal(number: signal.Signals) -> None:
         LOGGER.info("%s: shutting down", number.name)
-        if not stop_requested.is_set():
-            _set_shutdown_deadline()
-        stop_requested.set()
+        reloader.cancel()
+        _request_stop(stop_requested)
 
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, on_signal, number)
+
+
+def _request_stop(stop_requested: asyncio.Event) -> None:
+    if not stop_requested.is_set():
+        _set_shutdown_deadline()
+    stop_requested.set()
 
 
 def _set_shutdown_deadline() -> None:
@@ -184,12 +203,15 @@ async def _run_unless_stopped(stop_requested: asyncio.Event, coroutine: Coroutin
         await asyncio.wait((task, stop_waiter))
 
 
-async def _serve(settings: PeerSettings, peer: Peer, stop_requested: asyncio.Event) -> None:
+async def _serve(
+    settings: PeerSettings, peer: Peer, stop_requested: asyncio.Event, reloader: Reloader, *, is_temporary: bool
+) -> None:
     try:
         await _run_unless_stopped(stop_requested, peer.start())
     except BaseException:
-        # Stop the proxy process only if this process started it. One that was already running keeps relaying.
-        await peer.close(with_proxies=peer.started_proxy_process)
+        # A service may depend on the proxies that were already running, unless the peer is being stopped for good.
+        keeps_proxies = peer.data_plane.proxy.has_inherited_process and not stop_requested.is_set()
+        await peer.close(with_proxies=not keeps_proxies)
         raise
     gc.collect()
     gc.freeze()  # The objects that exist now are long-lived, so the collector can skip them.
@@ -197,22 +219,18 @@ async def _serve(settings: PeerSettings, peer: Peer, stop_requested: asyncio.Eve
     shorten_gil_waits()
     LOGGER.info("%s serves its API at %s and Raft at %s", settings.name, settings.listen, settings.raft_listen)
     peer_task = asyncio.create_task(peer.run())
-    has_crashed = False
     try:
         await peer.shutdown_monitor.wait(peer_task, stop_requested)
-    except RaftchaosError:
-        # An anticipated error is not a crash, so the proxies are stopped as in a normal shutdown.
-        raise
-    except BaseException:
-        # Treat this like SIGKILL: the reaper reverts the faults, and the proxies keep relaying.
-        has_crashed = True
-        raise
     finally:
         try:
             await _shut_down(peer, peer_task)
         finally:
-            await peer.close(with_proxies=not has_crashed)
-    LOGGER.info("%s has ended", settings.name)
+            # After an error, the proxies keep relaying as they do after SIGKILL, because the peer is expected back.
+            is_stopped = stop_requested.is_set() and not reloader.is_requested
+            is_final = is_stopped or is_temporary or peer.shutdown_monitor.removed
+            await _close(peer, with_proxies=is_final, is_reload=reloader.is_requested)
+    if not reloader.is_requested:
+        LOGGER.info("%s has ended", settings.name)
 
 
 async def _shut_down(peer: Peer, peer_task: asyncio.Task[None]) -> None:
@@ -220,9 +238,24 @@ async def _shut_down(peer: Peer, peer_task: asyncio.Task[None]) -> None:
     if not peer_task.done():
         with contextlib.suppress(TimeoutError, RaftchaosError):
             await peer.stop()
-            for warning in await peer.proxies.shutdown_warnings(peer.registration.proxy_usage.names):
-                LOGGER.warning("%s", warning)
         peer_task.cancel()
         # Ignore errors here, so that the original reason for the shutdown is reported.
         with contextlib.suppress(asyncio.CancelledError, RaftchaosError):
             await await_unwrapped(peer_task)
+
+
+async def _close(peer: Peer, *, with_proxies: bool, is_reload: bool) -> None:
+    """Close the peer, and say what becomes of the traffic through its proxies."""
+    try:
+        if with_proxies:
+            for warning in await peer.proxies.shutdown_warnings(peer.registration.proxy_usage.names):
+                LOGGER.warning("%s", warning)
+        elif not is_reload and (names := peer.proxies.names()):
+            LOGGER.warning(
+                "the proxies keep relaying for %g minutes, and then close unless the peer is started again: %s",
+                limits.PROXY_ORPHAN_TIMEOUT / 60,
+                join_names(list(names)),
+            )
+    finally:
+        # A process without proxies is of no use to anybody while the peer is down.
+        await peer.close(with_proxies=with_proxies or not peer.proxies.names())

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import gc
+import importlib
 import logging
 import os
 from typing import Final
@@ -30,7 +31,7 @@ LOGGER = logging.getLogger(__name__)
 
 
 def run_peer(settings: PeerSettings, *, eager: bool = False, usage_lock: UsageLock | None = None) -> int:
-    """Run a peer until SIGTERM or SIGINT, and return the exit code 0.
+    """Run a peer until SIGTERM or SIGINT, and return the exit code 0. After a reload, the process starts anew.
 
     Args:
         eager: Whether an experiment is about to be submitted. If so, the child processes that validate documents and
@@ -40,6 +41,7 @@ def run_peer(settings: PeerSettings, *, eager: bool = False, usage_lock: UsageLo
     Raises:
         RaftchaosError: If an error stops the peer.
     """
+    original_environment = dict(os.environ)
     # Remove the tokens first, so that no child process inherits them.
     token_text = os.environ.pop(JOIN_TOKEN_VARIABLE, "")
     os.environ.pop(TOXIPROXY_TOKEN_VARIABLE, None)
@@ -74,13 +76,29 @@ def run_peer(settings: PeerSettings, *, eager: bool = False, usage_lock: UsageLo
             # seventh of the import time.
             gc.disable()
             from raftchaos.peer.lifecycle.main import run
+            from raftchaos.peer.lifecycle.reload import Invocation, collect_inherited_children
 
             gc.enable()
-            run(settings, directory, token_text, eager=eager, usage_lock=usage_lock)
+            collect_inherited_children()
+            invocation = Invocation.of_this_process(original_environment) if usage_lock is None else None
+            is_reload = run(settings, directory, token_text, invocation=invocation, eager=eager, usage_lock=usage_lock)
         finally:
             directory.close()
+        if is_reload and invocation is not None:
+            invocation.execute()
     except RaftchaosError as error:
         if settings.log_format == logs.JSON_FORMAT:  # With other formats, the caller prints the error.
             LOGGER.critical("%s is exiting: %s", settings.name, error)
         raise
     return 0
+
+
+def check_reload(settings: PeerSettings, running_peer: tuple[str, str, str]) -> None:
+    """Check that this installation can take the place of a running peer, as `reload.check_settings` describes."""
+    # A damaged installation or plugin must fail here, while the running peer can still continue.
+    importlib.import_module("raftchaos.peer.lifecycle.main")
+    from raftchaos.faults.plugins import packages
+    from raftchaos.peer.lifecycle.reload import check_settings
+
+    packages.load()
+    check_settings(settings, running_peer)

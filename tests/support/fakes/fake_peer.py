@@ -270,6 +270,9 @@ class FakePeer:
     def events(self, after: EventId | None) -> AsyncGenerator[Event | EventGap, None]:
         return self.feed.stream(after)
 
+    async def reload(self) -> int:
+        return 1
+
     def backup(self) -> bytes:
         return encode_backup(Backup(self.cluster, self.name, "0", self.applied_index, 0, self.machine.snapshot()))
 

@@ -17,7 +17,7 @@ from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, o
 from tests.support.processes.http_traffic import Upstream
 
 PAGE = Path(__file__).parents[3] / "docs" / "guides" / "operations.md"
-RESTART = "systemctl restart raftchaos"
+RELOAD = "systemctl reload raftchaos"
 
 
 def documented_commands() -> list[str]:
@@ -48,18 +48,15 @@ def shell(command_line: str, cluster: Cluster, seconds: float) -> subprocess.Com
 
 def run_documented_command(command: str, cluster: Cluster, peer: PeerProcess) -> None:
     """Run one command of the page with the name and address of this peer."""
-    if command.startswith(RESTART):  # There is no systemd here, so do what it would do.
-        assert peer.stop() == 0
-        peer.start()
-        return
-    command_line = command.replace("NAME", peer.name).replace("127.0.0.1:7480", f"127.0.0.1:{peer.api}")
-    process = shell(command_line, cluster, 90)
+    if command.startswith(RELOAD):  # There is no systemd here, so do what it would do.
+        command = f"raftchaos reload --peer 127.0.0.1:{peer.api}"
+    process = shell(command.replace("NAME", peer.name), cluster, 90)
     assert process.returncode == 0, process
 
 
-def test_a_rolling_restart_as_it_is_documented_fails_no_task(shop: Shop, tmp_path: Path) -> None:
+def test_a_rolling_restart_as_it_is_documented_fails_no_task_and_no_request(shop: Shop, tmp_path: Path) -> None:
     commands = documented_commands()
-    assert any(command.startswith(RESTART) for command in commands)
+    assert any(command.startswith(RELOAD) for command in commands)
     cluster = shop.start(3).cluster
     file = tmp_path / "experiment.json"
     file.write_text(json.dumps(orchestration("parallel", [outage(f"step-{number}", 1.5) for number in range(4)])))
@@ -80,6 +77,7 @@ def test_a_rolling_restart_as_it_is_documented_fails_no_task(shop: Shop, tmp_pat
     finally:
         stop.set()
         worker.join(90)
+    assert {status for sampler in shop.samplers.values() for *_, status in sampler.samples} <= {200, 503}
     assert processes
     # Exit code 4 means inconclusive: the effect of a step on a drained node is unknown.
     assert [

@@ -1,10 +1,11 @@
-"""Tests that the unit in `deploy/systemd` starts a peer, and that a killed peer leaves nothing behind.
+"""Tests that the unit in `deploy/systemd` starts and reloads a peer, and that a killed one leaves no fault behind.
 
 If systemd is not PID 1 on this host, `tests/system/debian` runs the test on a machine where it is.
 """
 
 from __future__ import annotations
 
+import contextlib
 import json
 import shutil
 import subprocess
@@ -18,6 +19,8 @@ from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from tests.support.host.network_namespaces import TwoHosts, missing_namespace_requirement
 from tests.support.processes.cluster_driver import call_api, orchestration, wait_until
+from tests.support.processes.http_traffic import Upstream, probe
+from tests.support.processes.kept_alive import KeptAliveHttp, SteadyTraffic
 from tests.support.requirements import require
 
 PROJECT = Path(__file__).parents[3]
@@ -85,7 +88,7 @@ class Service:
 def systemctl(*arguments: str) -> str:
     """Run systemctl, and return its output."""
     return subprocess.run(
-        ["systemctl", *arguments], capture_output=True, text=True, check=True, timeout=60
+        ["systemctl", *arguments], capture_output=True, text=True, check=True, timeout=200
     ).stdout.strip()
 
 
@@ -133,3 +136,29 @@ def test_the_unit_starts_and_reverts_what_a_killed_peer_leaves(hosts: TwoHosts, 
     assert unit_property("Result") == "signal"
     assert "status=0" in unit_property("ExecStopPost"), service.log.read_text()
     assert hosts.look() == before
+
+
+@pytest.mark.root
+def test_traffic_survives_a_reload_and_a_crash_and_ends_with_a_stop(service: Service, upstream: Upstream) -> None:
+    service.wait_ready()
+    port = free_port()
+    proxy = {"name": "web", "listen": f"127.0.0.1:{port}", "upstream": f"127.0.0.1:{upstream.port}"}
+    call_api(service.api, "POST", "/api/v1/proxies", proxy, timeout=30)
+
+    def incarnation() -> int:
+        return int(call_api(service.api, "GET", "/api/v1/nodes/served")["incarnation"])
+
+    first_incarnation = incarnation()
+    with contextlib.closing(KeptAliveHttp(port)) as client:
+        clients = {"kept alive": client.ask, "new connections": lambda: probe(port, timeout=20)[2]}
+        with SteadyTraffic(clients, interval_seconds=1.0) as traffic:
+            systemctl("reload", UNIT)
+            assert incarnation() > first_incarnation
+            systemctl("kill", "--kill-whom=main", "--signal=SIGKILL", UNIT)
+            wait_until(lambda: unit_property("SubState") == "auto-restart", 60, "the unit is to start again")
+            systemctl("restart", UNIT)  # This skips the long pause of the test's unit.
+            service.wait_ready()
+        traffic.assert_none_failed()
+        systemctl("stop", UNIT)
+        assert (client.ask() != 200, probe(port)[2]) == (True, "ConnectionRefusedError")
+    assert "the proxy web" in service.log.read_text()

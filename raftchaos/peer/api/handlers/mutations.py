@@ -21,6 +21,7 @@ from raftchaos.cluster.messages.cluster import (
     JoinBody,
     JoiningRelease,
     NodeRemovalResponse,
+    ReloadResponse,
     RemovalResponse,
     ResumeBody,
     ResumeResponse,
@@ -258,6 +259,13 @@ async def dismiss(context: Context, request: web.Request) -> web.StreamResponse:
     body = await parse_body(request, DismissalBody)
     await await_write(context, context.services.execute(DismissFault(body.run, body.reason)))
     return json_response(DismissalResponse(body.run, **context.envelope_after_write))
+
+
+async def reload(context: Context, request: web.Request) -> web.StreamResponse:
+    """Restart this peer with the installed code and configuration, while its proxies keep relaying."""
+    await parse_body(request, EmptyBody)
+    incarnation = await context.services.reload()
+    return json_response(ReloadResponse(context.services.name, incarnation, **context.envelope_after_write))
 
 
 async def add_proxy(context: Context, request: web.Request) -> web.StreamResponse:

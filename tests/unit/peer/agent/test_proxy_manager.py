@@ -89,7 +89,7 @@ async def test_shutdown_warnings_name_the_proxies_that_clients_use(tmp_path: Pat
     await proxies.open([(name, "127.0.0.1:0", UPSTREAM, "", "") for name in ("called", "pooled", "unused")])
     called, pooled = await proxies.shutdown_warnings(["called"])
     assert called.startswith("the proxy called at 127.0.0.1:")
-    assert pooled.endswith(f"closing 2 connections: point your service at {UPSTREAM} again")
+    assert f"closing 2 connections: point your service at {UPSTREAM} again" in pooled
     proxies.close()
 
 

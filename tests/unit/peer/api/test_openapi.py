@@ -86,6 +86,7 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("POST", "/reverts/dismiss"): ("", {"run": "stuck/1/0/node-2/1", "reason": "rebuilt"}),
         ("POST", "/halt"): ("", {"reason": "customers complain"}),
         ("POST", "/resume"): ("", {}),
+        ("POST", "/reload"): ("", None),
         ("GET", "/audit"): ("?all=true", None),
         ("GET", "/nodes"): ("", None),
         ("GET", "/nodes/{name}"): ("node-2", None),

@@ -1,0 +1,75 @@
+"""`raftchaos reload`: restart or upgrade a peer without interrupting the traffic through its proxies."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import client_options
+from raftchaos.cli.views.output import escape, show
+from raftchaos.common import limits
+from raftchaos.common.errors import RaftchaosError, Unreachable, UsageError
+
+if TYPE_CHECKING:
+    from raftchaos.cluster.client import Client
+    from raftchaos.cluster.messages.cluster import ClusterStatus, ReloadResponse
+
+_RETURN_TIMEOUT_SECONDS: Final = 60.0
+_POLL_INTERVAL_SECONDS: Final = 0.2
+
+
+@click.command("reload")
+@client_options
+def command(peers: str, output: str) -> None:
+    """Restart a peer with the code and the configuration file that are installed now, and wait until it is ready.
+
+    The proxies keep their ports and their connections. The peer reverts its faults first, so drain its node if tasks
+    are running. If the new code rejects the configuration, the peer continues unchanged.
+
+    \b
+    Example:
+      raftchaos node drain node-1 --wait
+      raftchaos reload
+      raftchaos node uncordon node-1
+    """
+    from raftchaos.cli.contexts import credentials_for
+
+    addresses, _ = credentials_for(peers, allow_fallback=False)
+    if len(addresses) > 1:
+        raise UsageError(
+            f"found {len(addresses)} peer addresses, expected the one of the peer to reload",
+            hint="give --peer HOST:PORT",
+        )
+    reload = call_peer(peers, lambda client: client.reload(), warn_if_stale=False, allow_fallback=False)
+    status = _wait_for_return(addresses[0], reload)
+    show(output, status, f"{escape(status.name)} is ready again, with release {escape(status.version)}")
+
+
+def _wait_for_return(address: str, reload: ReloadResponse) -> ClusterStatus:
+    """Return the status of the peer once it has started again and is ready. Raises `Unreachable` if it does not."""
+
+    async def read_status(client: Client) -> tuple[ClusterStatus, int]:
+        # The registry is read first, so that the status is certain to come from the incarnation that it shows.
+        incarnation = (await client.node(reload.name)).incarnation
+        return await client.status(other_nodes=False), incarnation
+
+    deadline = time.monotonic() + _RETURN_TIMEOUT_SECONDS
+    while True:
+        time.sleep(_POLL_INTERVAL_SECONDS)
+        try:
+            status, incarnation = call_peer(address, read_status, warn_if_stale=False, allow_fallback=False)
+        except RaftchaosError as error:
+            problem = error.message
+        else:
+            if status.ready and incarnation > reload.incarnation:
+                return status
+            problem = "; ".join(status.reasons) or "the cluster has not registered its new start"
+        if time.monotonic() > deadline:
+            raise Unreachable(
+                f"{reload.name} is not ready {_RETURN_TIMEOUT_SECONDS:g} s after its reload: {problem}",
+                hint="read the peer's log. If the peer has exited, start it again: its proxies relay without it for "
+                f"only {limits.PROXY_ORPHAN_TIMEOUT / 60:g} minutes",
+            )

@@ -1,0 +1,143 @@
+"""Tests that the traffic through a peer's proxies survives everything but a final stop."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import shutil
+import signal
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import psutil
+import pytest
+
+import raftchaos
+from raftchaos.common.subprocesses.ports import free_port
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
+from tests.support.processes.http_traffic import probe
+from tests.support.processes.kept_alive import KeptAliveHttp, SteadyTraffic, relaying_process
+
+NAME = "node-1"
+
+
+class CopiedPeer(PeerProcess):
+    """A peer that runs its own copy of raftchaos, which a test can upgrade."""
+
+    @property
+    def version_file(self) -> Path:
+        return self.root / "code" / "raftchaos" / "_version.py"
+
+    def command(self, join: int | None = None, extra: tuple[str, ...] = ()) -> list[str]:
+        package = self.version_file.parent
+        if not package.exists():
+            shutil.copytree(Path(raftchaos.__file__).parent, package, ignore=shutil.ignore_patterns("node_modules"))
+        return ["env", f"PYTHONPATH={package.parent}", sys.executable, "-P", *super().command(join, extra)[1:]]
+
+    def upgrade(self) -> None:
+        self.version_file.write_text('VERSION = "99.0.0"\n')
+
+
+@pytest.fixture
+def peer(shop: Shop, cluster: Cluster) -> CopiedPeer:
+    cluster.peers[NAME] = peer = CopiedPeer(NAME, cluster.root, shop.proxies(NAME))
+    peer.start()
+    cluster.wait_ready()
+    return peer
+
+
+@pytest.fixture
+def client(shop: Shop, peer: CopiedPeer) -> Iterator[KeptAliveHttp]:
+    with contextlib.closing(KeptAliveHttp(shop.ports[NAME])) as connection:
+        assert connection.ask() == 200
+        yield connection
+
+
+def reload(peer: PeerProcess) -> str:
+    result = peer.cli("reload")
+    assert result.returncode == 0, result.stderr + peer.output()
+    return result.stdout
+
+
+def start_outage(cluster: Cluster, client: KeptAliveHttp) -> None:
+    cluster.submit(orchestration("parallel", [outage("outage", 600)]))
+    wait_until(lambda: client.ask() == 503, 30, "the fault reaches the connection")
+
+
+@pytest.mark.gate
+def test_an_upgrade_loses_no_request_and_old_connections_obey_faults_halts_and_leases(
+    shop: Shop, cluster: Cluster, peer: CopiedPeer, client: KeptAliveHttp
+) -> None:
+    port = shop.ports[NAME]
+    old_process = relaying_process(client, peer.children())
+    peer.upgrade()
+    with SteadyTraffic({"kept alive": client.ask, "new connections": lambda: probe(port)[2]}) as traffic:
+        assert "99.0.0" in reload(peer)
+    traffic.assert_none_failed()
+    with contextlib.closing(KeptAliveHttp(port)) as new_client:
+        assert new_client.ask() == 200
+        assert relaying_process(new_client, peer.children()) != old_process
+
+    start_outage(cluster, client)
+    assert peer.cli("halt").returncode == 0
+    assert client.ask() == 200
+    assert peer.cli("resume").returncode == 0
+
+    start_outage(cluster, client)
+    frozen = [psutil.Process(peer.pid), *(child for child in peer.children() if child != old_process)]
+    for process in frozen:
+        process.send_signal(signal.SIGSTOP)
+    wait_until(lambda: client.ask() == 200, 30, "the old process ends the fault by itself")
+    for process in frozen:
+        process.send_signal(signal.SIGCONT)
+
+    client.close()
+    wait_until(lambda: not old_process.is_running(), 30, "the old process has ended, and is no zombie")
+
+
+def test_a_reload_reverts_faults_and_reads_the_configuration_again(
+    shop: Shop, cluster: Cluster, peer: CopiedPeer, client: KeptAliveHttp
+) -> None:
+    start_outage(cluster, client)
+    (web,) = shop.proxies(NAME)
+    added_port = free_port()
+    peer.config.write_text(
+        json.dumps({"proxies": [web, {**web, "name": "added", "listen": f"127.0.0.1:{added_port}"}]})
+    )
+    reload(peer)
+    assert (client.ask(), probe(added_port)[2]) == (200, 200)
+    assert [child for child in psutil.Process(peer.pid).children() if child.status() == psutil.STATUS_ZOMBIE] == []
+
+
+def test_a_reload_that_would_fail_is_refused(shop: Shop, peer: CopiedPeer, client: KeptAliveHttp) -> None:
+    incarnation = peer.get(f"/api/v1/nodes/{NAME}")["incarnation"]
+    (web,) = shop.proxies(NAME)
+    peer.config.write_text(json.dumps({"proxies": [{**web, "upstream": "no port"}]}))
+    refusal = peer.cli("reload")
+    assert (refusal.returncode, "continues unchanged" in refusal.stderr) == (5, True), refusal.stderr
+    peer.config.write_text(json.dumps({"proxies": [web]}))
+    peer.version_file.write_text("raise ImportError('half installed')\n")
+    assert "half installed" in peer.cli("reload").stderr
+    assert (client.ask(), peer.get(f"/api/v1/nodes/{NAME}")["incarnation"]) == (200, incarnation)
+
+
+def test_a_start_that_fails_leaves_the_proxies_relaying(shop: Shop, peer: CopiedPeer, client: KeptAliveHttp) -> None:
+    (web,) = shop.proxies(NAME)
+    peer.kill()
+    peer.upgrade()
+    occupied = {**web, "name": "a-port-in-use", "listen": f"127.0.0.1:{shop.upstream.port}", "upstream": "127.0.0.1:9"}
+    peer.config.write_text(json.dumps({"proxies": [occupied, web]}))
+    assert peer.start().wait_exit(60) != 0
+    assert "a-port-in-use" in peer.output() or str(shop.upstream.port) in peer.output()
+    assert (client.ask(), probe(shop.ports[NAME])[2]) == (200, 200)
+
+
+def test_stopping_for_good_names_the_proxies_and_ends_every_process(peer: CopiedPeer, client: KeptAliveHttp) -> None:
+    peer.upgrade()
+    reload(peer)
+    wait_until(lambda: peer.get("/api/v1/proxies")["proxies"][0]["stats"]["active"], 30, "the connection is counted")
+    assert peer.stop() == 0
+    assert "stops when this peer exits, closing 1 connection" in peer.output()
+    assert client.ask() != 200
+    peer.wait_childless()
