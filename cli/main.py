@@ -66,7 +66,7 @@ OTHER_COMMANDS: dict[str, str] = {
     "analytics": "Show anomalies, trends, forecasts and health.",
     "mcp": "Serve the Model Context Protocol, for assistants.",
     "operator": "Run experiments that are defined as Kubernetes resources.",
-    "dashboards": "Export Grafana dashboards and Prometheus rules.",
+    "dashboards": "Export a Prometheus job, alerts and Grafana dashboards.",
     "token": "Create, list and revoke tokens for callers and joining peers.",
     "login": "Store a token for a cluster on another machine.",
     "ca": "Show and replace the certificate authority of the cluster.",

@@ -21,12 +21,12 @@ jobs:
         shell: bash
     steps:
       - uses: actions/checkout@v4
-      - name: Start Grafana with the files where docs/guides/dashboards.md puts them
+      - name: Start Grafana with the files where docs/guides/cluster.md puts them
         run: >-
           docker run --detach --name grafana --publish 127.0.0.1:3000:3000
           --volume "$PWD/grafana/provisioning/dashboards:/etc/grafana/provisioning/dashboards:ro"
           --volume "$PWD/grafana/provisioning/datasources:/etc/grafana/provisioning/datasources:ro"
-          --volume "$PWD/grafana/dashboards:/etc/grafana/raftchaos/dashboards:ro"
+          --volume "$PWD/grafana/dashboards:/etc/raftchaos/monitoring/dashboards:ro"
           grafana/grafana:${{ matrix.grafana }}
       - name: Check that it has the data source, and every panel with its queries
         run: |

@@ -48,7 +48,8 @@ def rotate(peers: str, output: str) -> None:
     """Replace the CA without downtime: peers trust both CAs, get new certificates, then drop the old CA.
 
     A node that is down delays the rotation until it comes back or is removed; `raftchaos ca show` lists such nodes.
-    Create new join tokens afterwards, and log in again on other machines.
+    Afterwards, repeat `raftchaos dashboards export` for Prometheus, create new join tokens, and log in again on other
+    machines.
 
     \b
     Example:
@@ -59,4 +60,5 @@ def rotate(peers: str, output: str) -> None:
         output,
         new_authority,
         f"the CA {escape(new_authority.fingerprint)} takes over; `raftchaos ca show` shows the progress",
+        "If Prometheus scrapes the peers, it needs the new CA: repeat your `raftchaos dashboards export`.",
     )

@@ -1,32 +1,91 @@
-"""`raftchaos dashboards`: export the Grafana dashboards and Prometheus rules that monitor a cluster."""
+"""`raftchaos dashboards`: export the Prometheus job, the alerts and the Grafana dashboards that monitor a cluster."""
 
 from __future__ import annotations
 
+import grp
+import time
+from collections.abc import Iterator
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.cli.options import CommandGroup, output_option
-from raftchaos.cli.views.output import escape, show
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.views.output import escape, format_utc, print_note, show
+from raftchaos.common.errors import RaftchaosError, UsageError
+from raftchaos.common.text import join_names
+
+if TYPE_CHECKING:
+    from raftchaos.monitoring.dashboards.prometheus_job import ExportedJob
 
 
 @click.group("dashboards", cls=CommandGroup)
 def command() -> None:
-    """Export Grafana dashboards and Prometheus rules."""
+    """Export a Prometheus job, alerts and Grafana dashboards."""
 
 
 @command.command("export")
 @click.argument("folder", metavar="DIR", type=click.Path(file_okay=False, path_type=Path))
+@click.option("--group", metavar="NAME", help="Group of Prometheus' user, which may then read the token.")
 @click.option("--runbooks", metavar="URL", help="URL of the pages in docs/guides/runbooks, for links in the alerts.")
-@output_option
-def export_command(folder: Path, runbooks: str | None, output: str) -> None:
-    """Export the dashboards, their provisioning, and the Prometheus scrape configuration and rules to DIR.
+@click.option("--no-job", is_flag=True, help="Leave out the job, the CA and the token. This needs no peer.")
+@client_options
+def export_command(
+    folder: Path, group: str | None, runbooks: str | None, no_job: bool, peers: str, output: str
+) -> None:
+    """Write the files with which Prometheus and Grafana monitor your cluster to DIR.
+
+    DIR/prometheus/raftchaos.yml is a complete configuration. Its job discovers all peers, and comes with the cluster's
+    CA and a token that can only read. This needs a running peer and the role admin.
+
+    Repeating the command replaces the files. It keeps the token's permissions, and the token itself until half of its
+    year has passed.
 
     \b
     Example:
-      raftchaos dashboards export /etc/raftchaos/monitoring
+      raftchaos dashboards export /etc/raftchaos/monitoring --group prometheus
     """
     from raftchaos.monitoring.dashboards.export import DEFAULT_RUNBOOKS_URL, export
+    from raftchaos.monitoring.dashboards.prometheus_job import export_job, read_cluster
 
+    folder = folder.absolute()
+    gid = None if group is None else _group_id(group)
+    try:
+        cluster = None if no_job else call_peer(peers, read_cluster)
+    except RaftchaosError:
+        print_note("Nothing was exported, because the job needs a peer's response. --no-job exports the other files.")
+        raise
     paths = [str(file) for file in export(folder, DEFAULT_RUNBOOKS_URL if runbooks is None else runbooks)]
-    show(output, {"files": paths}, "\n".join(map(escape, paths)))
+    if cluster is None:
+        show(output, {"files": paths}, *map(escape, paths))
+        return
+    job = call_peer(peers, lambda client: export_job(client, cluster, folder, gid, time.time()), warn_if_stale=False)
+    paths += job.files
+    show(output, {"files": paths, "job": job}, *map(escape, paths), "", *map(escape, _describe_job(job)))
+
+
+def _group_id(name: str) -> int:
+    try:
+        return grp.getgrnam(name).gr_gid
+    except KeyError:
+        raise UsageError(
+            f"there is no group {name!r} on this machine", hint="install Prometheus first, or leave out --group"
+        ) from None
+
+
+def _describe_job(job: ExportedJob) -> Iterator[str]:
+    yield f"Prometheus will ask {join_names(list(job.discovery_nodes))} for the list of peers."
+    if len(job.discovery_nodes) == 1:
+        yield "Export again when more voters have joined, so that it does not depend on one peer."
+    if job.loopback_nodes:
+        names = join_names(list(job.loopback_nodes))
+        yield f"Only a Prometheus on the same machine can scrape the peers on loopback: {names}."
+    if job.token is None:
+        yield "The peers run with --insecure, so the job has no CA and no token."
+        return
+    subject = "The new token" if job.token.is_new else "The existing token"
+    expiry = format_utc(job.token.expires_ms / 1000)
+    yield f"{subject} {job.token.name} can only read. Export again before it expires at {expiry}."
+    if not job.token.is_shared:
+        yield "Only you can read its file. If Prometheus runs as another user, name that user's group with --group."

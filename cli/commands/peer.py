@@ -95,7 +95,7 @@ from raftchaos.peer.config import DEFAULT_RAFT_LISTEN, LOG_FORMATS, LOG_LEVELS, 
     "--metrics-allow",
     metavar="NETWORK",
     multiple=True,
-    help="Network that may read /metrics without a token, such as 10.0.0.0/8; repeatable.",
+    help="Network that may read /metrics and the scrape targets without a token, such as 10.0.0.0/8; repeatable.",
 )
 @click.option(
     "--insecure", is_flag=True, default=None, help="No TLS, no tokens: anyone who can connect controls the peer."

@@ -99,7 +99,7 @@ class PeerSettings:
     certificate_seconds: float = _DEFAULT_CERTIFICATE_SECONDS
     """The lifetime of the certificates that this peer signs."""
     metrics_allow: tuple[str, ...] = ()
-    """The networks (in CIDR notation) from which /metrics can be read without a token."""
+    """The networks (in CIDR notation) from which /metrics and the scrape targets can be read without a token."""
     toxiproxy_listen: str | None = None
     """The address of the API that emulates Toxiproxy, or None to disable that API."""
     toxiproxy_config: Path | None = None

@@ -149,6 +149,13 @@ MUTANTS = (
         "pass",
     ),
     Mutant(
+        "the token that is exported for Prometheus can only read",
+        "monitoring.dashboards.prometheus_job:_find_reusable_token",
+        "role",
+        "unit/monitoring/dashboards/test_prometheus_job.py",
+        "True",
+    ),
+    Mutant(
         "expired tokens are kept while there is room",
         "cluster.state_machine.apply.access:_evict_expired_tokens",
         "max_valid",

@@ -1,8 +1,8 @@
-# The dashboards, from the folder that this configuration is copied beside.
+# Loads the dashboards from the folder to which `raftchaos dashboards export` wrote them.
 apiVersion: 1
 providers:
   - name: raftchaos
     folder: raftchaos
     type: file
     allowUiUpdates: false
-    options: {path: /etc/grafana/raftchaos/dashboards}
+    options: {path: "/etc/raftchaos/monitoring/dashboards"}

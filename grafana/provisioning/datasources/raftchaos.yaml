@@ -1,6 +1,6 @@
 # Lives beside other data sources: it has a name of its own and is no default. If you have a Prometheus that scrapes the
 # peers already, leave this file out and choose that one in the dashboards.
-# The data source of the dashboards: a Prometheus that scrapes the peers (deploy/prometheus/raftchaos.yml).
+# The data source of the dashboards: a Prometheus that scrapes the peers with the exported prometheus/raftchaos.yml.
 apiVersion: 1
 datasources:
   - name: raftchaos

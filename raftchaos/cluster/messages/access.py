@@ -152,7 +152,7 @@ class AuthorityView(ApiObject, frozen=True):
     certificate: str
     """The certificate of the CA, in PEM format."""
     is_signer: bool
-    """Whether this CA signs new certificates."""
+    """Whether the cluster signs new certificates with this CA. It never does with one from `--tls-ca`."""
 
 
 class Authorities(ApiResponse, frozen=True):

@@ -202,6 +202,15 @@ class NodeRemovalResponse(ApiResponse, frozen=True):
     """The faults that may still be active on the node. They stay listed in the status until they are dismissed."""
 
 
+class TargetGroup(ApiObject, frozen=True):
+    """A node as a scrape target, in the format of Prometheus' HTTP service discovery."""
+
+    targets: tuple[str, ...]
+    """The address of the node's API."""
+    labels: dict[str, str]
+    """The node's name, as `__meta_raftchaos_node`. Prometheus drops this label unless a relabeling rule copies it."""
+
+
 class RemovalResponse(ApiResponse, frozen=True):
     """The confirmation that something was removed."""
 

@@ -8,7 +8,7 @@ import fcntl
 import os
 import stat
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from raftchaos.common import limits
 from raftchaos.common.errors import DataCorrupt, DiskFull, HostEnvironmentError, UsageError
@@ -39,10 +39,28 @@ def absolute_path(path: Path | str) -> Path:
         ) from None
 
 
-def write_atomically(path: Path, data: bytes) -> None:
+class Permissions(NamedTuple):
+    """The mode of a file, and the IDs of its owner and group. An ID of None stands for that of the file's creator."""
+
+    mode: int
+    uid: int | None = None
+    gid: int | None = None
+
+    def apply(self, path: Path) -> None:
+        """Give a file these permissions, without following a symbolic link. Raises OSError."""
+        descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        try:
+            os.fchown(descriptor, -1 if self.uid is None else self.uid, -1 if self.gid is None else self.gid)
+            os.fchmod(descriptor, self.mode)
+        finally:
+            os.close(descriptor)
+
+
+def write_atomically(path: Path, data: bytes, permissions: Permissions | None = None) -> None:
     """Replace a file atomically: after a crash at any moment, it holds either the old or the new content.
 
-    When this returns, the content and the directory entry are on stable storage. Only the owner can read the file.
+    When this returns, the content and the directory entry are on stable storage. Without `permissions`, only the
+    owner can read the file.
 
     Raises:
         DiskFull: There is no space for the file.
@@ -53,6 +71,8 @@ def write_atomically(path: Path, data: bytes) -> None:
         # A crash may have left this file, or an attacker may have created it to read the data.
         temporary.unlink(missing_ok=True)
         write_synced(temporary, data, os.O_EXCL | os.O_NOFOLLOW)
+        if permissions is not None:
+            permissions.apply(temporary)
         os.replace(temporary, path)
         sync_directory(path.parent)
     except OSError as error:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,10 +18,17 @@ _SAFE_URL: Final = re.compile(r"https?://[A-Za-z0-9._~:/?#@!$&()*+,;=%\[\]-]+")
 """A URL that needs no escaping in a JSON string or in an unquoted YAML scalar."""
 DEFAULT_RUNBOOKS_URL: Final = "https://raftchaos.example/docs/guides/runbooks"
 """The base URL of the bundled runbook links: a placeholder in a reserved domain, for `export` to replace."""
+_BUNDLED_DASHBOARDS_PATH: Final = '"/etc/raftchaos/monitoring/dashboards"'
+"""The folder that the bundled provisioning names, for `export` to replace."""
+READABLE_FILE: Final = files.Permissions(0o644)
+"""The permissions of all exported files but the token. Prometheus and Grafana run as users of their own."""
+_READABLE_FOLDER: Final = files.Permissions(0o755)
 
 
 def export(folder: Path, runbooks: str = DEFAULT_RUNBOOKS_URL) -> list[Path]:
     """Write all bundled files to `folder` and return their paths. Existing files are replaced atomically.
+
+    Every user can read the files, and Grafana's provisioning names the dashboards by their absolute path.
 
     Args:
         runbooks: The URL at which `docs/guides/runbooks/*.md` can be read. Alerts and dashboards link to it.
@@ -30,20 +38,29 @@ def export(folder: Path, runbooks: str = DEFAULT_RUNBOOKS_URL) -> list[Path]:
     """
     if not _SAFE_URL.fullmatch(runbooks):
         raise UsageError(f"invalid runbooks URL {runbooks[:100]!r}: expected one that begins with https:// or http://")
+    dashboards_path = json.dumps(str(folder.absolute() / "dashboards"), ensure_ascii=False)  # Also valid in YAML.
     paths = []
     try:
         for file in bundled_files():
             target = folder / file.relative_to(BUNDLE_DIRECTORY)
-            target.parent.mkdir(parents=True, exist_ok=True)
-            files.write_atomically(
-                target, file.read_text().replace(DEFAULT_RUNBOOKS_URL, runbooks.rstrip("/")).encode()
-            )
+            _create_readable_folder(target.parent)
+            text = file.read_text().replace(DEFAULT_RUNBOOKS_URL, runbooks.rstrip("/"))
+            text = text.replace(_BUNDLED_DASHBOARDS_PATH, dashboards_path)
+            files.write_atomically(target, text.encode(), READABLE_FILE)
             paths.append(target)
     except OSError as error:
         raise UsageError(
             f"{folder} cannot be written: {error.strerror}", hint="choose a folder that you can write to"
         ) from error
     return paths
+
+
+def _create_readable_folder(folder: Path) -> None:
+    """Create a folder and its missing parents, which every user can enter whatever the umask is."""
+    if not folder.is_dir():
+        _create_readable_folder(folder.parent)
+        folder.mkdir()
+        _READABLE_FOLDER.apply(folder)
 
 
 def bundled_files() -> Iterator[Path]:

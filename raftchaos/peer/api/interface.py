@@ -151,6 +151,11 @@ class AccessServices(Protocol):
         """The DER-encoded certificate that this peer presents to API clients, or empty without TLS."""
         ...
 
+    @property
+    def external_authorities(self) -> Mapping[str, str]:
+        """The CAs of `--tls-ca` as PEM, by fingerprint. There are none if the cluster has its own CA, or no TLS."""
+        ...
+
     async def create_token(self, name: str, role: str, seconds: float) -> IssuedToken:
         """Issue an API token.
 

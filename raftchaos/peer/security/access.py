@@ -26,6 +26,8 @@ from raftchaos.common.errors import HostEnvironmentError, Refused
 from raftchaos.common.identity.certificates import (
     CertificateAuthority,
     certificate_to_pem,
+    fingerprint_of,
+    load_certificates,
     public_key_digest,
     public_key_from_csr,
     subject_alt_names,
@@ -48,6 +50,14 @@ class AccessManager:
     def certificate(self) -> bytes:
         """This peer's TLS certificate, or empty bytes if the peer does not use TLS."""
         return self.identity.contexts.leaf if self.identity is not None else b""
+
+    @property
+    def external_authorities(self) -> dict[str, str]:
+        """The CAs of `--tls-ca` as PEM, by fingerprint. Anything else in that file, such as a key, is left out."""
+        if self.identity is None or not self.identity.uses_external_ca:
+            return {}
+        certificates = load_certificates(self.identity.contexts.authorities, "--tls-ca")
+        return {fingerprint_of(certificate): certificate_to_pem(certificate).decode() for certificate in certificates}
 
     async def create_token(self, name: str, role: str, seconds: float) -> IssuedToken:
         """Create an API token that is valid for `seconds`."""

@@ -418,6 +418,7 @@ class FakeAccess:
 
     def __init__(self, peer: FakePeer) -> None:
         self._peer = peer
+        self.external_authorities: dict[str, str] = {}
 
     async def create_token(self, name: str, role: str, seconds: float) -> IssuedToken:
         token = new_api_token()

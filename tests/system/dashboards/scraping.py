@@ -1,4 +1,4 @@
-"""A real Prometheus that scrapes the peers of a test, with the configuration that the project ships."""
+"""A real Prometheus that scrapes the peers of a test, with the configuration that `dashboards export` writes."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ class QueryFailedError(LookupError):
 
 
 class Prometheus:
-    """A Prometheus server in its own folder, which scrapes each peer every `interval` seconds."""
+    """A Prometheus server in its own folder, which scrapes each peer every `interval` seconds.
+
+    Its job is exported to that folder too.
+    """
 
     def __init__(self, folder: Path, cluster: Cluster, interval: int = 1) -> None:
         self.folder = folder
@@ -45,25 +48,15 @@ class Prometheus:
         wait_until(lambda: self.get("/-/ready"), 30, f"Prometheus is ready\n{self.log.read_text()}")
 
     def _settings(self, cluster: Cluster, interval: int) -> dict[str, Any]:
-        """Return the shipped configuration with the addresses and files of this test."""
-        settings: dict[str, Any] = yaml.safe_load((SHIPPED / "raftchaos.yml").read_text())
-        settings["global"] = {"scrape_interval": f"{interval}s", "evaluation_interval": f"{interval}s"}
-        settings["rule_files"] = [str(SHIPPED / "rules" / "*.yml")]
+        """Return the exported configuration with other intervals, and without an Alertmanager."""
+        export = cluster.running()[0].cli("dashboards", "export", str(self.folder))
+        assert export.returncode == 0, export.stderr
+        settings: dict[str, Any] = yaml.safe_load((self.folder / "prometheus" / "raftchaos.yml").read_text())
         del settings["alerting"]
-        job = settings["scrape_configs"][0]
-        peer = next(iter(cluster.peers.values()))
-        job["tls_config"] = {"ca_file": str(self._file("ca.pem", peer.cli("ca", "show", "--pem").stdout))}
-        token = peer.cli("token", "create", "prometheus", "--role", "viewer").stdout.strip().partition("@")[0]
-        job["authorization"] = {"credentials_file": str(self._file("token", token))}
-        job["static_configs"] = [{"targets": [f"127.0.0.1:{peer.api}" for peer in cluster.peers.values()]}]
-        settings["scrape_configs"] = [job]
+        settings["global"]["evaluation_interval"] = f"{interval}s"
+        (job,) = settings["scrape_configs"]
+        job["scrape_interval"] = f"{interval}s"
         return settings
-
-    def _file(self, name: str, text: str) -> Path:
-        file = self.folder / name
-        file.touch(mode=0o600)
-        file.write_text(text)
-        return file
 
     def get(self, path: str, **parameters: str) -> str:
         """Return the body of a response of the HTTP API."""

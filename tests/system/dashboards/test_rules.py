@@ -28,9 +28,8 @@ def promtool() -> Callable[..., str]:
     return run
 
 
-def test_the_rules_and_the_configuration_are_valid(promtool: Callable[..., str]) -> None:
+def test_the_rules_are_valid(promtool: Callable[..., str]) -> None:
     promtool("check", "rules", *map(str, RULES))
-    promtool("check", "config", "--syntax-only", str(SHIPPED / "raftchaos.yml"))
 
 
 def test_the_configuration_for_kubernetes_is_valid(promtool: Callable[..., str], tmp_path: Path) -> None:

@@ -125,6 +125,9 @@ async def revoke_token(context: Context, request: web.Request) -> web.StreamResp
 async def authority(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the trusted CAs, and the nodes that have not yet switched to the newest."""
     read = await read_state(context, request)
+    if external := context.services.access.external_authorities:
+        views = [AuthorityView(fingerprint, pem, is_signer=False) for fingerprint, pem in external.items()]
+        return json_response(Authorities(tuple(views), {}, **read.envelope))
     access = read.state.access
     newest_fingerprint = list(access.authorities)[-1] if access.authorities else ""
     outdated_nodes = {}

@@ -13,10 +13,10 @@ import msgspec
 from aiohttp import web
 
 from raftchaos.cluster.messages.access import AuditTrail
-from raftchaos.cluster.messages.cluster import HealthCheck, Nodes
+from raftchaos.cluster.messages.cluster import HealthCheck, Nodes, TargetGroup
 from raftchaos.cluster.messages.faults import FaultTypes, ObservedFaults, Proxies
 from raftchaos.common import limits
-from raftchaos.common.errors import NotFound
+from raftchaos.common.errors import NoQuorum, NotFound
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.identity.callers import CALLER
 from raftchaos.experiments.results.tasks import Tasks
@@ -142,6 +142,20 @@ async def metrics(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the metrics for Prometheus."""
     text = await compute_view(context.services.capture_metrics())
     return web.Response(body=text.encode(), headers={"Content-Type": METRICS_CONTENT_TYPE})
+
+
+async def prometheus_targets(context: Context, request: web.Request) -> web.StreamResponse:
+    """List all nodes for Prometheus' `http_sd_configs`. A failed node stays in the list until it is removed.
+
+    Prometheus asks several peers, and scrapes a target once if all of them describe it alike. A target must therefore
+    not depend on the responding peer or on the node's status.
+    """
+    registry = context.services.state.nodes
+    if not registry:
+        # Prometheus keeps its previous targets after an error, whereas an empty list would delete them.
+        raise NoQuorum("this peer has not received the list of nodes yet", hint="ask another peer, or try again")
+    groups = [TargetGroup((registry[name].api_address,), {"__meta_raftchaos_node": name}) for name in sorted(registry)]
+    return json_response(groups)
 
 
 async def healthz(context: Context, request: web.Request) -> web.StreamResponse:

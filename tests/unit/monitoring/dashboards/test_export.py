@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import stat
 from pathlib import Path
 
 import pytest
@@ -12,6 +14,7 @@ from setuptools import Distribution
 from raftchaos.cli.main import main
 from raftchaos.common.errors import UsageError
 from raftchaos.monitoring.dashboards.export import BUNDLE_DIRECTORY, DEFAULT_RUNBOOKS_URL, bundled_files, export
+from raftchaos.monitoring.dashboards.prometheus_job import SCRAPE_INTERVAL
 
 PROJECT = Path(__file__).parents[4]
 
@@ -30,7 +33,9 @@ def test_all_dashboards_and_monitoring_files_are_exported(tmp_path: Path) -> Non
 
 
 def test_the_runbook_url_is_configurable(tmp_path: Path) -> None:
-    assert main(["dashboards", "export", str(tmp_path), "--runbooks", "https://wiki.example/runbooks/"]) == 0
+    assert (
+        main(["dashboards", "export", str(tmp_path), "--no-job", "--runbooks", "https://wiki.example/runbooks/"]) == 0
+    )
     alerts = (tmp_path / "prometheus" / "rules" / "raftchaos-alerts.yml").read_text()
     assert "runbook_url: https://wiki.example/runbooks/no-leader.md" in alerts
     assert not [file for file in tmp_path.rglob("*.*") if file.is_file() and DEFAULT_RUNBOOKS_URL in file.read_text()]
@@ -67,16 +72,30 @@ def test_exported_files_do_not_conflict_with_existing_ones() -> None:
 def test_grafana_knows_how_often_the_peers_are_scraped() -> None:
     """Otherwise Grafana assumes 15 s, and computes rates over a minute or more."""
     (source,) = yaml.safe_load((PROJECT / "grafana/provisioning/datasources/raftchaos.yaml").read_text())["datasources"]
-    for name in ("raftchaos.yml", "raftchaos-kubernetes.yml"):
-        scrape_interval = yaml.safe_load((PROJECT / "deploy" / "prometheus" / name).read_text())["global"][
-            "scrape_interval"
-        ]
-        assert source["jsonData"]["timeInterval"] == scrape_interval
+    kubernetes = yaml.safe_load((PROJECT / "deploy/prometheus/raftchaos-kubernetes.yml").read_text())
+    assert source["jsonData"]["timeInterval"] == kubernetes["global"]["scrape_interval"] == SCRAPE_INTERVAL
+
+
+def test_grafana_finds_the_dashboards_where_they_were_exported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    export(Path("a, b: c"))
+    (provider,) = yaml.safe_load(Path("a, b: c/provisioning/dashboards/raftchaos.yaml").read_text())["providers"]
+    assert provider["options"]["path"] == str(tmp_path / "a, b: c" / "dashboards")
+
+
+def test_other_users_can_read_the_files_despite_a_strict_umask(tmp_path: Path) -> None:
+    previous_umask = os.umask(0o077)
+    try:
+        export(tmp_path / "new" / "monitoring")
+    finally:
+        os.umask(previous_umask)
+    modes = {stat.filemode(path.stat().st_mode) for path in tmp_path.rglob("*")}
+    assert modes == {"drwxr-xr-x", "-rw-r--r--"}
 
 
 def test_an_unwritable_folder_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "prometheus").write_text("in the way")
-    assert main(["dashboards", "export", str(tmp_path)]) == 2
+    assert main(["dashboards", "export", str(tmp_path), "--no-job"]) == 2
     assert "cannot be written" in capsys.readouterr().err
 
 

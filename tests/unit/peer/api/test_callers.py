@@ -376,12 +376,13 @@ async def test_a_socket_client_does_not_fall_back_to_the_tcp_port(secured: Secur
 # ---- metrics
 
 
-async def test_metrics_are_for_viewers_and_for_allowed_networks(secured: SecuredPeer) -> None:
-    assert (await secured.ask("GET", "/metrics"))[0] == 401
-    assert (await secured.ask("GET", "/metrics", headers=bearer_header(secured.token("viewer"))))[0] == 200
+@pytest.mark.parametrize("path", ["/metrics", f"{API}/prometheus/targets"])
+async def test_metrics_are_for_viewers_and_for_allowed_networks(secured: SecuredPeer, path: str) -> None:
+    assert (await secured.ask("GET", path))[0] == 401
+    assert (await secured.ask("GET", path, headers=bearer_header(secured.token("viewer"))))[0] == 200
     server = ApiServer(secured.peer, SystemClock())
     address = await server.start("127.0.0.1", 0, ListenerPolicy(metrics_allow=("127.0.0.0/8",)))
-    async with http_session() as session, session.get(f"http://{address}/metrics") as response:
+    async with http_session() as session, session.get(f"http://{address}{path}") as response:
         assert response.status == 200
     await server.stop()
 

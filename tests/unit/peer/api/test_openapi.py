@@ -89,6 +89,7 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("POST", "/reload"): ("", None),
         ("GET", "/audit"): ("?all=true", None),
         ("GET", "/nodes"): ("", None),
+        ("GET", "/prometheus/targets"): ("", None),
         ("GET", "/nodes/{name}"): ("node-2", None),
         ("POST", "/nodes/{name}/drain"): ("node-2", None),
         ("POST", "/nodes/{name}/uncordon"): ("node-2", None),

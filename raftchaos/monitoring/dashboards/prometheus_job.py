@@ -1,0 +1,228 @@
+"""The configuration with which Prometheus discovers and scrapes the peers of one cluster, with its CA and token.
+
+The job has one entry in `http_sd_configs` for each voter, so discovery continues while any of them responds. Prometheus
+merges the identical targets of these entries. It also keeps the last list of a peer that no longer responds, which is
+why the job must be exported again after one of these voters is removed.
+
+Prometheus reads the files of the CA and the token again whenever it uses them, so replacing them needs no reload.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import secrets
+import stat
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import yaml
+from msgspec import Struct
+
+from raftchaos.cluster.client import Client
+from raftchaos.cluster.messages.access import TokenView
+from raftchaos.cluster.messages.cluster import NodeView
+from raftchaos.common import limits
+from raftchaos.common.errors import HostEnvironmentError, NoQuorum
+from raftchaos.common.identity.tokens import parse_api_token
+from raftchaos.common.network.address import is_loopback, parse_address
+from raftchaos.common.system.files import Permissions, read_regular_file, write_atomically
+from raftchaos.monitoring.dashboards.export import READABLE_FILE
+
+SCRAPE_INTERVAL: Final = "5s"
+"""Short enough to show a fault of some seconds. Grafana's data source has the same value."""
+_REFRESH_INTERVAL: Final = "15s"
+"""The longest time until Prometheus learns that a node has joined or was removed."""
+_TARGETS_PATH: Final = "/api/v1/prometheus/targets"
+_TOKEN_LIFETIME_SECONDS: Final = limits.MAX_TOKEN_LIFETIME
+_MAX_TOKEN_FILE_BYTES: Final = 1024
+# A new cluster records its first node and its CA shortly after it has begun to respond.
+_FOUNDING_TIMEOUT_SECONDS: Final = 10.0
+_FOUNDING_POLL_SECONDS: Final = 0.2
+_HEADER: Final = (
+    "# Written by `raftchaos dashboards export`, which replaces this file each time.\n"
+    "# Start Prometheus with it, or copy `rule_files` and the job into your own configuration.\n"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class ScrapedCluster:
+    """What the job needs to know about a cluster."""
+
+    nodes: tuple[NodeView, ...]
+    authorities: str | None
+    """The CAs to trust as PEM, or None if the peers run with `--insecure`."""
+    tokens: tuple[TokenView, ...]
+
+
+class JobToken(Struct, frozen=True, rename="camel"):
+    """The token with which Prometheus scrapes, without its secret."""
+
+    name: str
+    expires_ms: int
+    is_new: bool
+    is_shared: bool
+    """Whether the file has been given to another user or opened to a group."""
+
+
+class ExportedJob(Struct, frozen=True, rename="camel"):
+    """The result of `export_job`."""
+
+    files: tuple[str, ...]
+    """The paths of the configuration and, unless the cluster is insecure, of the CA and the token."""
+    discovery_nodes: tuple[str, ...]
+    """The names of the nodes that Prometheus asks for its targets."""
+    loopback_nodes: tuple[str, ...]
+    """The names of the nodes that only a Prometheus on their own machine can scrape."""
+    token: JobToken | None
+    """None if the peers run with `--insecure`."""
+
+
+async def read_cluster(client: Client) -> ScrapedCluster:
+    """Read the nodes, CAs and tokens of a cluster. This needs the role admin, and changes nothing.
+
+    Raises:
+        NoQuorum: The peer knows of no voter or no CA yet.
+    """
+    is_insecure = (await client.status(other_nodes=False)).insecure
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + _FOUNDING_TIMEOUT_SECONDS
+    while loop.time() < deadline:
+        nodes = await client.nodes()
+        authorities = "".join(authority.certificate for authority in (await client.authority()).authorities)
+        if any(node.voter for node in nodes) and (is_insecure or authorities):
+            return ScrapedCluster(nodes, None if is_insecure else authorities, (await client.tokens()).tokens)
+        await asyncio.sleep(_FOUNDING_POLL_SECONDS)
+    raise NoQuorum(
+        "the peer does not know the nodes and the CA of its cluster yet",
+        hint="run `raftchaos status --wait`, and repeat the export",
+    )
+
+
+async def export_job(client: Client, cluster: ScrapedCluster, folder: Path, gid: int | None, now: float) -> ExportedJob:
+    """Write the configuration, the CA and a viewer's token to the folder `prometheus` that `export` has created.
+
+    A token from an earlier export is kept for the first half of its lifetime. No token is ever revoked, because a copy
+    of it may be in use on another machine.
+
+    Args:
+        folder: The absolute path of the folder that was given to `export`.
+        gid: The group that may read the token. With None, an existing file keeps its permissions, and a new one is
+            private.
+        now: The time in seconds since the Unix epoch.
+
+    Raises:
+        HostEnvironmentError: A file cannot be read or written.
+        NoQuorum: A new token is needed, but the cluster has no majority.
+    """
+    job_folder = folder / "prometheus"
+    config_file = job_folder / "raftchaos.yml"
+    ca_file = job_folder / "raftchaos-ca.pem"
+    token_file = job_folder / "raftchaos-token"
+    files = [config_file]
+    token = None
+    credentials = None
+    if cluster.authorities is not None:
+        # The token comes first. If the cluster cannot issue one, the earlier job remains as it was.
+        token = await _ensure_token(client, cluster.tokens, token_file, gid, now)
+        write_atomically(ca_file, cluster.authorities.encode(), READABLE_FILE)
+        files += [ca_file, token_file]
+        credentials = {
+            "tls_config": {"ca_file": str(ca_file)},
+            # Bearer is the documented default, but the discovery of Prometheus 2.42 sends no type unless it is given.
+            "authorization": {"type": "Bearer", "credentials_file": str(token_file)},
+        }
+    voters = [node for node in cluster.nodes if node.voter]
+    config = _configuration([voter.api_address for voter in voters], credentials, job_folder / "rules")
+    text = _HEADER + yaml.dump(config, Dumper=_DumperWithoutAliases, sort_keys=False)
+    write_atomically(config_file, text.encode(), READABLE_FILE)
+    return ExportedJob(
+        files=tuple(map(str, files)),
+        discovery_nodes=tuple(voter.name for voter in voters),
+        loopback_nodes=tuple(node.name for node in cluster.nodes if is_loopback(parse_address(node.api_address)[0])),
+        token=token,
+    )
+
+
+class _DumperWithoutAliases(yaml.SafeDumper):
+    """A dumper that repeats shared values, so that any part of the file can be copied by itself."""
+
+    def ignore_aliases(self, data: object) -> bool:
+        return True
+
+
+def _configuration(addresses: list[str], credentials: dict[str, Any] | None, rules_folder: Path) -> dict[str, Any]:
+    """Return a whole configuration of Prometheus, whose job asks the peers at `addresses` for its targets.
+
+    Args:
+        credentials: The settings of Prometheus' HTTP client, or None for plain HTTP.
+    """
+    scheme = "http" if credentials is None else "https"
+    client_settings = credentials or {}
+    discoveries = [
+        {"url": f"{scheme}://{address}{_TARGETS_PATH}", "refresh_interval": _REFRESH_INTERVAL, **client_settings}
+        for address in addresses
+    ]
+    job = {
+        "job_name": "raftchaos",
+        "scrape_interval": SCRAPE_INTERVAL,
+        "scheme": scheme,
+        **client_settings,
+        "http_sd_configs": discoveries,
+    }
+    return {
+        "global": {"evaluation_interval": SCRAPE_INTERVAL},
+        "rule_files": [str(rules_folder / "raftchaos-*.yml")],
+        "alerting": {"alertmanagers": [{"static_configs": [{"targets": ["127.0.0.1:9093"]}]}]},
+        "scrape_configs": [job],
+    }
+
+
+async def _ensure_token(
+    client: Client, tokens: tuple[TokenView, ...], file: Path, gid: int | None, now: float
+) -> JobToken:
+    """Make sure that the file holds a viewer's token of this cluster that is not due for renewal."""
+    text, permissions = _read_token_file(file)
+    if gid is not None:
+        permissions = Permissions(0o640, permissions.uid, gid)
+    is_shared = permissions.uid not in (None, os.geteuid()) or bool(permissions.mode & stat.S_IRGRP)
+    if reusable := _find_reusable_token(text, tokens, now):
+        token = JobToken(reusable.name, reusable.expires_ms, is_new=False, is_shared=is_shared)
+    else:
+        # Names must be unique, and another folder may hold the token of another Prometheus.
+        name = f"prometheus-{secrets.token_hex(4)}"
+        issued = await client.create_token(name, "viewer", _TOKEN_LIFETIME_SECONDS)
+        text, _, _ = issued.token.partition("@")  # The rest identifies the CA, for raftchaos' own clients.
+        token = JobToken(name, issued.expires_ms, is_new=True, is_shared=is_shared)
+    write_atomically(file, text.encode(), permissions)
+    return token
+
+
+def _read_token_file(file: Path) -> tuple[str, Permissions]:
+    """Return the content of the token's file, which is empty if it is missing, and the permissions that it keeps."""
+    private = Permissions(0o600)
+    try:
+        text = read_regular_file(file, _MAX_TOKEN_FILE_BYTES).decode(errors="replace").strip()
+        status = file.stat()
+        folder_status = file.parent.stat()
+    except FileNotFoundError:
+        return "", private
+    except OSError as error:
+        raise HostEnvironmentError(f"cannot read {file}: {error.strerror}") from error
+    if folder_status.st_uid != os.geteuid() or folder_status.st_mode & stat.S_IWOTH:
+        return text, private  # Another user may have created the file in order to be given the token.
+    return text, Permissions(stat.S_IMODE(status.st_mode), status.st_uid, status.st_gid)
+
+
+def _find_reusable_token(text: str, tokens: tuple[TokenView, ...], now: float) -> TokenView | None:
+    """Return the cluster's record of a token, if the token can only read and has half of a full lifetime left."""
+    id_and_secret = parse_api_token(text)
+    if id_and_secret is None:
+        return None
+    token_id, _ = id_and_secret
+    min_expires_ms = (now + _TOKEN_LIFETIME_SECONDS / 2) * 1000
+    for token in tokens:
+        if token.id == token_id and token.role == "viewer" and token.expires_ms >= min_expires_ms:
+            return token
+    return None

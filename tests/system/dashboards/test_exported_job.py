@@ -1,0 +1,76 @@
+"""Tests that a real Prometheus scrapes each kind of cluster with the exported job, also with new credentials."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.support.processes.cluster_driver import Cluster, wait_until
+from tests.support.requirements import require_programs
+from tests.support.tls.own_ca import OwnCa
+from tests.system.dashboards.scraping import Prometheus
+
+pytestmark = [pytest.mark.servers, pytest.mark.timeout(240)]
+
+
+@pytest.fixture(autouse=True)
+def _prometheus_is_installed() -> None:
+    require_programs("prometheus")
+
+
+def wait_for_up(prometheus: Prometheus, expected: list[str]) -> None:
+    """Wait until the series `up` have these values."""
+
+    def has_values() -> bool:
+        return [series["value"][1] for series in prometheus.instant("up", time.time())] == expected
+
+    wait_until(has_values, 60, f"the values of `up` are {expected}", 0.5)
+
+
+def test_an_insecure_cluster_is_scraped_without_credentials(cluster: Cluster, tmp_path: Path) -> None:
+    cluster.extra = ("--insecure",)
+    cluster.start(2)
+    with contextlib.closing(Prometheus(tmp_path / "monitoring", cluster)) as prometheus:
+        wait_for_up(prometheus, ["1", "1"])
+    assert not (tmp_path / "monitoring/prometheus/raftchaos-token").exists()
+
+
+def test_a_cluster_with_ones_own_ca_is_scraped(cluster: Cluster, tmp_path: Path) -> None:
+    require_programs("openssl")
+    own_ca = OwnCa(tmp_path)
+    own_ca.use_intermediate()
+    cluster.extra = own_ca.sign("node-1")
+    certificate = own_ca.ca.read_text()
+    own_ca.ca.write_text(certificate + own_ca.key.read_text())
+    cluster.start(1)
+    with contextlib.closing(Prometheus(tmp_path / "monitoring", cluster)) as prometheus:
+        wait_for_up(prometheus, ["1"])
+    exported_ca = (tmp_path / "monitoring/prometheus/raftchaos-ca.pem").read_text()
+    assert exported_ca == certificate, "a key in the file of --tls-ca stays on the peer"
+
+
+def test_another_export_restores_the_scrapes_without_a_reload(cluster: Cluster, tmp_path: Path) -> None:
+    peer = cluster.start(1)["node-1"]
+    folder = tmp_path / "monitoring"
+    with contextlib.closing(Prometheus(folder, cluster)) as prometheus:
+        wait_for_up(prometheus, ["1"])
+
+        (token,) = peer.get("/api/v1/tokens")["tokens"]
+        peer.delete(f"/api/v1/tokens/{token['id']}")
+        wait_for_up(prometheus, ["0"])
+        assert "The new token" in peer.cli("dashboards", "export", str(folder)).stdout
+        wait_for_up(prometheus, ["1"])
+
+        assert "dashboards export" in peer.cli("ca", "rotate").stdout
+        wait_until(lambda: len(peer.get("/api/v1/authority")["authorities"]) == 1, 60, "the old CA is dropped")
+        # Prometheus would otherwise keep using its open connection.
+        peer.stop()
+        peer.start()
+        cluster.wait_ready()
+        wait_until(lambda: "x509" in prometheus.get("/api/v1/targets"), 60, "Prometheus refuses the certificate", 0.5)
+        wait_for_up(prometheus, ["0"])
+        assert "The existing token" in peer.cli("dashboards", "export", str(folder)).stdout
+        wait_for_up(prometheus, ["1"])

@@ -1,0 +1,150 @@
+"""Tests of the exported Prometheus job: where it finds its targets, and what becomes of its token."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import stat
+import time
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+import yaml
+
+from raftchaos.cluster.client import Client, Credentials
+from raftchaos.cluster.state_machine import commands
+from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.common.errors import NoQuorum
+from raftchaos.common.network.http_client import http_session
+from raftchaos.monitoring.dashboards.export import export
+from raftchaos.monitoring.dashboards.prometheus_job import ExportedJob, export_job, read_cluster
+from tests.support.api.secured_peer import SecuredPeer, bearer_header, secured_peer
+from tests.support.api_servers import served
+from tests.support.fakes.fake_peer import ServedPeers
+
+__all__ = ["served"]  # a fixture
+
+DAY = 86_400
+NOBODY = 65534
+TARGETS = "/api/v1/prometheus/targets"
+
+
+class Exporter:
+    """Exports the job of a peer to one folder."""
+
+    def __init__(self, secured: SecuredPeer, folder: Path) -> None:
+        self.secured = secured
+        self.folder = folder
+        self.token_file = folder / "prometheus" / "raftchaos-token"
+        export(folder)
+
+    async def export(self, *, gid: int | None = None, days_later: float = 0) -> ExportedJob:
+        credentials = Credentials(socket=self.secured.socket)
+        async with Client([self.secured.address], credentials=credentials, timeout=1) as client:
+            cluster = await read_cluster(client)
+            return await export_job(client, cluster, self.folder, gid, time.time() + days_later * DAY)
+
+    def token(self) -> str:
+        return self.token_file.read_text()
+
+    def permissions(self) -> tuple[int, int, int]:
+        status = self.token_file.stat()
+        return stat.S_IMODE(status.st_mode), status.st_uid, status.st_gid
+
+    def contents(self) -> dict[Path, bytes]:
+        return {file: file.read_bytes() for file in self.folder.rglob("*") if file.is_file()}
+
+
+@pytest.fixture
+async def secured(tmp_path: Path) -> AsyncIterator[SecuredPeer]:
+    async with secured_peer(tmp_path) as peer:
+        yield peer
+
+
+@pytest.fixture
+def exporter(secured: SecuredPeer, tmp_path: Path) -> Exporter:
+    record_authority(secured)
+    return Exporter(secured, tmp_path / "monitoring")
+
+
+def record_authority(secured: SecuredPeer) -> None:
+    secured.peer.write(commands.TrustAuthority(secured.authority.fingerprint, secured.authorities.decode()))
+
+
+async def role_of(secured: SecuredPeer, token: str) -> str | None:
+    _, session = await secured.ask("GET", "/api/v1/session", headers=bearer_header(token))
+    return session.get("role")
+
+
+async def test_the_job_asks_every_voter_with_the_ca_and_a_private_token_that_only_reads(exporter: Exporter) -> None:
+    await exporter.export()
+    (job,) = yaml.safe_load((exporter.folder / "prometheus" / "raftchaos.yml").read_text())["scrape_configs"]
+    urls = [discovery["url"] for discovery in job["http_sd_configs"]]
+    assert urls == [f"https://127.0.0.1:{port}{TARGETS}" for port in (7480, 7490, 7500)]
+    for settings in (job, *job["http_sd_configs"]):
+        assert exporter.contents()[Path(settings["tls_config"]["ca_file"])] == exporter.secured.authorities
+        assert settings["authorization"] == {"type": "Bearer", "credentials_file": str(exporter.token_file)}
+    assert await role_of(exporter.secured, exporter.token()) == "viewer"
+    assert exporter.permissions()[0] == 0o600
+
+
+async def test_a_repeated_export_changes_nothing_and_needs_no_quorum(exporter: Exporter) -> None:
+    await exporter.export(gid=os.getegid())
+    before = exporter.contents()
+    exporter.secured.peer.quorum = False
+    await exporter.export(days_later=180)
+    assert exporter.contents() == before
+    assert exporter.permissions()[0] == 0o640
+
+
+async def test_a_token_is_replaced_in_the_second_half_of_its_year_but_stays_valid(exporter: Exporter) -> None:
+    await exporter.export()
+    old_token = exporter.token()
+    await exporter.export(days_later=185)
+    assert exporter.token() != old_token
+    assert [await role_of(exporter.secured, token) for token in (old_token, exporter.token())] == ["viewer", "viewer"]
+
+
+async def test_the_job_stays_as_it_was_if_no_token_can_be_issued(exporter: Exporter) -> None:
+    await exporter.export()
+    before = exporter.contents()
+    exporter.secured.peer.quorum = False
+    with pytest.raises(NoQuorum):
+        await exporter.export(days_later=185)
+    assert exporter.contents() == before
+
+
+async def test_a_token_that_can_write_is_replaced(exporter: Exporter) -> None:
+    exporter.token_file.write_text(exporter.secured.token("admin", seconds=365 * DAY))
+    await exporter.export()
+    assert await role_of(exporter.secured, exporter.token()) == "viewer"
+
+
+async def test_an_export_for_a_second_prometheus_leaves_the_first_its_token(exporter: Exporter, tmp_path: Path) -> None:
+    await exporter.export()
+    await Exporter(exporter.secured, tmp_path / "second").export()
+    assert await role_of(exporter.secured, exporter.token()) == "viewer"
+
+
+@pytest.mark.root
+async def test_a_new_token_keeps_the_owner_unless_another_user_could_have_made_the_file(exporter: Exporter) -> None:
+    await exporter.export(gid=NOBODY)
+    os.chown(exporter.token_file, NOBODY, -1)
+    await exporter.export(days_later=185)
+    assert exporter.permissions() == (0o640, NOBODY, NOBODY)
+    os.chown(exporter.token_file.parent, NOBODY, -1)
+    await exporter.export(days_later=185)
+    assert exporter.permissions() == (0o600, 0, 0)
+
+
+async def test_the_export_waits_for_a_new_cluster_to_record_its_ca(secured: SecuredPeer) -> None:
+    asyncio.get_running_loop().call_later(0.3, record_authority, secured)
+    async with Client([secured.address], credentials=Credentials(socket=secured.socket)) as client:
+        assert (await read_cluster(client)).authorities == secured.authorities.decode()
+
+
+async def test_a_peer_without_the_list_of_nodes_does_not_empty_the_targets(served: ServedPeers) -> None:
+    served.peers[0].machine = ReplicatedState()
+    async with http_session() as session, session.get(f"http://{served.addresses[0]}{TARGETS}") as response:
+        assert response.status == 503
