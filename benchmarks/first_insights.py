@@ -42,7 +42,7 @@ def watch_insights(cluster: Cluster, service: SeasonalService, minutes: float) -
         for peer in cluster.running():
             answer = wait_until(lambda peer=peer: peer.get("/api/v1/analytics/insights", 60), 120, "the insights")
             for insight in answer["insights"]:
-                if insight["metric"] == "latency_p95":
+                if insight["metric"].startswith("latency_p95"):
                     first_minutes.setdefault(peer.name, round(service.minutes, 1))
                 key = (peer.name, insight["metric"], insight["madeAt"])
                 if key not in printed:

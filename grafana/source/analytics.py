@@ -69,7 +69,7 @@ _IMPACT: Final = Row(
         ),
         number(
             "Failed requests",
-            "What share of the requests in the selected time range failed or got a server error?",
+            "What share of the HTTP requests of all proxies together failed in the selected time range?",
             Query(
                 f"sum({increase('raftchaos_requests_total', status='~5xx|broken')})"
                 f" / (sum({increase('raftchaos_requests_total')}) > 0)"
@@ -79,7 +79,7 @@ _IMPACT: Final = Row(
         ),
         number(
             "Slowdown",
-            "How far is the 95th percentile of latency now above that of the selected time range?",
+            "How far is the 95th percentile of all proxies together now above that of the selected time range?",
             Query(
                 f"{quantile(0.95, 'raftchaos_latency_observed_seconds')} - histogram_quantile(0.95, "
                 f"sum by (le) ({increase('raftchaos_latency_observed_seconds_bucket')}))"
@@ -89,7 +89,7 @@ _IMPACT: Final = Row(
         ),
         lines(
             "Latency observed",
-            "How long do requests through the proxies take?",
+            "How long do requests take, through all proxies together?",
             Query(quantile(0.5, "raftchaos_latency_observed_seconds"), "p50"),
             Query(quantile(0.95, "raftchaos_latency_observed_seconds"), "p95"),
             Query(quantile(0.99, "raftchaos_latency_observed_seconds"), "p99"),
@@ -228,7 +228,7 @@ def _forecast(subject: _Subject) -> Panel:
         queries.append(Query(most_at_risk + subject.conversion, statistic))
     return lines(
         f"Forecast of {subject.name}",
-        f"Will {subject.name} stay within its limit for up to half an hour, at the peer that is most at risk?",
+        f"Will {subject.name} stay within its limit for up to half an hour, at the peer and proxy most at risk?",
         *queries,
         band=("upper", "lower"),
         colors=colors,

@@ -91,11 +91,13 @@ groups:
           summary: "The traffic of {{ $labels.instance }} has a health of {{ $value | humanize }} of 100."
           runbook_url: https://raftchaos.example/docs/guides/runbooks/health-low.md
       - alert: RaftchaosForecastBreach
-        expr: max by (job, instance, metric) (raftchaos_forecast_crossing_probability) > 0.8
+        expr: max by (job, instance, metric, proxy) (raftchaos_forecast_crossing_probability) > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.metric }} of {{ $labels.instance }} is beyond its limit, or probably will be within half an hour."
+          summary: >-
+            {{ $labels.metric }} of {{ with $labels.proxy }}the proxy {{ . }} at {{ end }}{{ $labels.instance }} is beyond its limit,
+            or probably will be within half an hour.
           runbook_url: https://raftchaos.example/docs/guides/runbooks/forecast-breach.md
       - alert: RaftchaosOperatorIdle
         # None of several operators acts, or the one that does fails again and again.

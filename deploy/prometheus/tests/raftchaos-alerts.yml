@@ -317,7 +317,8 @@ tests:
     interval: 1m
     input_series:
       - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="requests"}', values: "0.95x7 0.1 0.1"}
-      - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="error_ratio"}', values: "1x7 NaN NaN"}
+      - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="error_ratio", proxy="web"}', values: "1x7 NaN NaN"}
+      - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="error_ratio", proxy="redis"}', values: "0x9"}
       - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="latency_p95"}', values: "1x7 NaN NaN"}
       - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="cpu_percent"}', values: "0.95x7 0.1 0.1"}
       - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="memory_percent"}', values: "0.95x7 0.1 0.1"}
@@ -331,9 +332,9 @@ tests:
             exp_annotations:
               summary: "requests of a is beyond its limit, or probably will be within half an hour."
               runbook_url: https://raftchaos.example/docs/guides/runbooks/forecast-breach.md
-          - exp_labels: {severity: warning, job: j, instance: a, metric: error_ratio}
+          - exp_labels: {severity: warning, job: j, instance: a, metric: error_ratio, proxy: web}
             exp_annotations:
-              summary: "error_ratio of a is beyond its limit, or probably will be within half an hour."
+              summary: "error_ratio of the proxy web at a is beyond its limit, or probably will be within half an hour."
               runbook_url: https://raftchaos.example/docs/guides/runbooks/forecast-breach.md
           - exp_labels: {severity: warning, job: j, instance: a, metric: latency_p95}
             exp_annotations:

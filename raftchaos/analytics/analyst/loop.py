@@ -64,8 +64,9 @@ def serve(service: AnalystService, sock: socket.socket, clock: Clock, sampler: H
     with contextlib.suppress(OSError):  # A socket error means that the main process has exited.
         while True:
             seconds_until_tick = max(0.0, last_tick + TICK_INTERVAL_SECONDS - clock.boot())
-            readable, _, _ = select.select([sock, *service.busy_processes], [], [], seconds_until_tick)
-            if sock in readable:
+            descriptors = [sock.fileno(), *(process.fileno() for process in service.busy_processes)]
+            readable, _, _ = select.select(descriptors, [], [], seconds_until_tick)
+            if sock.fileno() in readable:
                 data = sock.recv(_READ_BYTES)
                 if not data:
                     return

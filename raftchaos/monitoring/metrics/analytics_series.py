@@ -62,12 +62,19 @@ def _forecast_families(report: AnalystReport) -> Iterator[Family]:
     yield _by_metric("raftchaos_forecast_lower", {metric: insight.low for metric, insight in due_insights})
     yield _by_metric("raftchaos_forecast_upper", {metric: insight.high for metric, insight in due_insights})
     yield _by_metric("raftchaos_forecast_actual", {metric: insight.actual for metric, insight in due_insights})
-    probabilities: dict[str, float] = {}
-    for insight in report.insights:
-        metric = base_name(insight.metric)
-        probabilities[metric] = max(insight.crossing_probability, probabilities.get(metric, 0.0))
-    yield _by_metric("raftchaos_forecast_crossing_probability", probabilities)
+    yield _crossing_probability_family(report)
     yield _insight_family(report)
+
+
+def _crossing_probability_family(report: AnalystReport) -> Family:
+    """Return the family with a series for each metric and proxy, so that an alert can name the proxy."""
+    probabilities: dict[tuple[str, ...], float] = {}
+    for insight in report.insights:
+        labels = (base_name(insight.metric), insight.proxy or "")
+        probabilities[labels] = max(insight.crossing_probability, probabilities.get(labels, 0.0))
+    assessed_metrics = {base_name(insight.metric) for insight in report.insights}
+    probabilities |= {(metric, ""): math.nan for metric in FORECAST_METRICS if metric not in assessed_metrics}
+    return family("raftchaos_forecast_crossing_probability", probabilities.items())
 
 
 def _insight_family(report: AnalystReport) -> Family:

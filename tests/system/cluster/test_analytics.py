@@ -217,6 +217,6 @@ def test_status_shows_warnings_after_each_start_but_does_not_start_the_analyst(c
         assert re.search(r"^node-1 \(.* ago\) Act now: .* objective of 50 ms", peer.cli("status").stdout, re.M)
         assert "GET /[red]" in peer.cli("analytics", "insights").stdout
         assert metric_value(peer, 'raftchaos_insight{metric="latency_p95",statistic="limit"}') == 50
-        assert metric_value(peer, 'raftchaos_forecast_crossing_probability{metric="latency_p95"}') == 1
+        assert metric_value(peer, 'raftchaos_forecast_crossing_probability{metric="latency_p95",proxy=""}') == 1
         peer.stop()
         peer.wait_childless()

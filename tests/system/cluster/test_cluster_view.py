@@ -5,13 +5,15 @@ from __future__ import annotations
 import re
 import signal
 import time
+from datetime import UTC, datetime
+from typing import Any
 
 import psutil
 
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.common.system.clock import SystemClock
-from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
 
 
 def unchecked_causes(peer: PeerProcess) -> dict[str, str]:
@@ -19,7 +21,20 @@ def unchecked_causes(peer: PeerProcess) -> dict[str, str]:
     return {node["node"]: node["cause"] for node in peer.get("/api/v1/status").get("uncheckedNodes", ())}
 
 
-def test_the_warning_of_one_node_is_shown_at_another(cluster: Cluster) -> None:
+def firing_of_schedule(peer: PeerProcess, name: str, target: str, **schedule: Any) -> dict[str, Any]:
+    """Save a schedule that is due once, in a few seconds, and return its firing."""
+    at = datetime.fromtimestamp(time.time() + 5, UTC).isoformat()
+    step = {"name": "busy", "scenario": "cpu_load", "durationSeconds": 1, "parameters": {"percent": 1}}
+    document = orchestration("parallel", [step], {"names": [target]}, schedule={"at": at, **schedule})
+    document["metadata"]["name"] = name
+    peer.post("/api/v1/schedules", {"document": document})
+    firings: list[dict[str, Any]] = wait_until(
+        lambda: peer.get(f"/api/v1/schedules/{name}")["firings"], 120, "it fires"
+    )
+    return firings[0]
+
+
+def test_the_warning_of_one_node_is_shown_at_another_and_stops_its_schedules(cluster: Cluster) -> None:
     cluster.config = {"objective": {"latency_p95": 50}}
     well, sick = cluster.start(2).running()
     sick.stop()
@@ -40,6 +55,8 @@ def test_the_warning_of_one_node_is_shown_at_another(cluster: Cluster) -> None:
     assert warning.search(well.cli("analytics", "insights").stdout)
     trend = well.cli("analytics", "trend", "latency_p95", "--node", "node-2")
     assert trend.returncode == 0, trend.stderr
+    assert re.match(r'node-2 has a warning.*"Act now: ', firing_of_schedule(well, "careful", "node-2")["reason"])
+    assert firing_of_schedule(well, "regardless", "node-2", runDespiteWarnings=True).get("task")
 
     (analyst,) = (
         child for child in psutil.Process(sick.pid).children() if "raftchaos.analytics.analyst" in child.cmdline()

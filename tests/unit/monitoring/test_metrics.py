@@ -12,6 +12,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from docs.pages.metrics import RUNNING, uses
 from raftchaos.analytics.results.analyst_report import AnalystReport, LatestComponents
+from raftchaos.analytics.results.recorded_metrics import FORECAST_METRICS
 from raftchaos.cluster.leases.node_lease import NodeLease
 from raftchaos.cluster.messages.faults import ActiveFault
 from raftchaos.cluster.state_machine import commands
@@ -304,15 +305,21 @@ def test_a_forecast_is_exported_with_its_outcome(source: FakeMetricsSource, metr
         forecast_coverage=0.75,
         forecast_failures={"modelFailed": 2},
         components={"latency_p95": LatestComponents(observed=40.0, trend=45.0, seasonal=-7.0, remainder=2.0)},
-        due_insights={"error_ratio": due},
-        insights=(replace(WARNING, metric='error_ratio{endpoint="/a"}'), replace(WARNING, crossing_probability=0.3)),
+        due_insights={'error_ratio{proxy="web"}': due},
+        insights=(
+            replace(WARNING, metric='error_ratio{endpoint="/a"}', proxy="web", current=0.5),
+            replace(WARNING, metric='error_ratio{proxy="web"}', proxy="web", crossing_probability=0.3),
+            replace(WARNING, metric='error_ratio{proxy="db"}', proxy="db", crossing_probability=0.0, current=0.0),
+        ),
         detection_delays=detections.pack(),
     )
     samples = scrape(metrics)
     band = [samples[key(f"raftchaos_forecast_{line}", metric="error_ratio")] for line in ("lower", "actual", "upper")]
     assert band == [0.0, 0.15, 0.2]
     assert math.isnan(samples[key("raftchaos_forecast_predicted", metric="latency_p95")])
-    assert samples[key("raftchaos_forecast_crossing_probability", metric="error_ratio")] == 0.9
+    assert samples[key("raftchaos_forecast_crossing_probability", metric="error_ratio", proxy="web")] == 0.9
+    assert samples[key("raftchaos_forecast_crossing_probability", metric="error_ratio", proxy="db")] == 0
+    assert samples[key("raftchaos_insight", metric="error_ratio", statistic="current")] == WARNING.current
     assert samples[key("raftchaos_insight", metric="error_ratio", statistic="limit")] == 0.05
     assert samples[key("raftchaos_forecast_coverage_ratio")] == 0.75
     assert samples[key("raftchaos_decomposition", metric="latency_p95", component="seasonal")] == -7
@@ -398,6 +405,9 @@ def test_a_large_cluster_stays_below_the_bound_that_is_stated(counts: PeerCounte
     source.traffic.operations = [
         Operation("db", f"select t{n}", 1, 0, LogHistogram()) for n in range(limits.MAX_OPERATION_NAMES)
     ]
+    proxies = [None, "other", *(f"proxy-{number}" for number in range(limits.MAX_EVENT_PROXIES))]
+    insights = (replace(WARNING, metric=metric, proxy=proxy) for metric in FORECAST_METRICS for proxy in proxies)
+    source.analytics = AnalystReport(insights=tuple(insights))
     text = MetricsExporter(source, FixedClock(), counts).capture()()
     sample_lines = [line for line in text.splitlines() if not line.startswith("#")]
     bound = max_series(limits.MAX_NODES, RUNNING, limits.MAX_FINISHED_TASKS, limits.MAX_VOTERS)

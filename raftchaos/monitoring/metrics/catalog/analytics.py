@@ -12,7 +12,7 @@ from raftchaos.analytics.results.analyst_report import COMPONENTS
 from raftchaos.analytics.results.recorded_metrics import FORECAST_METRICS
 from raftchaos.analytics.results.views import AnomalyType, NoInsightReason
 from raftchaos.common.events import EventType
-from raftchaos.monitoring.metrics.catalog.metric import OTHER, Metric
+from raftchaos.monitoring.metrics.catalog.metric import OTHER, DynamicLabel, Metric
 
 EVENT_VALUES: Final = (*(str(event) for event in EventType), OTHER)
 """The values of the `type` label of the event counter."""
@@ -126,9 +126,9 @@ METRICS: Final = (
         name="raftchaos_forecast_crossing_probability",
         type="gauge",
         unit="0 to 1",
-        description="Probability that a metric, at its worst proxy or endpoint, is beyond its limit now or within "
+        description="Probability that a metric, of a proxy or of its worst endpoint, is beyond its limit now or within "
         "half an hour; above 0.8 for a warning; NaN without an insight",
-        labels={"metric": FORECAST_METRICS},
+        labels={"metric": FORECAST_METRICS, "proxy": DynamicLabel.RECORDED_PROXIES},
     ),
     Metric(
         name="raftchaos_insight",

@@ -35,6 +35,7 @@ class DynamicLabel(Enum):
     ENDPOINTS = f"the first {limits.MAX_ENDPOINT_SERIES} endpoints that are still in use, and `{OTHER}`"
     OPERATIONS = f"the first {limits.MAX_OPERATION_NAMES} commands and queries that are still in use, and `{OTHER}`"
     PROXY = "the proxy of the operation"
+    RECORDED_PROXIES = f"the first {limits.MAX_EVENT_PROXIES} open proxies, and `{OTHER}`; empty for the host"
     NAMESPACES = "namespaces of the experiments in Kubernetes that have not ended"
     RESOURCES = f"names of the experiments in Kubernetes that have not ended (the newest {limits.MAX_TASK_SERIES})"
     """The names of the ChaosOrchestration resources, each of which defines an experiment in Kubernetes."""
@@ -55,6 +56,7 @@ class DynamicLabel(Enum):
             DynamicLabel.TASKS: min(running, limits.MAX_TASK_SERIES) + min(ended, limits.MAX_TASK_SERIES),
             DynamicLabel.ENDPOINTS: limits.MAX_ENDPOINT_SERIES + 1,
             DynamicLabel.OPERATIONS: limits.MAX_OPERATION_NAMES + 1,
+            DynamicLabel.RECORDED_PROXIES: limits.MAX_EVENT_PROXIES + 2,
         }.get(self, 1)
 
 
