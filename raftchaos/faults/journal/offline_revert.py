@@ -167,7 +167,12 @@ def _send_report(next_report_seconds: float, **fields: Any) -> None:
 def _run_worker(data_dir: Path, timeout: float) -> None:
     _send_report(_DISK_TIMEOUT_SECONDS)
     mirror = JournalMirror(data_dir)
-    if not (data_dir / "undo").is_dir() and not mirror.open_records():
+    try:
+        has_journal = (data_dir / "undo").is_dir()
+    except PermissionError as error:
+        hint = "run the command as the user of the peer, or as root"
+        raise HostEnvironmentError(f"cannot read {data_dir}: {error.strerror}", hint=hint) from error
+    if not has_journal and not mirror.open_records():
         mirror.check_readable()
         hint = "pass the --data-dir of the peer that you want to clean up"
         raise NotFound(f"there is no undo journal in {data_dir}", hint=hint)
