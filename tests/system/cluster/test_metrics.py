@@ -25,6 +25,7 @@ Samples = dict[str, dict[tuple[tuple[str, str], ...], float]]
 UNCHANGED: Final = {
     "raftchaos_node_drained": "nobody drains a node here",
     "raftchaos_halted": "nobody halts",
+    "raftchaos_raft_disk_full": "no disk fills up",
     "raftchaos_insecure": "the peers have certificates",
     "raftchaos_oldest_request_age_seconds": "0 unless one is open when a second ends",
     "raftchaos_raft_observers": "all three vote",
