@@ -106,7 +106,13 @@ class DataPlane:
 
     def background_tasks(self) -> tuple[Coroutine[Any, Any, None], ...]:
         """Return the coroutines that must run for the lifetime of the peer."""
-        return self.reaper.run(), self.executor.run(), self.toxics.run(), self.proxies.temporary.run()
+        return (
+            self.proxy.wait_for_error(),
+            self.reaper.run(),
+            self.executor.run(),
+            self.toxics.run(),
+            self.proxies.temporary.run(),
+        )
 
 
 class ProxyLeaseListener:

@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import reduce
 from typing import TypeVar
 
+from msgspec import structs
+
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.probes.traffic.call_log import MAX_SLOTS, CallLog, CallSlot
@@ -208,7 +210,7 @@ def _merge_call_logs(first: CallLog | None, second: CallLog | None) -> CallLog |
             slots_by_proxy[proxy] = None
             continue
         shifted_slots = [
-            slot._replace(offset_ms=min(max(0, slot.offset_ms + shift_ms), duration_ms)) for slot in other_slots
+            structs.replace(slot, offset_ms=min(max(0, slot.offset_ms + shift_ms), duration_ms)) for slot in other_slots
         ]
         slots_by_proxy[proxy] = _add_slots([*own_slots, *shifted_slots])
     free_slots = MAX_SLOTS

@@ -182,6 +182,11 @@ class ProxySupervisor:
         """The number of traffic buckets that were dropped because they were not fetched in time."""
         return self._dropped_buckets + self._bucket_merger.dropped_buckets
 
+    async def wait_for_error(self) -> None:
+        """Raise the error that ends the supervision, which only a bug can cause. Runs until cancelled otherwise."""
+        assert self._task is not None
+        await asyncio.shield(self._task)
+
     async def _run(self) -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._supervise())
