@@ -487,13 +487,19 @@ MUTANTS = (
     Mutant(
         "repeated elections lengthen the timeout",
         "cluster.consensus.raft.election_backoff:ElectionBackoff.on_new_term",
-        "is_recurring MAX_FACTOR",
+        "factor MAX_FACTOR",
         ELECTIONS,
     ),
     Mutant(
         "the timeout stays long while the leader keeps pausing",
         "cluster.consensus.raft.election_backoff:ElectionBackoff.on_contact",
         "election_min",
+        ELECTIONS,
+    ),
+    Mutant(
+        "late heartbeats lengthen the timeout",
+        "cluster.consensus.raft.election_backoff:ElectionBackoff.on_contact",
+        "PRECAUTION_FACTOR",
         ELECTIONS,
     ),
     Mutant(

@@ -226,8 +226,13 @@ class Replica:
 
     @property
     def timeout_factor(self) -> int:
-        """How many times longer than configured the election timeout is. It exceeds 1 after repeated elections."""
+        """How many times longer than configured the election timeout is. See `raft.election_backoff`."""
         return self.node.election_backoff.factor
+
+    @property
+    def has_recurring_elections(self) -> bool:
+        """Whether the election timeout is longer than configured because of a series of elections."""
+        return self.node.election_backoff.has_recurring_elections
 
     @property
     def is_member(self) -> bool:

@@ -226,7 +226,8 @@ class ReadinessMonitor:
             reasons.insert(0, "the peer has not caught up with the log yet")
         elif not self._registration.registered:
             reasons.insert(0, "the peer is still starting: it registers once it has checked that no fault is left over")
-        if (factor := self._replica.timeout_factor) > 1:
+        if self._replica.has_recurring_elections:
+            factor = self._replica.timeout_factor
             reasons.append(
                 f"elections have been recurring, so this peer waits {factor} times as long for a silent leader; "
                 "check whether the peers are short of CPU time, or their disks or the network are slow"

@@ -55,6 +55,7 @@ def test_ten_verdicts_beside_sixteen_busy_processes_cause_no_election(cluster: C
         "intervalSeconds": 0.2,
         "timeoutSeconds": 5,
         "during": ["before", "chaos"],
+        "from": "targets",
     }
     step = {
         "name": "slow",
@@ -66,7 +67,7 @@ def test_ten_verdicts_beside_sixteen_busy_processes_cause_no_election(cluster: C
 
     def run_task() -> None:
         task = cluster.wait_task(cluster.submit(document), 120)
-        assert task["status"] == "completed", task
+        assert task["status"] == "completed", task["reason"]
         assert len(task["service"]["dependencyCalls"]) == DEPENDENCIES, "the verdict has analyzed all calls"
 
     with contextlib.ExitStack() as stack:

@@ -4,6 +4,9 @@ Raft needs an election timeout that is longer than a working leader's longest pa
 in turn. That pause is unknown, so the timeout doubles while elections recur, as in the eventually perfect failure
 detector of Chandra and Toueg (1996). It halves again once the leader has been punctual for a while.
 
+A leader on an overloaded host is usually late many times before it is too late. So the timeout also grows, by a smaller
+factor, as a precaution when several heartbeats are late.
+
 Each peer decides by itself, from the terms and messages that it sees. Peers need not agree, because timeouts affect
 only when a leader is replaced. DESIGN.md explains why leases do not depend on them.
 """
@@ -11,6 +14,7 @@ only when a leader is replaced. DESIGN.md explains why leases do not depend on t
 from __future__ import annotations
 
 import logging
+from collections import deque
 from typing import Final
 
 from raftchaos.cluster.consensus.pysyncobj_adapter import now
@@ -23,12 +27,17 @@ MAX_FACTOR: Final = 8
 
 A leader that pauses for longer lets the leases expire, so waiting for it would gain nothing.
 """
+PRECAUTION_FACTOR: Final = 3
+"""The factor after late heartbeats. It is the largest at which a failover still ends before the leases expire."""
 CALM_SECONDS: Final = 30.0
 """The timeout halves after this long without an election, and without a silence that half of it would not cover."""
 _MIN_USEFUL_TERM_SECONDS: Final = 4.0
 """A term is *short* if its leader was lost sooner. A new leader needs about this long to give its first verdict."""
 _SHORT_TERMS_BEFORE_BACKOFF: Final = 2
 """The backoff begins after this many short terms in a row. A single one may be a split vote."""
+_LATE_CONTACTS_BEFORE_PRECAUTION: Final = 3
+"""The precaution begins after this many late messages. One or two may be this peer's own delay while it catches up."""
+_LATE_CONTACTS_WINDOW_SECONDS: Final = 5.0
 
 
 class ElectionBackoff:
@@ -39,6 +48,9 @@ class ElectionBackoff:
         self._configured = state.timeouts
         self.factor = 1
         """How many times longer than configured the timeouts are."""
+        self.has_recurring_elections = False
+        """Whether elections have lengthened the timeouts, rather than the precaution alone."""
+        self._late_contacts_at: deque[float] = deque(maxlen=_LATE_CONTACTS_BEFORE_PRECAUTION)
         self._term_began_at: float | None = None
         """When this peer entered the current term, or None if that was before its start."""
         self._short_terms = 0
@@ -50,14 +62,16 @@ class ElectionBackoff:
         """Double the timeouts if this election continues a series."""
         began_at = self._term_began_at
         self._term_began_at = now()
-        self._calm_since = now()
         self._contact_at = None
         # A term also includes the time that it takes to notice the loss of its leader.
         is_short = began_at is not None and now() - began_at < _MIN_USEFUL_TERM_SECONDS + self._configured.election_max
         self._short_terms = self._short_terms + 1 if is_short else 0
-        is_recurring = self.factor > 1 or self._short_terms >= _SHORT_TERMS_BEFORE_BACKOFF
-        if is_recurring and self.factor < MAX_FACTOR:
-            self._set_factor(2 * self.factor)
+        if not self.has_recurring_elections and self._short_terms < _SHORT_TERMS_BEFORE_BACKOFF:
+            return
+        self.has_recurring_elections = True
+        self._calm_since = now()
+        if self.factor < MAX_FACTOR:
+            self._set_factor(min(2 * self.factor, MAX_FACTOR))
             logger.warning(
                 "elections keep recurring, so the election timeout is now %g s instead of %g s; "
                 "check whether the peers are short of CPU time, or their disks or the network are slow",
@@ -70,10 +84,24 @@ class ElectionBackoff:
         previous_contact_at = self._contact_at
         self._contact_at = now()
         # An observer gets fewer heartbeats, so its silences say nothing about the leader.
-        if self.factor == 1 or previous_contact_at is None or not self._state.is_voter:
+        if previous_contact_at is None or not self._state.is_voter:
             return
-        if self._contact_at - previous_contact_at > self._state.timeouts.election_min / 2:
+        silence = self._contact_at - previous_contact_at
+        if silence > self._state.timeouts.election_min / 2:
             self._calm_since = self._contact_at
+        if silence > self._configured.election_min / 2 and self.factor <= PRECAUTION_FACTOR:
+            self._on_late_contact()
+
+    def _on_late_contact(self) -> None:
+        """Begin or prolong the precaution if several messages have been late within a short time."""
+        times = self._late_contacts_at
+        times.append(now())
+        if len(times) < _LATE_CONTACTS_BEFORE_PRECAUTION or times[-1] - times[0] > _LATE_CONTACTS_WINDOW_SECONDS:
+            return
+        self._calm_since = now()
+        if self.factor < PRECAUTION_FACTOR:
+            self._set_factor(PRECAUTION_FACTOR)
+            logger.info("heartbeats are late, so the election timeout is now %g s", self._state.timeouts.election_min)
 
     def shrink_if_calm(self) -> None:
         """Halve the timeouts if they have been longer than necessary for `CALM_SECONDS`."""
@@ -81,6 +109,8 @@ class ElectionBackoff:
             return
         self._calm_since = now()
         self._set_factor(self.factor // 2)
+        if self.factor == 1:
+            self.has_recurring_elections = False
         logger.info("the leader is stable, so the election timeout is back at %g s", self._state.timeouts.election_min)
 
     def _set_factor(self, factor: int) -> None:

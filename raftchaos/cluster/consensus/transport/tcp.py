@@ -79,7 +79,7 @@ class NetworkListener(Protocol):
 
     @property
     def timeout_factor(self) -> int:
-        """How many times longer than usual a connection may be silent, because elections have been recurring."""
+        """How many times longer than usual a connection may be silent. This follows the election timeout."""
 
     def on_hello(self, peer: str, committed_configuration_index: int) -> None:
         """Handle the hello of an authenticated peer of this cluster, before the peer is admitted or refused."""

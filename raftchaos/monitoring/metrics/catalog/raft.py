@@ -77,7 +77,7 @@ METRICS: Final = (
         "gauge",
         "seconds",
         "The shortest time without a message from the leader after which this peer may start an election. "
-        "It grows while elections recur",
+        "It grows while heartbeats are late or elections recur",
     ),
     Metric(
         "raftchaos_raft_state_hash_index",

@@ -10,7 +10,8 @@ from raftchaos.cluster.consensus.config import Timeouts
 from raftchaos.cluster.consensus.entries import VOTER_CHANGE, MemberChange
 from raftchaos.cluster.consensus.pysyncobj_adapter import Message
 from raftchaos.cluster.consensus.raft import leader as leader_module
-from raftchaos.cluster.consensus.raft.election_backoff import CALM_SECONDS, MAX_FACTOR
+from raftchaos.cluster.consensus.raft.election_backoff import CALM_SECONDS, MAX_FACTOR, PRECAUTION_FACTOR
+from raftchaos.common import limits
 from tests.support.consensus.virtual_cluster import VirtualCluster, acknowledgment, append_entries
 
 MakeCluster = Callable[..., VirtualCluster]
@@ -194,6 +195,26 @@ def test_the_timeout_has_a_limit_and_returns_to_normal(led_by_a: VirtualCluster)
     led_by_a.run(3 * CALM_SECONDS + 5)
     assert factors(led_by_a) == {1}
     assert {peer.state.timeouts for peer in led_by_a.peers.values()} == {Timeouts()}
+
+
+def test_late_heartbeats_prevent_the_first_election_without_a_warning(
+    led_by_a: VirtualCluster, caplog: pytest.LogCaptureFixture
+) -> None:
+    pause_the_leader(led_by_a, 0.2, after=0.5, times=3)
+    pause_the_leader(led_by_a, 0.8, after=6.0, times=8)
+    assert led_by_a.leaders == {1: "a"}
+    assert not caplog.records
+    led_by_a.run(CALM_SECONDS + 1)
+    assert factors(led_by_a) == {1}
+
+
+def test_a_failover_during_the_precaution_fits_into_a_lease_and_does_not_prolong_it(led_by_a: VirtualCluster) -> None:
+    assert PRECAUTION_FACTOR * Timeouts().election_max + 2 * limits.PING_INTERVAL < limits.LEASE_SECONDS
+    pause_the_leader(led_by_a, 0.2, after=0.5, times=3)
+    pause_the_leader(led_by_a, 2.0, after=5.0)
+    assert len(led_by_a.leaders) == 2
+    pause_the_leader(led_by_a, 2.0, after=5.0, times=9)
+    assert factors(led_by_a) == {1}
 
 
 def test_separate_failovers_do_not_slow_down_the_next(led_by_a: VirtualCluster) -> None:
