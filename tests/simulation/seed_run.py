@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 
 from raftchaos.cluster.consensus.config import Timeouts
 from raftchaos.cluster.state_machine.commands import CancelTask, DrainNode, DropSchedule, ResumeTask
+from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.experiments.state.nodes import NodeStatus
 from raftchaos.experiments.state.schedules import Schedule
@@ -170,8 +171,10 @@ class SeedRun:
         if state.schedules:
             return f"schedules are still due: {sorted(state.schedules)}"
         unfinished = self.cluster.checks.history.unfinished(leader)
-        if state.halted or unfinished or state.tasks:
-            return f"halted {sorted(state.halts)}, not ended: {sorted({*unfinished, *state.tasks})}"
+        unconfirmed = [fault.run for fault in unconfirmed_faults(state) if not fault.is_node_removed]
+        if state.halted or unfinished or state.tasks or unconfirmed:
+            not_ended = sorted({*unfinished, *state.tasks})
+            return f"halted {sorted(state.halts)}, not ended: {not_ended}, reverts not confirmed: {unconfirmed}"
         return ""
 
     def _check_agreement(self) -> None:

@@ -14,6 +14,7 @@ from raftchaos.common.subprocesses.ports import free_port
 from tests.support.console import ConsoleLinkFactory
 from tests.support.processes.browser_driver import Browser
 from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage, wait_until
+from tests.support.processes.stuck_plugin import write_stuck_plugin
 from tests.support.services.real_servers import RedisClient, redis
 
 FOCUSED = """(() => {
@@ -468,3 +469,26 @@ async def test_a_repeated_experiment_is_one_row_of_the_first_page(
     await browser.open(link(cluster))
     await browser.sees("2 more like it")
     assert await browser.value("document.querySelectorAll('table[aria-label=Experiments] tbody tr').length") == 1
+
+
+async def test_a_fault_that_was_left_behind_is_named_until_it_is_dismissed(
+    cluster: Cluster, tmp_path: Path, browser: Browser, link: ConsoleLinkFactory
+) -> None:
+    document = write_stuck_plugin(tmp_path, "observer")
+    cluster.config["plugins"] = str(tmp_path / "plugins")
+    (peer,) = cluster.start(1).running()
+    cluster.extra = ("--observer",)
+    observer = cluster.add("observer", peer)
+    cluster.wait_ready()
+    task = cluster.submit(document)
+    wait_until((tmp_path / "active").exists, 60, "the fault is on")
+    observer.kill()
+    cluster.wait_task(task, 60)
+    await browser.open(link(cluster))
+    await browser.sees("Not every revert is confirmed.")
+    await browser.sees(f"(run {task}/1/0/observer/1)")
+    peer.post("/api/v1/reverts/dismiss", {"run": f"{task}/1/0/observer/1"})
+    await browser.until("!document.body.innerText.includes('Not every revert is confirmed.')")
+    await browser.value(f"location.hash = '#/tasks/{task}'")
+    await browser.sees("and not known to be reverted")
+    assert (tmp_path / "active").exists()
