@@ -86,6 +86,9 @@ function Dropdown({ label, value, options, formatOption = String, onChange }) {
 const useDecomposition = (node, metric) =>
   useQuery(encodePath`/analytics/decompositions/${metric}?node=${node}`, EVERY_MINUTE);
 
+/** Name the proxy that the peer has chosen for a metric without a label. */
+const proxyNote = (metric, result) => result.metric !== metric && ` This is the worst proxy: ${result.metric}.`;
+
 function Decomposition({ node, metric }) {
   const { data, problem } = useDecomposition(node, metric);
   const [cursorIndex, setCursorIndex] = useState(null);
@@ -124,6 +127,7 @@ function Decomposition({ node, metric }) {
       ))}
       <p class="soft hint">
         Observed = trend + seasons + remainder, in steps of {formatDuration(stepSeconds)}. {notes.join(" ")}
+        {proxyNote(metric, data.decomposition)}
       </p>
     </Card>
   );
@@ -191,6 +195,7 @@ function Forecast({ node, metric }) {
       </div>
       <p class="soft hint">
         The next {HORIZON_MINUTES} minutes without faults, by {data.forecast.model}. {data.forecast.notes?.join(" ")}
+        {proxyNote(metric, data.forecast)}
       </p>
     </Card>
   );

@@ -11,6 +11,7 @@ const MISSING_REASONS = {
   tooFewReadings: "Waiting for six minutes of readings without faults",
   noRecentReadings: "Waiting for the traffic to resume, or for a fault to end",
   unknownEndpoint: "Waiting for a request to the endpoint of an objective",
+  unknownProxy: "Waiting for traffic through the proxy of an objective",
   modelPending: "Computing the first forecast",
   modelFailed: "No model could be fitted (see the peer's log)",
 };
@@ -113,6 +114,7 @@ export const Health = ({ node }) => (
         <>
           <p>
             <b>{Math.round(health.score)} of 100</b> in the last minute
+            {health.proxy && `, at the worst proxy, ${health.proxy}`}
           </p>
           <Table
             label="Components that lower the health"
