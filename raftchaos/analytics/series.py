@@ -79,3 +79,8 @@ class Series:
         """Return the part of the series whose intervals begin in [start, end). It may be empty."""
         first, last = np.searchsorted(self.times, [start, end])
         return Series(self.times[first:last], self.values[first:last], self.step)
+
+
+def closest_reading(readings: Floats, estimate: float) -> float:
+    """Return the reading that is closest to an estimate, so that users are shown a value that was observed."""
+    return float(readings[np.argmin(np.abs(readings - estimate))])

@@ -1,7 +1,8 @@
 """Finds the current regime of a series: the latest stretch in which it has kept rising, falling or level.
 
 The regime normally begins at the last break of the segmented regression. A rise that gets steeper, or that comes in
-repeated jumps, has several breaks, and is one regime from the first of them.
+repeated jumps, has several breaks, and is one regime from the first of them. A single jump is no trend, so a jump that
+is far larger than the rise before it begins a new regime.
 """
 
 from __future__ import annotations
@@ -46,7 +47,10 @@ def find_regime(steps: Floats, values: Floats) -> Regime:
     starts = sorted({0, *(position for position, _ in line.breaks)})
     ends = [*starts[1:], len(steps)]
     # The last segment gets a slope of its own, even if the search found no need for one.
-    slope = regression.fit(list({*line.breaks, Break(starts[-1], BreakKind.BEND)})).slope(steps[starts[-1]], steps[-1])
+    line_with_own_slope = regression.fit(list({*line.breaks, Break(starts[-1], BreakKind.BEND)}))
+    slope = line_with_own_slope.slope(steps[starts[-1]], steps[-1])
+    if _direction(line.slope(steps[starts[-1]], steps[-1])) and not _direction(slope):
+        line = line_with_own_slope  # Otherwise the line would carry an earlier slope on across a jump.
 
     def slope_direction(segment: int) -> int:
         return _direction(line.slope(steps[starts[segment]], steps[ends[segment] - 1]))
@@ -59,6 +63,9 @@ def find_regime(steps: Floats, values: Floats) -> Regime:
     def jump_direction(segment: int) -> int:
         return int(np.sign(jump(segment)))
 
+    def rise(segment: int) -> float:
+        return float(line.fitted[ends[segment] - 1] - line.fitted[starts[segment]])
+
     def duration(segment: int) -> float:
         return float(steps[ends[segment] - 1] - steps[starts[segment]] + 1)
 
@@ -70,7 +77,9 @@ def find_regime(steps: Floats, values: Floats) -> Regime:
             jump_direction(first) == jump_direction(first - 1) == direction != -slope_direction(first - 1)
             and 1 / _MAX_JUMP_RATIO <= jump(first) / jump(first - 1) <= _MAX_JUMP_RATIO
         )
-        if not (is_repeated_jump or slope_direction(first - 1) == direction):
+        is_sudden = abs(jump(first)) > _MAX_JUMP_RATIO * abs(rise(first - 1))
+        is_continued_slope = slope_direction(first - 1) == direction and not is_sudden
+        if not (is_repeated_jump or is_continued_slope):
             break
         first -= 1
     if first < last and not _direction(slope):

@@ -35,6 +35,7 @@ _TRIMMED_VARIANCE_SHARE: Final = 0.45  # The mean of normal squares falls to thi
 _MAX_NOISE_RATIO: Final = 8.0  # The mean variance over the smallest; otherwise equal readings get all the weight.
 _CLIP_DEVIATIONS: Final = 3.0
 _REJECTION_RATIO: Final = 3.0  # A reading this many times as far away as the clipping allows says nothing of the level.
+_PARTIAL_JUMP_RATIO: Final = 5.0  # Each part of a jump is this many times as large as the changes around the jump.
 _ROUNDING_ERROR: Final = 1e-9  # Relative to the largest reading.
 
 
@@ -107,8 +108,10 @@ class SegmentedRegression:
         """Prepare at least ten `values` without gaps. `steps` has their ascending step numbers."""
         self._steps = steps
         self._unit = float(np.abs(values).max()) or 1.0  # Scaling keeps the squares finite in any unit.
-        self._noise, missing_variances = _local_noise(values / self._unit)
-        self._values = _clip_outliers(values / self._unit, self._noise)
+        scaled = _sharpen_jumps(values / self._unit)
+        self._noise, missing_variances = _local_noise(scaled)
+        # The peak before a jump can pass for an outlier, and is then interpolated halfway down the jump.
+        self._values = _sharpen_jumps(_clip_outliers(scaled, self._noise))
         # The whitened reading i is own[i] * y[i] - previous[i] * y[i - 1], with one row for each ρ. This is `whiten`,
         # written as coefficients so that all possible breaks can be evaluated at once.
         correlations = np.pad(_RHOS[:, np.newaxis] ** np.diff(steps), ((0, 0), (1, 0)))
@@ -282,6 +285,21 @@ def _in_order(breaks: Sequence[Break]) -> list[Break]:
 
 def _suffix_sums(terms: Floats) -> Floats:
     return np.asarray(np.cumsum(terms[:, ::-1], axis=1)[:, ::-1])
+
+
+def _sharpen_jumps(values: Floats) -> Floats:
+    """Give a reading that lies partway through a jump the value before it.
+
+    A jump rarely falls between two steps, so one reading averages both levels. It would tilt the line after the jump.
+    """
+    radius = _MIN_SEGMENT_READINGS - 1
+    changes = sliding_window_view(np.pad(np.diff(values), radius, mode="constant"), 2 * radius + 2)
+    into = changes[:, radius]
+    out_of = changes[:, radius + 1]
+    surrounding = np.abs(np.delete(changes, [radius, radius + 1], axis=1)).max(axis=1)
+    usual = np.maximum(surrounding, np.abs(np.diff(values)).mean() / _PARTIAL_JUMP_RATIO)
+    is_partway = (into * out_of > 0) & (np.minimum(np.abs(into), np.abs(out_of)) > _PARTIAL_JUMP_RATIO * usual)
+    return np.where(np.pad(is_partway, 1), np.roll(values, 1), values)
 
 
 def _local_noise(values: Floats) -> tuple[Floats, Floats]:

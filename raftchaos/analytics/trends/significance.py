@@ -163,6 +163,13 @@ def drift_test(increments: Floats) -> SlopeTest:
     return _t_test(Estimate(slope, standard_error), autocorrelation, residuals)
 
 
+def random_walk_p_value(increments: Floats) -> float:
+    """Return the two-sided p-value of a t-test that the mean of independent `increments` is 0."""
+    standard_error = float(np.std(increments, ddof=2) / np.sqrt(len(increments)))
+    mean = Estimate(float(increments.mean()), standard_error)
+    return _t_test(mean, Autocorrelation(0.0, len(increments)), increments).p_value
+
+
 def _test_statistic(estimate: float, standard_error: float) -> float:
     """Return `estimate / standard_error`. If the standard error is 0, return 1e6 times the sign of `estimate`."""
     return estimate / standard_error if standard_error > 0 else float(np.sign(estimate)) * 1e6

@@ -18,13 +18,20 @@ from raftchaos.analytics.forecasts.outliers import find_outliers
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS, PreparedSeries, prepare
 from raftchaos.analytics.forecasts.seasonality import seasonal_means
 from raftchaos.analytics.results.views import ChangePoint, Trend, TrendDirection
-from raftchaos.analytics.series import MAD_TO_SIGMA, Floats, Mask, Series
+from raftchaos.analytics.series import MAD_TO_SIGMA, Floats, Mask, Series, closest_reading
 from raftchaos.analytics.trends import wording
 from raftchaos.analytics.trends.autocorrelation import Autocorrelation
 from raftchaos.analytics.trends.regime import Regime, downsample, find_regime
 from raftchaos.analytics.trends.seasons import without_season
-from raftchaos.analytics.trends.segmentation import SegmentedLine
-from raftchaos.analytics.trends.significance import SlopeTest, drift_test, least_squares, mann_kendall, regime_test
+from raftchaos.analytics.trends.segmentation import Break, BreakKind, SegmentedLine
+from raftchaos.analytics.trends.significance import (
+    SlopeTest,
+    drift_test,
+    least_squares,
+    mann_kendall,
+    random_walk_p_value,
+    regime_test,
+)
 
 MIN_EFFECTIVE_SIZE = 8.0
 """The minimum effective sample size. Below it, the tests exceed their nominal false positive rate."""
@@ -53,10 +60,13 @@ _DRIFT_SIGNIFICANCE_LEVEL = 1e-3
 
 It is stricter than `SIGNIFICANCE_LEVEL`, because the drift test reports trends more readily than the other tests.
 """
+_CURVE_SIGNIFICANCE_LEVEL = 1e-4
+"""The level for a slope whose effective sample size is too small. It is strict, because tests are lenient then."""
 _OUTLIER_DEVIATIONS = 10.0
 _MAX_OUTLIER_FRACTION = 0.01
 _HEAVY_TAIL_KURTOSIS = 3.0
 """If the residuals' excess kurtosis exceeds this value, the rank-based Mann-Kendall test replaces least squares."""
+_NEARBY_READINGS = 2  # A quoted reading may be this far from the time that it stands for, to avoid a noisy one.
 _HOUR = 3_600.0
 _ROUNDING_TOLERANCE = 1e-9
 _MIN_SHIFT_VARIANCE_FRACTION = 0.3
@@ -108,7 +118,8 @@ def find_trend(
       variation around the line. The confidence is the probability that the slope has this sign.
     - *stable* or *volatile* if the slope's interval excludes a relevant slope (`RELEVANT_CHANGE`), depending on whether
       the standard deviation around the line is below 30% of the median. The confidence is the probability of both.
-    - *unknown* otherwise, and with fewer than 10 readings or an effective sample size below 8.
+    - *unknown* otherwise, and with fewer than 10 readings or an effective sample size below 8. A series that rises or
+      falls far more steadily than a random walk has a direction even then.
 
     Args:
         series: The readings, with gaps anywhere.
@@ -149,7 +160,8 @@ def find_trend(
         is_seasonal=is_seasonal,
         is_mostly_zero=not np.median(np.abs(readings.values[regime.start :])),
         is_too_correlated=trend.direction == "unknown" and trend.effective_sample_size < _MIN_REGIME_EFFECTIVE_SIZE,
-        outliers=_most_extreme_first(window.values, outliers),
+        outliers=_most_extreme_first(window, outliers),
+        latest_reading_at=float(window.times[np.isfinite(window.values)][-1]),
         volatility_threshold=VOLATILITY_THRESHOLD,
     )
     return replace(trend, summary=wording.summary(trend, context))
@@ -165,12 +177,8 @@ def _regime_trend(metric: str, readings: _Readings, regime: Regime) -> Trend:
     positions = readings.positions[regime.start :]
     values = readings.values[regime.start :]
     fit = _fit_slope(readings, regime)
-    # If the residuals are too correlated to test the slope, the series may still drift like a counter.
     if fit.is_inconclusive and len(values) >= MIN_READINGS:
-        increments = np.diff(values) / np.diff(positions)
-        drift = drift_test(increments[~_isolated_outliers(increments)])
-        if drift.p_value < _DRIFT_SIGNIFICANCE_LEVEL and not _Fit(drift, drift).is_inconclusive:
-            fit = _Fit(drift, drift)
+        fit = _fit_drift(np.diff(values) / np.diff(positions), fit)
     level = float(np.median(np.abs(values)))
     steps_per_hour = _HOUR / readings.step
     direction, confidence = _classify(fit, level, float(np.ptp(positions)), steps_per_hour)
@@ -208,6 +216,18 @@ def _fit_slope(readings: _Readings, regime: Regime) -> _Fit:
     return _Fit(linear_test, rank_test if rank_test.slope * linear_test.slope > 0 else linear_test)
 
 
+def _fit_drift(increments: Floats, line_fit: _Fit) -> _Fit:
+    """Test a regime by its increments, because the residuals of `line_fit` are too correlated to test its slope."""
+    increments = increments[~_isolated_outliers(increments)]
+    drift = drift_test(increments)
+    if drift.p_value < _DRIFT_SIGNIFICANCE_LEVEL and not _Fit(drift, drift).is_inconclusive:
+        return _Fit(drift, drift)  # The series drifts like a counter.
+    # On a curve, the increments are correlated too. Its line counts if a random walk does not explain the change.
+    if max(line_fit.decisive.p_value, random_walk_p_value(increments)) < _CURVE_SIGNIFICANCE_LEVEL:
+        return line_fit._replace(min_effective_size=0.0)
+    return line_fit
+
+
 def _change_points(readings: _Readings, line: SegmentedLine) -> tuple[ChangePoint, ...]:
     """Return the breaks of a line, each with the levels of the segments before and after it."""
     bounds = sorted({0, *(position for position, _ in line.breaks), len(readings.values)})
@@ -230,22 +250,44 @@ def _change_point(readings: _Readings, begin: int, point: int, end: int) -> Chan
     return ChangePoint(at=float(readings.times[point]), before=before, after=after)
 
 
-def _latest_change(readings: _Readings, regime: Regime, direction: TrendDirection) -> tuple[float, float] | None:
-    """Return the level before a regime and the present one, or None if the series has only one regime."""
+def _latest_change(readings: _Readings, regime: Regime, direction: TrendDirection) -> wording.Change | None:
+    """Return the rise or fall of the current regime, or else the change that led to it.
+
+    The result is None if the series has only one regime, or if the readings do not show the change.
+    """
     if regime.start == 0:
         return None
-    if direction in ("increasing", "decreasing"):
+    fitted = regime.line.fitted
+    observed = readings.values + readings.seasonal
+
+    def reading_at(index: int, begin: int, end: int) -> float:
+        """Return the reading near `index`, from `begin` to `end`, that is closest to the line at `index`."""
+        nearby = observed[max(begin, index - _NEARBY_READINGS) : min(end, index + _NEARBY_READINGS + 1)]
+        return closest_reading(nearby, fitted[index] + readings.seasonal[index])
+
+    count = len(observed)
+    if direction in ("increasing", "decreasing") or (direction == "unknown" and regime.is_moving):
         # A jump at the start belongs to the regime only if it goes in the same direction.
-        levels = regime.line.fitted[regime.start - 1 : regime.start + 1]
-        return float(levels.min() if direction == "increasing" else levels.max()), float(regime.line.fitted[-1])
+        includes_jump = (fitted[regime.start] - fitted[regime.start - 1]) * regime.slope.value > 0
+        first = regime.start - 1 if includes_jump else regime.start
+        before = reading_at(first, first, count)
+        after = reading_at(count - 1, first, count)
+        return wording.Change(before, after, is_ongoing=True) if (after - before) * regime.slope.value > 0 else None
     previous = max((position for position, _ in regime.line.breaks if position < regime.start), default=0)
-    change = _change_point(readings, previous, regime.start, len(readings.values))
-    return change.before, change.after
+    change = _change_point(readings, previous, regime.start, count)
+    before = closest_reading(observed[previous : regime.start], change.before)
+    if not math.isclose(fitted[previous], fitted[regime.start - 1]):
+        # The median of a slope is neither where it began nor where it ended.
+        is_jump = Break(regime.start, BreakKind.JUMP) in regime.line.breaks
+        before = reading_at(regime.start - 1 if is_jump else previous, previous, regime.start)
+    after = closest_reading(observed[regime.start :], change.after)
+    return wording.Change(before, after, is_ongoing=False)
 
 
-def _most_extreme_first(values: Floats, outliers: Mask) -> list[float]:
-    median = np.nanmedian(values[~outliers])
-    return sorted(values[outliers].tolist(), key=lambda value: -abs(value - median))
+def _most_extreme_first(series: Series, outliers: Mask) -> list[wording.Outlier]:
+    median = np.nanmedian(series.values[~outliers])
+    readings = map(wording.Outlier, series.times[outliers].tolist(), series.values[outliers].tolist())
+    return sorted(readings, key=lambda reading: -abs(reading.value - median))
 
 
 def _remove_seasons(prepared: PreparedSeries) -> Floats:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 from raftchaos.analytics.forecasts.wording import duration, reading_count
 from raftchaos.analytics.results.recorded_metrics import (
@@ -28,20 +28,36 @@ _RATE_UNITS: Final = (
 _MAX_CONFIDENCE: Final = 0.9999  # More would be rounded to 100 %.
 
 
+class Change(NamedTuple):
+    """Two readings that show a change. They were observed: a fitted line can have values that never occurred."""
+
+    before: float
+    after: float
+    is_ongoing: bool
+    """Whether the current regime is this change. Otherwise, the change led to the current regime."""
+
+
+class Outlier(NamedTuple):
+    """A reading that was left out of a trend."""
+
+    at: float
+    value: float
+
+
 @dataclass(frozen=True, kw_only=True)
 class Context:
     """The facts that a summary mentions beside the fields of its trend."""
 
     seconds: float
     """The length of the current regime."""
-    change: tuple[float, float] | None
-    """The level before the current regime and the present one, or None if there was no earlier regime."""
+    change: Change | None
     is_seasonal: bool
     is_mostly_zero: bool
     is_too_correlated: bool
     """Whether the direction is unknown because the readings are far from independent."""
-    outliers: Sequence[float]
-    """The readings that were left out, the most extreme first."""
+    outliers: Sequence[Outlier]
+    """The most extreme comes first."""
+    latest_reading_at: float
     volatility_threshold: float
     """The standard deviation, relative to the median, that separates stable from volatile."""
 
@@ -50,15 +66,16 @@ def summary(trend: Trend, context: Context) -> str:
     """Say where a metric is going and since when, and mention its outliers."""
     metric = metric_label(trend.metric)
     elapsed = duration(context.seconds)
-    if context.change is None:
+    change = context.change
+    if change is None or _quantity(trend.metric, change.before) == _quantity(trend.metric, change.after):
         sentence = _direction(metric, trend, context)
     else:
-        levels = _from_to(trend.metric, *context.change)
-        if trend.direction in ("increasing", "decreasing"):
+        levels = _from_to(trend.metric, change.before, change.after)
+        if change.is_ongoing:
             sentence = f"{_direction(metric, trend, context)}; it has gone {levels} in the last {elapsed}"
         else:
             sentence = f"{metric} went {levels}; in the {elapsed} since then, {_direction('it', trend, context)}"
-    return sentence + _outlier_note(trend, context.outliers)
+    return sentence + _outlier_note(trend, context)
 
 
 def constant(metric: str, value: float, *, is_seasonal: bool) -> str:
@@ -75,7 +92,7 @@ def too_few_readings(count: int, needed: int) -> str:
 
 def _direction(subject: str, trend: Trend, context: Context) -> str:
     if context.is_too_correlated:
-        return f"{subject} drifts so slowly that a longer time range is needed to tell a trend from chance"
+        return f"a longer time range is needed to tell whether {subject} has a trend"
     if trend.direction == "unknown":
         return f"it is too early to tell whether {subject} has a trend"
     confidence = f"{100 * min(trend.confidence, _MAX_CONFIDENCE):.4g} % sure"
@@ -93,21 +110,26 @@ def _direction(subject: str, trend: Trend, context: Context) -> str:
     return f"{subject} is {trend.direction}: no trend, and {variation} ({confidence})"
 
 
-def _outlier_note(trend: Trend, outliers: Sequence[float]) -> str:
-    """Return a clause about the largest outage within the regime, or else about the outliers, if there are any."""
+def _outlier_note(trend: Trend, context: Context) -> str:
+    """Return a clause about the outliers, if there are any: the latest reading, an outage, or the most extreme."""
+    outliers = context.outliers
     if not outliers:
         return ""
+    latest = max(outliers)
+    if latest.at == context.latest_reading_at:
+        return f"; the latest reading, {_quantity(trend.metric, latest.value)}, does not fit, and was left out"
     changes = [change for change in trend.change_points if trend.since is None or change.at > trend.since]
     outages = [
         (begin, end)
         for begin, end in itertools.pairwise(changes)
         if (begin.after - begin.before) * (end.after - end.before) < 0
+        and any(begin.at <= outlier.at < end.at for outlier in outliers)
     ]
     if outages:
         begin, end = max(outages, key=lambda outage: abs(outage[0].after - outage[0].before))
         return f"; it went {_from_to(trend.metric, begin.before, begin.after)} for {duration(end.at - begin.at)}"
     subject = "1 reading is" if len(outliers) == 1 else f"{len(outliers)} readings are"
-    return f"; {subject} far from the rest, such as {_quantity(trend.metric, outliers[0])}"
+    return f"; {subject} far from the rest, such as {_quantity(trend.metric, outliers[0].value)}"
 
 
 def _from_to(metric: str, before: float, after: float) -> str:

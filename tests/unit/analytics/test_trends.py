@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import numpy as np
 import pytest
 
@@ -216,14 +218,20 @@ def test_increasingly_frequent_errors_have_a_rate() -> None:
     assert 0 < trend.rate_low < 1 < trend.rate_high < 1.5
 
 
-@pytest.mark.parametrize("position", [150, 299])
-def test_one_reading_makes_no_series_volatile(position: int) -> None:
+@pytest.mark.parametrize(
+    ("position", "note"),
+    [
+        (150, "1 reading is far from the rest, such as 900"),
+        (299, "the latest reading, 900, does not fit, and was left out"),
+    ],
+)
+def test_one_reading_makes_no_series_volatile(position: int, note: str) -> None:
     values = 50 + ar1(300, 0.0, 3)
     values[position] = 900
     trend = find_trend(minutes(values))
     assert trend.direction == "stable"
     assert not trend.change_points
-    assert trend.summary.endswith("; 1 reading is far from the rest, such as 900")
+    assert trend.summary.endswith(f"; {note}")
 
 
 def test_a_counter_with_a_reset_is_increasing() -> None:
@@ -259,8 +267,31 @@ def test_a_rise_after_a_calm_is_reported_with_its_start() -> None:
     trend = find_trend(disk, "disk")
     assert trend.since == disk.times[200]
     assert trend.summary == (
-        "disk is increasing by 21 an hour (99.99 % sure); it has gone from 60 to 94.65 in the last 100 min"
+        "disk is increasing by 21 an hour (99.99 % sure); it has gone from 59.99 to 94.66 in the last 100 min"
     )
+
+
+def test_a_steep_curve_is_increasing_although_its_residuals_are_correlated() -> None:
+    memory = 40 * 2.25 ** (np.maximum(np.arange(40) - 19, 0) / 20)
+    trend = find_trend(minutes(memory + 0.3 * ar1(40, 0.0, 22)))
+    assert trend.effective_sample_size < 8
+    assert trend.direction == "increasing"
+
+
+@pytest.mark.parametrize("noise", [0.03, 0.3])
+@pytest.mark.parametrize("partway", [[], [69.0]], ids=["between two readings", "within a reading"])
+@pytest.mark.parametrize("minutes_since", [5, 9])
+def test_a_freed_leak_is_a_step_between_observed_values(noise: float, partway: list[float], minutes_since: int) -> None:
+    leak = np.minimum(40 + 2.4 * np.arange(27), 98.7)
+    levels = np.r_[np.full(19, 40.0), leak, partway, np.full(minutes_since, 40.0)]
+    memory = np.round(levels + noise * ar1(len(levels), 0.0, 1), 1)
+    trend = find_trend(minutes(memory), "memory_percent")
+    assert trend.direction in ("stable", "unknown")
+    quoted = re.match(r"memory usage went from ([\d.]+) % to ([\d.]+) %;", trend.summary)
+    assert quoted is not None, trend.summary
+    assert float(quoted[1]) in memory[43:46]
+    assert float(quoted[2]) in memory[-minutes_since:]
+    assert find_regime(np.arange(len(memory), dtype=float), memory).line.fitted[-1] == pytest.approx(40, abs=1)
 
 
 def with_noise(levels: Floats, seed: int, amplitude: float = 0.0) -> Series:
