@@ -20,7 +20,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from benchmarks.report import machine, show, table
-from raftchaos.analytics.anomalies.cascade import CascadeDetector
+from raftchaos.analytics.anomalies.cascade import CascadeDetector, RequestCounts
 from raftchaos.analytics.anomalies.counts import CountDetector
 from raftchaos.analytics.anomalies.drift import DriftDetector, ErrorRatio, Latency
 from raftchaos.analytics.anomalies.errors import ErrorRateDetector
@@ -264,7 +264,8 @@ def exhaustion(generator: Generator, quiet_minutes: int) -> Case:
 def cascade(generator: Generator, quiet_minutes: int) -> Case:
     """Generate eight services in steps of ten seconds, of which three to five fail in turn, 10 to 60 s apart.
 
-    In quiet data, one or two services fail independently every hour.
+    Each gets 100 requests in a step, of which about 1 % fail, or 10 to 40 % during a failure. In quiet data, one or two
+    services fail independently every hour.
     """
     length = quiet_minutes * 6 or 200
     names = [f"s{number}" for number in range(8)]
@@ -283,8 +284,13 @@ def cascade(generator: Generator, quiet_minutes: int) -> Case:
             values[service, at : at + 24] += generator.uniform(10, 40) * shape[: length - at]
             at += int(generator.integers(1, 7))
     detector = CascadeDetector("error_ratio")
-    columns = values.T.tolist()
-    signals = (detector.update(10.0 * step, dict(zip(names, row, strict=True))) for step, row in enumerate(columns))
+    failed = generator.binomial(100, np.clip((1 + values) / 100, 0, 1)).T.tolist()
+    signals = (
+        detector.update(
+            10.0 * step, {name: RequestCounts(errors, 100) for name, errors in zip(names, row, strict=True)}
+        )
+        for step, row in enumerate(failed)
+    )
     return (
         Case(signals)
         if quiet_minutes

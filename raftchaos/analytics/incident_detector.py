@@ -13,7 +13,7 @@ from typing import Final
 
 import numpy as np
 
-from raftchaos.analytics.anomalies.cascade import CascadeDetector
+from raftchaos.analytics.anomalies.cascade import CascadeDetector, RequestCounts
 from raftchaos.analytics.anomalies.counts import WARMUP_MINUTES as COUNT_WARMUP_MINUTES
 from raftchaos.analytics.anomalies.counts import CountDetector
 from raftchaos.analytics.anomalies.drift import Degradation, DriftDetector, ErrorRatio, Latency, Measure
@@ -247,12 +247,12 @@ class IncidentDetector:
         }
         for index in range(round((end - start) / CASCADE_STEP_SECONDS)):
             time = start + index * CASCADE_STEP_SECONDS
-            error_ratios = {
-                endpoint: float(error_counts[index] / requests[index])
+            counts = {
+                endpoint: RequestCounts(float(error_counts[index]), float(requests[index]))
                 for endpoint, (error_counts, requests) in request_counts.items()
                 if requests[index] > 0
             }
-            yield from self._record_signal(self._cascade_detector.update(time, error_ratios), "")
+            yield from self._record_signal(self._cascade_detector.update(time, counts), "")
 
     def _record_signal(self, signal: Signal | None, service: str) -> Iterable[Anomaly]:
         if signal is not None:

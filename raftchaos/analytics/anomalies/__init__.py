@@ -9,8 +9,8 @@ the API calls an anomaly. An incident is *expected* if an injected fault explain
 - `latency` detects unusually high latency from the tail probability of its logarithm.
 - `drift` detects lasting rises of latency and errors, however slow, with a CUSUM test against older minutes.
 - `warm_up` finds gross increases before `counts` and `latency` have enough history.
-- `exhaustion` predicts that a resource will run out, with the Theil-Sen estimator.
-- `cascade` detects failures that spread between services, from their onsets and lagged correlations.
+- `exhaustion` predicts that a resource will run out, with the Theil-Sen estimator or a test for drift.
+- `cascade` detects failures that spread between services, from the order of their onsets.
 - `detector` is a general-purpose detector that scores the readings of any metric.
 - `retrospective` finds the outliers and level shifts of a complete series.
 - `tail_score` computes the *surprise* of a value: -log10 of the probability of a value at least as large.

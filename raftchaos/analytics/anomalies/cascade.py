@@ -1,245 +1,229 @@
-"""Detects cascading failures from the order in which services degrade and from their lagged correlations.
+"""Detects cascading failures: three or more services that begin to fail one after another.
 
-At each time step, every service reports a *degradation*: a measure of how badly it is doing, such as its error ratio or
-the logarithm of its latency. A step is *degraded* if the robust z-score of this value is above 6. The z-score is based
-on the median and the median absolute deviation of the service's history. The *onset* of a service is the first of two
-consecutive degraded steps.
+Each service reports its numbers of failed and total requests in every step. Ratios would not do, because a single
+failure among a few requests is a high ratio, and would pass for the start of a failure.
 
-The *predecessors* of a degraded service are the services whose onset was at most 24 steps before its own. The service
-is *linked* to the predecessor with which it correlates best. A link requires a Pearson correlation of at least 0.6
-between the two standardized series, at a lag close to the time between the onsets. A chain of three or more linked
-services is a cascade, and is reported as a path with its lags. Correlation does not prove causation, so the order of
-the onsets is part of the evidence.
+A *failure* of a service is found with a binomial CUSUM test against its usual error rate (E. Page, Biometrika 41,
+1954). Its *onset* is the maximum likelihood estimate of the change point (D. Hinkley & E. Hinkley, Biometrika 57,
+1970).
+
+A service is *linked* to a *predecessor* that was already failing at its onset, if the order of the two is beyond
+chance. Different onsets are not enough: when a shared dependency fails, the errors show first where most requests
+arrive. In that case, however, both services' errors follow the same course in time, up to a factor. Fisher's exact test
+must reject this hypothesis, on the errors of the two services between their onsets and afterwards.
+
+A chain of linked services is a cascade. It shows an order in time, which suggests a cause but does not prove one.
 """
 
 from __future__ import annotations
 
+import itertools
 import math
 from collections import deque
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
-from typing import Final
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final, NamedTuple
 
 import numpy as np
+from scipy.special import gammaln, softmax, xlogy
 
 from raftchaos.analytics.anomalies.signal import Signal, ratio_severity
 from raftchaos.analytics.results.views import AnomalyType
-from raftchaos.analytics.series import MAD_TO_SIGMA, Floats
 
-HISTORY_STEPS: Final = 120
-MIN_HISTORY_STEPS: Final = 30
-"""The steps of history that a service needs before it can have an onset or be correlated."""
-ONSET_Z_SCORE: Final = 6.0
-MAX_LAG_STEPS: Final = 24
-"""The longest time between the onsets of linked services.
-
-A service's onset is also cleared after this many consecutive steps that are not degraded.
-"""
-MIN_CORRELATION: Final = 0.6
 MIN_PATH_LENGTH: Final = 3
-CORRELATION_TOLERANCE: Final = 0.1
-"""Among predecessors whose correlation is this close to the best, the one with the shortest lag is chosen."""
-CORRELATION_STEPS: Final = 60
-"""The number of latest steps over which correlations are computed."""
-BASELINE_REFRESH_STEPS: Final = 6
-"""The interval at which the median and the spread of a healthy service are recomputed."""
-MAX_SERVICES: Final = 500
-"""At this limit, new services are ignored. A service is dropped after `HISTORY_STEPS` steps without a value."""
-_LAG_TOLERANCE_STEPS: Final = 2
-"""Correlations are computed for the lags within this distance of the difference between two onsets."""
-_RECHECK_STEPS: Final = range(3, 13)
-"""The search for a cascade runs at each new onset, and is repeated while the onset's age in steps is in this range."""
+MAX_LAG_STEPS: Final = 24
+"""The longest time between the onsets of linked services. A cascade is reported for as long after its last onset."""
+HISTORY_STEPS: Final = 120
+"""The steps that are kept. A longer failure is the new usual rate, and a service that is idle as long is dropped."""
+MIN_HISTORY_STEPS: Final = 12
+"""The steps that a service needs before it can fail. They give its usual error rate."""
+LINK_P_VALUE: Final = 0.01
+"""The significance level of one link. It can be lenient, because a cascade needs two links and three failures."""
+_MIN_HEALTHY_ODDS: Final = 0.02  # A few errors are no failure, even of a service that never had any.
+_FAILING_ODDS_RATIO: Final = 10.0  # The CUSUM test's alternative. It responds from about four times the usual odds.
+_ALARM_SUM: Final = 8.0  # In a healthy service, the sum reaches this in fewer than one of e^8 attempts.
+
+
+class RequestCounts(NamedTuple):
+    """The numbers of failed and of all requests in a period."""
+
+    errors: float = 0.0
+    requests: float = 0.0
 
 
 @dataclass(slots=True)
+class _Failure:
+    """A failure of one service. Its times are step numbers."""
+
+    onset: int
+    last_step: int
+    """The latest step whose errors were evidence of the failure."""
+    has_ended: bool = False
+
+
 class _Service:
-    values: deque[float] = field(default_factory=lambda: deque(maxlen=HISTORY_STEPS))
-    degraded_steps: int = 0
-    degraded_since: int = 0
-    """The first of the current consecutive degraded steps."""
-    normal_steps: int = 0
-    missing_steps: int = 0
-    onset: int | None = None
-    median: float = 0.0
-    spread: float = 1.0
+    """The recent requests of one service, and its latest failure."""
+
+    def __init__(self) -> None:
+        self.failure: _Failure | None = None
+        self._counts: deque[RequestCounts] = deque(maxlen=HISTORY_STEPS)
+        self._healthy_counts: deque[RequestCounts] = deque(maxlen=HISTORY_STEPS)
+        self._step = 0
+        self._sum = 0.0
+        self._rising_steps = 0  # The latest steps, since the cumulative sum left 0.
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether none of the kept steps had a request."""
+        return not any(requests for _, requests in self._counts)
+
+    def counts_between(self, first_step: int, last_step: int) -> RequestCounts:
+        """Return the sum of the kept steps from `first_step` to `last_step`, both included."""
+        oldest_step = self._step - len(self._counts) + 1
+        return _total(list(self._counts)[max(0, first_step - oldest_step) : max(0, last_step + 1 - oldest_step)])
+
+    def update(self, step: int, counts: RequestCounts) -> None:
+        """Add the next step, and update `failure`."""
+        self._step = step
+        self._counts.append(counts)
+        if len(self._healthy_counts) < MIN_HISTORY_STEPS or not _total(list(self._healthy_counts)).requests:
+            self._healthy_counts.append(counts)
+            return
+        healthy_odds = self._healthy_odds()
+        evidence = counts.errors * math.log(_FAILING_ODDS_RATIO) - counts.requests * math.log(
+            (1 + _FAILING_ODDS_RATIO * healthy_odds) / (1 + healthy_odds)
+        )
+        # The upper bound lets a long failure end as quickly as a short one.
+        self._sum = min(max(self._sum + evidence, 0.0), _ALARM_SUM)
+        self._rising_steps += 1
+        is_failing = self.failure is not None and not self.failure.has_ended
+        if self._sum == 0 or self._rising_steps == HISTORY_STEPS:
+            has_become_usual = self._sum > 0
+            if has_become_usual or not is_failing:
+                self._healthy_counts.extend(list(self._counts)[-self._rising_steps :])
+            if self.failure is not None:
+                self.failure.has_ended = True
+            self._sum = 0.0
+            self._rising_steps = 0
+        elif self._sum == _ALARM_SUM or (is_failing and evidence > 0):
+            self.failure = _Failure(onset=self._estimate_onset(healthy_odds), last_step=step)
+
+    def _healthy_odds(self) -> float:
+        errors, requests = _total(list(self._healthy_counts))
+        return max(_MIN_HEALTHY_ODDS, errors / (requests - errors + 1))
+
+    def _estimate_onset(self, healthy_odds: float) -> int:
+        """Return the step since which a higher error rate explains the counts best."""
+        errors, requests = np.cumsum(list(self._counts)[::-1][: self._rising_steps], axis=0).T
+        healthy_rate = healthy_odds / (1 + healthy_odds)
+        rates = np.maximum(errors / np.maximum(requests, 1), healthy_rate)
+        log_ratios = xlogy(errors, rates / healthy_rate) + xlogy(requests - errors, (1 - rates) / (1 - healthy_rate))
+        return self._step - int(np.argmax(log_ratios))
 
 
-@dataclass(frozen=True, slots=True)
-class _Link:
-    predecessor: str
-    lag: int
-    correlation: float
+class _Link(NamedTuple):
+    """A service of a chain, with the p-value of its link to the previous one. The first has the p-value 0."""
+
+    service: str
+    onset: int
+    p_value: float
 
 
 class CascadeDetector:
-    """Monitors many services or nodes together, in steps of `step` seconds.
-
-    A service needs 30 steps of history before it can be part of a cascade.
-    """
+    """Monitors the errors of several services together, in steps of `step` seconds."""
 
     def __init__(self, metric: str, step: float = 10.0) -> None:
         self.metric = metric
         self.step = step
         self._services: dict[str, _Service] = {}
-        self._step_index = -1
+        self._step_number = -1
 
-    def update(self, time: float, degradation: Mapping[str, float]) -> Signal | None:
-        """Process the step that begins at `time`.
-
-        `degradation` maps service names to values. If a service's value is missing or NaN, its previous value is used.
-        """
-        self._step_index += 1
-        has_new_onset = False
-        self._services = {
-            name: service for name, service in self._services.items() if service.missing_steps < HISTORY_STEPS
-        }
-        for name in degradation.keys() - self._services.keys():
-            if len(self._services) < MAX_SERVICES:
-                self._services[name] = _Service(
-                    deque([math.nan] * min(self._step_index, HISTORY_STEPS), maxlen=HISTORY_STEPS)
-                )
+    def update(self, time: float, counts: Mapping[str, RequestCounts]) -> Signal | None:
+        """Process the step that begins at `time`. A service that is missing from `counts` had no requests."""
+        self._step_number += 1
+        for name in counts.keys() - self._services.keys():
+            self._services[name] = _Service()
         for name, service in self._services.items():
-            value = degradation.get(name, math.nan)
-            service.missing_steps = service.missing_steps + 1 if math.isnan(value) else 0
-            has_new_onset |= self._update_service(service, value)
-        has_recent_onset = any(
-            service.onset is not None and self._step_index - service.onset in _RECHECK_STEPS
-            for service in self._services.values()
+            service.update(self._step_number, counts.get(name, RequestCounts()))
+        self._services = {name: service for name, service in self._services.items() if not service.is_idle}
+        chain = self._longest_chain()
+        return self._signal(time, chain) if chain else None
+
+    def _longest_chain(self) -> list[_Link] | None:
+        """Return the longest cascade whose last onset is recent, and among equals the one with the clearest order."""
+        failures = {
+            name: service.failure
+            for name, service in self._services.items()
+            if service.failure is not None and self._step_number - service.failure.onset < HISTORY_STEPS
+        }
+        recent = [name for name, failure in failures.items() if self._step_number - failure.onset <= MAX_LAG_STEPS]
+        if len(failures) < MIN_PATH_LENGTH or not recent:
+            return None
+        chains: dict[str, list[_Link]] = {}
+        for name in sorted(failures, key=lambda name: (failures[name].onset, name)):
+            failure = failures[name]
+            candidates = [[_Link(name, failure.onset, 0.0)]]
+            for predecessor, chain in chains.items():
+                earlier = failures[predecessor]
+                if 0 < failure.onset - earlier.onset <= MAX_LAG_STEPS and earlier.last_step >= failure.onset:
+                    p_value = _order_p_value(self._services[predecessor], earlier, self._services[name], failure)
+                    if p_value < LINK_P_VALUE:
+                        candidates.append([*chain, _Link(name, failure.onset, p_value)])
+            chains[name] = max(candidates, key=_rank)
+        best = max((chains[name] for name in sorted(recent)), key=_rank)
+        return best if len(best) >= MIN_PATH_LENGTH else None
+
+    def _signal(self, time: float, chain: list[_Link]) -> Signal:
+        path = tuple(link.service for link in chain)
+        lags = (
+            f"{(link.onset - previous.onset) * self.step:g} s → {link.service}"
+            for previous, link in itertools.pairwise(chain)
         )
-        if not (has_new_onset or has_recent_onset):
-            return None
-        path, links = self._longest_path()
-        if len(path) < MIN_PATH_LENGTH:
-            return None
-        return self._signal(time, path, links)
-
-    def _update_service(self, service: _Service, value: float) -> bool:
-        """Add a value to a service's history, and return whether it confirms an onset."""
-        history = [past_value for past_value in service.values if not math.isnan(past_value)]
-        is_measured = not math.isnan(value)
-        if not is_measured and history:
-            value = history[-1]
-        service.values.append(value)
-        if math.isnan(value) or len(history) < MIN_HISTORY_STEPS:
-            return False
-        is_healthy = service.onset is None and service.degraded_steps == 0
-        is_refresh_due = len(history) == MIN_HISTORY_STEPS or self._step_index % BASELINE_REFRESH_STEPS == 0
-        if is_healthy and is_refresh_due:
-            service.median = float(np.median(history))
-            deviation = MAD_TO_SIGMA * float(np.median(np.abs(np.array(history) - service.median)))
-            # The lower bounds keep a nearly constant history from turning every small change into an onset.
-            service.spread = max(deviation, 0.05 * abs(service.median), 1e-3)
-        if (value - service.median) / service.spread > ONSET_Z_SCORE:
-            if service.degraded_steps == 0:
-                service.degraded_since = self._step_index
-            # A value that was carried forward is not counted, so one bad value followed by gaps is not an onset.
-            if is_measured:
-                service.degraded_steps += 1
-            service.normal_steps = 0
-        else:
-            service.degraded_steps = 0
-            service.normal_steps += 1
-        if service.onset is not None and (
-            service.normal_steps >= MAX_LAG_STEPS or self._step_index - service.onset >= HISTORY_STEPS
-        ):
-            service.onset = None
-            service.degraded_steps = 0
-        if service.onset is None and service.degraded_steps >= 2:
-            service.onset = service.degraded_since
-            return True
-        return False
-
-    def _longest_path(self) -> tuple[list[str], dict[str, _Link]]:
-        """Return the longest chain of linked services, and the link of each service to its predecessor."""
-        onsets = sorted((service.onset, name) for name, service in self._services.items() if service.onset is not None)
-        links: dict[str, _Link] = {}
-        chain_lengths: dict[str, int] = {}
-        standardized = {name: self._standardize(name) for _, name in onsets}
-        for onset, name in onsets:
-            candidates = [
-                (candidate, onset - candidate_onset)
-                for candidate_onset, candidate in onsets
-                if 0 < onset - candidate_onset <= MAX_LAG_STEPS
-            ]
-            candidate_links = _find_links(standardized, name, candidates)
-            chain_lengths[name] = 1
-            if candidate_links:
-                best_correlation = max(link.correlation for link in candidate_links)
-                best_links = [
-                    link for link in candidate_links if link.correlation >= best_correlation - CORRELATION_TOLERANCE
-                ]
-                links[name] = min(best_links, key=lambda link: link.lag)
-                chain_lengths[name] = chain_lengths[links[name].predecessor] + 1
-        if not chain_lengths:
-            return [], {}
-        path = [max(chain_lengths, key=lambda name: chain_lengths[name])]
-        while path[0] in links:
-            path.insert(0, links[path[0]].predecessor)
-        return path, links
-
-    def _standardize(self, name: str) -> Floats:
-        """Return a service's robust z-scores on a signed log scale, so that extreme values do not dominate."""
-        service = self._services[name]
-        z_scores = (np.array(service.values) - service.median) / service.spread
-        compressed: Floats = np.sign(z_scores) * np.log1p(np.abs(z_scores))
-        return compressed
-
-    def _signal(self, time: float, path: list[str], links: dict[str, _Link]) -> Signal:
-        parts = [path[0], *(f"{links[name].lag * self.step:g} s → {name}" for name in path[1:])]
-        onsets = [onset for name in path if (onset := self._services[name].onset) is not None]
         evidence: dict[str, float | str] = {
             "path": " → ".join(path),
-            "lags": " → ".join(parts),
-            "weakestCorrelation": round(min(links[name].correlation for name in path[1:]), 3),
+            "lags": " → ".join([path[0], *lags]),
+            "probability": max(link.p_value for link in chain),
             "services": len(path),
         }
-        since = time - (self._step_index - min(onsets)) * self.step
         return Signal(
             type=AnomalyType.CASCADING_FAILURE,
             metric=self.metric,
             time=time + self.step,
             severity=ratio_severity(len(path)),
             evidence=evidence,
-            since=since,
-            affected=tuple(path),
+            since=time - (self._step_number - chain[0].onset) * self.step,
+            affected=path,
         )
 
 
-def _find_links(
-    standardized: Mapping[str, Floats], follower: str, candidates: Sequence[tuple[str, int]]
-) -> list[_Link]:
-    """Return a link to each candidate that `follower` is correlated with, at the lag with the highest correlation.
+def _total(steps: list[RequestCounts]) -> RequestCounts:
+    return RequestCounts(*map(sum, zip(*steps, strict=True)))
 
-    Args:
-        standardized: The standardized history of each degraded service.
-        follower: The service for which to find links.
-        candidates: The services with an earlier onset, each with the number of steps between the two onsets.
+
+def _rank(chain: list[_Link]) -> tuple[int, float]:
+    return len(chain), -max(link.p_value for link in chain)
+
+
+def _order_p_value(leader: _Service, earlier: _Failure, follower: _Service, later: _Failure) -> float:
+    """Return the probability that the follower has so few errors between the onsets, if both began to fail together.
+
+    Given the margins of the table of errors by service and period, that number has Fisher's noncentral hypergeometric
+    distribution. Its odds ratio allows for a change in the services' shares of the requests. The result is a mid-p
+    value (H. Lancaster, JASA 56, 1961), since the exact test is very conservative for small counts.
     """
-    follower_window = standardized[follower][-CORRELATION_STEPS:]
-    pairs = [
-        (candidate, lag)
-        for candidate, onset_lag in candidates
-        for lag in range(max(1, onset_lag - _LAG_TOLERANCE_STEPS), onset_lag + _LAG_TOLERANCE_STEPS + 1)
-        if len(follower_window) == CORRELATION_STEPS and len(standardized[candidate]) >= CORRELATION_STEPS + lag
-    ]
-    if not pairs:
-        return []
-
-    # Compute all Pearson correlations at once, skipping gaps. The arrays have the shape (pairs, CORRELATION_STEPS).
-    candidate_windows = np.stack([standardized[candidate][-CORRELATION_STEPS - lag : -lag] for candidate, lag in pairs])
-    valid = ~(np.isnan(candidate_windows) | np.isnan(follower_window))
-    count = np.maximum(valid.sum(axis=1, keepdims=True), 1)
-    x = np.where(valid, candidate_windows, 0.0)
-    y = np.where(valid, follower_window, 0.0)
-    x = np.where(valid, x - x.sum(axis=1, keepdims=True) / count, 0.0)
-    y = np.where(valid, y - y.sum(axis=1, keepdims=True) / count, 0.0)
-    scale = np.sqrt((x**2).sum(axis=1) * (y**2).sum(axis=1))
-    correlations = np.divide((x * y).sum(axis=1), scale, out=np.zeros(len(pairs)), where=scale > 0)
-
-    best: dict[str, _Link] = {}
-    valid_steps = valid.sum(axis=1).tolist()
-    for (candidate, lag), correlation, steps in zip(pairs, correlations.tolist(), valid_steps, strict=True):
-        is_link = steps >= MIN_HISTORY_STEPS and correlation >= MIN_CORRELATION
-        if is_link and (candidate not in best or correlation > best[candidate].correlation):
-            best[candidate] = _Link(candidate, lag, correlation)
-    return list(best.values())
+    periods = (earlier.onset, later.onset - 1), (later.onset, min(earlier.last_step, later.last_step))
+    leader_between, leader_after = (leader.counts_between(*period) for period in periods)
+    follower_between, follower_after = (follower.counts_between(*period) for period in periods)
+    if not all(counts.requests for counts in (leader_between, leader_after, follower_between, follower_after)):
+        return 1.0
+    odds_ratio = (follower_between.requests / follower_after.requests) / (
+        leader_between.requests / leader_after.requests
+    )
+    observed = round(follower_between.errors)
+    follower_errors = observed + round(follower_after.errors)
+    leader_errors = round(leader_between.errors + leader_after.errors)
+    errors_between = observed + round(leader_between.errors)
+    possible = np.arange(max(0, errors_between - leader_errors), min(follower_errors, errors_between) + 1)
+    cells = (possible, follower_errors - possible, errors_between - possible, leader_errors - errors_between + possible)
+    probabilities = softmax(possible * math.log(odds_ratio) - gammaln(np.array(cells) + 1).sum(axis=0))
+    return float(probabilities[possible < observed].sum() + probabilities[possible == observed].sum() / 2)

@@ -5,6 +5,9 @@ The slope of a window's trend is the Theil-Sen estimator, the median of the slop
 1950; P. Sen, JASA 63, 1968). The trend is significant if Sen's 99.9% confidence interval for the slope lies above 0. A
 *crossing* is the predicted moment at which the trend reaches the limit.
 
+That test fails on a rise that bends, however steep it is, because the residuals around a line are then correlated. The
+shortest window is therefore also tested as a random walk with drift: by a t-test of its increments, at the same level.
+
 A trend is extrapolated by at most the length of its window. The latest values must also be a *new high*: they must
 exceed every value that is older than the window, going back 24 hours. A level that was reached before without harm,
 such as a heap's usual peak before garbage collection, is therefore not reported.
@@ -15,9 +18,10 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 from statistics import median
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
+from scipy.special import ndtr, stdtrit
 
 from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.analytics.results.views import AnomalyType
@@ -51,36 +55,65 @@ class Crossing:
     latest: float
 
 
+class _Rise(NamedTuple):
+    """A significant rise: its latest level, and its slope per point with the bounds of the confidence interval."""
+
+    level: float
+    slope: float
+    low_slope: float
+    high_slope: float
+
+
 def trend_crossing(series: Series, limit: float) -> Crossing | None:
-    """Return when the Theil-Sen trend of a series reaches `limit`.
+    """Return when the trend of a series reaches `limit`.
 
     Return None if the trend does not rise significantly, or if reaching the limit would take longer than the series'
     own duration.
     """
     values = _block_means(series.values[~np.isnan(series.values)])
-    count = len(values)
-    if count < _MIN_POINTS:
+    if len(values) < _MIN_POINTS:
         return None
-    step = len(series) * series.step / count
+    rise = _linear_rise(values)
+    if rise is None and len(series) <= WINDOW_MINUTES[0]:
+        rise = _drifting_rise(values)
+    if rise is None:
+        return None
+    headroom = max(0.0, limit - rise.level)
+    if headroom > rise.slope * len(values):
+        return None
+    step = len(series) * series.step / len(values)
+    return Crossing(*(step * headroom / slope for slope in (rise.slope, rise.high_slope, rise.low_slope)))
+
+
+def _linear_rise(values: Floats) -> _Rise | None:
+    """Return the Theil-Sen line if it rises significantly."""
+    count = len(values)
     first, second = np.triu_indices(count, 1)
-    slopes = np.sort((values[second] - values[first]) / (second - first)) / step
+    slopes = np.sort((values[second] - values[first]) / (second - first))
     slope = float(np.median(slopes))
-    fitted_last_value = float(np.median(values - slope * step * np.arange(count))) + slope * step * (count - 1)
     # Sen's interval is derived from the variance of Kendall's S, the statistic of the Mann-Kendall trend test. For n
     # independent values, that variance is n (n - 1) (2n + 5) / 18.
     interval_width_in_ranks = Z_CRITICAL * math.sqrt(
-        count * (count - 1) * (2 * count + 5) / 18 * _variance_inflation(values, slope * step)
+        count * (count - 1) * (2 * count + 5) / 18 * _variance_inflation(values, slope)
     )
-    lower_rank = (len(slopes) - interval_width_in_ranks) / 2
-    if lower_rank < 1:
+    lower_rank = int((len(slopes) - interval_width_in_ranks) / 2)
+    if lower_rank < 1 or slopes[lower_rank] <= 0:
         return None
-    low_slope = float(slopes[int(lower_rank)])
-    high_slope = float(slopes[-1 - int(lower_rank)])
-    headroom = limit - fitted_last_value
-    duration = len(series) * series.step
-    if low_slope <= 0 or headroom > slope * duration:
+    level = float(np.median(values - slope * np.arange(count))) + slope * (count - 1)
+    return _Rise(level, slope, float(slopes[lower_rank]), float(slopes[-1 - lower_rank]))
+
+
+def _drifting_rise(values: Floats) -> _Rise | None:
+    """Return the rise if the mean increment is significantly positive. A single jump, however large, is not enough."""
+    increments = np.diff(values)
+    mean = float(increments.mean())
+    standard_error = float(increments.std(ddof=1)) / math.sqrt(len(increments))
+    margin = float(stdtrit(len(increments) - 1, ndtr(Z_CRITICAL))) * standard_error
+    if mean <= margin:
         return None
-    return Crossing(max(0.0, headroom / slope), max(0.0, headroom / high_slope), max(0.0, headroom / low_slope))
+    # The mean understates a rise that began within the window, or that accelerates.
+    slope = max(mean, float(np.median(increments[len(increments) // 2 :])))
+    return _Rise(float(values[-1]), slope, mean - margin, slope + margin)
 
 
 def _block_means(values: Floats) -> Floats:

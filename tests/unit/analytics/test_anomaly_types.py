@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftchaos.analytics.anomalies.cascade import CascadeDetector
+from raftchaos.analytics.anomalies.cascade import CascadeDetector, RequestCounts
 from raftchaos.analytics.anomalies.counts import CountDetector, lower_tail, upper_tail
 from raftchaos.analytics.anomalies.errors import MAX_ACCEPTABLE_RATE, ErrorRateDetector, binomial_upper_tail
 from raftchaos.analytics.anomalies.exhaustion import ExhaustionDetector, trend_crossing
@@ -212,16 +212,16 @@ def test_a_sawtooth_and_a_resource_that_is_not_used_are_no_exhaustion() -> None:
 
 
 def cascade_signals(onsets: dict[str, int], seed: int = 11, steps: int = 150) -> list[Signal]:
-    """Return the cascade signals for six services, of which some degrade for 20 steps from their onset."""
+    """Return the cascade signals for six services, of which some fail half of their requests for 20 steps."""
     rng = np.random.default_rng(seed)
     detector = CascadeDetector("error_ratio", 10.0)
-    shape = 30 * (1 + 0.3 * rng.normal(size=20))
     signals = []
     for step in range(steps):
-        values = {name: float(rng.normal()) for name in ("web", "api", "db", "cache", "queue", "mail")}
-        for name, onset in onsets.items():
-            values[name] += shape[step - onset] if onset <= step < onset + 20 else 0.0
-        signals.append(detector.update(10.0 * step, values))
+        counts = {}
+        for name in ("web", "api", "db", "cache", "queue", "mail"):
+            is_failing = name in onsets and onsets[name] <= step < onsets[name] + 20
+            counts[name] = RequestCounts(rng.binomial(60, 0.5 if is_failing else 0.005), 60)
+        signals.append(detector.update(10.0 * step, counts))
     return [signal for signal in signals if signal is not None]
 
 
@@ -246,8 +246,8 @@ def test_single_failures_of_services_with_little_traffic_are_no_cascade() -> Non
     for step in range(1080):
         requests = rng.poisson(0.4, 20)
         failed = rng.binomial(requests, 0.02)
-        values = {f"service {index}": failed[index] / requests[index] for index in range(20) if requests[index]}
-        assert detector.update(10.0 * step, values) is None
+        counts = {f"service {index}": RequestCounts(failed[index], requests[index]) for index in range(20)}
+        assert detector.update(10.0 * step, counts) is None
 
 
 @pytest.mark.parametrize("every", [3, 4, 5, 8])
@@ -257,7 +257,7 @@ def test_a_cascade_begins_with_the_first_failure_also_where_the_second_comes_lat
     signals = []
     onsets = {"db": 400, "api": 401, "web": 402}
     for step in range(460):
-        failing = {name: float(step >= onset) for name, onset in onsets.items()}
+        failing = {name: RequestCounts(20 * (step >= onset), 20) for name, onset in onsets.items()}
         if (step - onsets["db"]) % every:
             del failing["db"]
         signals.append(detector.update(10.0 * step, failing))
@@ -268,8 +268,26 @@ def test_a_cascade_begins_with_the_first_failure_also_where_the_second_comes_lat
 def test_services_may_come_late_and_have_gaps() -> None:
     detector = CascadeDetector("error_ratio")
     for step in range(80):
-        values = {"a": float(step % 3)} if step < 40 else {"a": math.nan, "b": float(step % 5)}
-        assert detector.update(10.0 * step, values) is None
+        counts = {"a": RequestCounts(step % 3, 4)} if step < 40 else {"a": RequestCounts(), "b": RequestCounts(0, 5)}
+        assert detector.update(10.0 * step, counts) is None
+
+
+@pytest.mark.parametrize("ramp_steps", [1, 24])
+def test_services_that_fail_together_are_no_cascade_although_the_busiest_shows_it_first(ramp_steps: int) -> None:
+    rng = np.random.default_rng(1)
+    detector = CascadeDetector("error_ratio")
+    for step in range(130):
+        share = 0.3 * np.clip((step - 90) / ramp_steps, 0, 1)
+        counts = {f"{size}": RequestCounts(rng.binomial(size, share), size) for size in (1000, 100, 10, 2)}
+        assert detector.update(10.0 * step, counts) is None
+
+
+def test_a_leak_that_accelerates_is_reported_before_the_memory_is_full() -> None:
+    detector = ExhaustionDetector("memory_percent")
+    usage = 40 + 55 * (np.maximum(np.arange(51) - 20, 0) / 30) ** 1.5
+    signals = [detector.update(60.0 * minute, value) for minute, value in enumerate(usage.tolist())]
+    assert not any(signals[:30])
+    assert all(signals[-5:])
 
 
 def test_the_onset_of_errors_allows_for_minutes_without_requests() -> None:

@@ -8,12 +8,13 @@ import numpy as np
 import pytest
 
 from raftchaos.analytics.anomalies import cascade
-from raftchaos.analytics.anomalies.cascade import CascadeDetector
+from raftchaos.analytics.anomalies.cascade import CascadeDetector, RequestCounts
 from raftchaos.analytics.anomalies.counts import CountDetector
 from raftchaos.analytics.incident_detector import IncidentDetector
 from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.common import limits
 from tests.support.analytics.arrivals import arrivals_in_a_minute
+from tests.support.analytics.proxied_service import Conditions, ProxiedService, endpoint_name
 from tests.support.analytics.traffic import Traffic, record_traffic
 from tests.support.fakes.fake_clock import FakeClock
 
@@ -122,18 +123,26 @@ def test_the_number_of_detectors_stays_bounded_as_names_come_and_go() -> None:
 
 
 def test_services_that_are_gone_are_evicted_from_the_cascade_detector() -> None:
-    random = np.random.default_rng(3)
     detector = CascadeDetector("error_ratio")
-    for step in range(10):
-        detector.update(10.0 * step, {f"old-{number}": random.normal() for number in range(cascade.MAX_SERVICES)})
-    shape = 30 * (1 + 0.3 * random.normal(size=20))
-    signals = []
-    for step in range(10, 310):
-        values = {name: float(random.normal()) for name in ("db", "api", "web")}
-        for name, onset in {"db": 280, "api": 283, "web": 285}.items():
-            values[name] += shape[step - onset] if onset <= step < onset + 20 else 0.0
-        signals.append(detector.update(10.0 * step, values))
-    assert [signal.affected for signal in signals if signal is not None][-1:] == [("db", "api", "web")]
+    for step in range(cascade.HISTORY_STEPS + 1):
+        detector.update(10.0 * step, {"new" if step else "old": RequestCounts(0, 1)})
+    assert list(detector._services) == ["new"]
+
+
+@pytest.mark.parametrize("requests_per_second", [2, 6])
+def test_a_cascade_is_found_among_the_usual_errors(requests_per_second: float) -> None:
+    onsets = np.array([405, 345, 375])
+
+    def conditions_at(second: int) -> Conditions:
+        return Conditions(
+            requests_per_second=np.full(3, requests_per_second),
+            error_ratio=np.where(second >= onsets, 0.5, 0.005),
+            median_latency_ms=np.full(3, 50.0),
+        )
+
+    anomalies = ProxiedService(conditions_at, has_dependency=True, seed=1).run_until(480)
+    paths = [anomaly.affected for anomaly in anomalies if anomaly.type == "cascading_failure"]
+    assert paths == [tuple(map(endpoint_name, (1, 2, 0)))]
 
 
 def test_a_minute_waits_for_late_buckets() -> None:
