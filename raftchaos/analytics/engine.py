@@ -428,8 +428,7 @@ class AdvancedAnalyticsEngine:
 
     def _latency_degradation(self, proxy: str | None) -> Degradation | None:
         self._incident_detector.advance()
-        is_all_traffic = proxy is None or self.analytics.proxies() == [proxy]
-        return self._incident_detector.latency_degradation if is_all_traffic else None
+        return self._incident_detector.latency_degradation(proxy)
 
     def _mean(self, metric: str, start: float, end: float) -> float:
         values = self.analytics.series(metric, max(0.0, start), end, MINUTE).values

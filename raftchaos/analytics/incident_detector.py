@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -28,7 +28,7 @@ from raftchaos.analytics.recording.faults import TimeRange
 from raftchaos.analytics.recording.metrics import CLUSTER_EVENT_METRICS
 from raftchaos.analytics.recording.recovery import AffectedPeriods
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.analytics.results.recorded_metrics import EXHAUSTIBLE_RESOURCES, with_endpoint
+from raftchaos.analytics.results.recorded_metrics import EXHAUSTIBLE_RESOURCES, with_endpoint, with_proxy
 from raftchaos.analytics.results.views import Anomaly, AnomalyType
 from raftchaos.analytics.series import Floats
 from raftchaos.common import limits
@@ -45,14 +45,30 @@ _LATENCY_METRIC: Final = "latency_p95"
 _DRIFT_MEASURES: Final[Mapping[str, Measure]] = {_LATENCY_METRIC: Latency(), "error_ratio": ErrorRatio()}
 
 
+class _Scope(NamedTuple):
+    """A part of the traffic: that of one proxy, that of one endpoint, or all traffic if it names neither."""
+
+    proxy: str | None = None
+    endpoint: str = ""
+
+    def metric(self, name: str) -> str:
+        """Return the name of a metric for this part of the traffic."""
+        return with_endpoint(name, self.endpoint) if self.endpoint else with_proxy(name, self.proxy)
+
+    @property
+    def request_metric(self) -> str:
+        """The metric that counts the requests of this part."""
+        return self.metric("requests") if self.proxy or self.endpoint else REQUEST_EVENTS_METRIC
+
+
 class IncidentDetector:
     """Online anomaly detection for one recording. Each minute is analyzed once, without waiting for later data.
 
     The following are monitored:
 
-    - the number of events, in total and by type, for spikes and unexpected quiet;
-    - the 95th percentile of latency and the error ratio, overall and for each of the busiest endpoints, for sudden and
-      for gradual rises;
+    - the number of events, in total and by type, and the requests of each proxy, for spikes and unexpected quiet;
+    - the 95th percentile of latency and the error ratio of each proxy and of the busiest endpoints, for sudden and for
+      gradual rises. The sum over all proxies is not used, because calls to dependencies would dilute it;
     - the host's resources;
     - the spread of errors from one endpoint to another.
 
@@ -66,9 +82,9 @@ class IncidentDetector:
         self._analyzed_until_by_step: dict[int, float] = {}
         self._count_detectors: dict[str, CountDetector] = {}
         self._latency_detectors: dict[str, LatencyDetector] = {}
-        self._error_detectors: dict[str, ErrorRateDetector] = {}
-        self._warm_up_detectors: dict[tuple[str, str], WarmUpDetector] = {}
-        self._drift_detectors: dict[tuple[str, str], DriftDetector] = {}
+        self._error_detectors: dict[_Scope, ErrorRateDetector] = {}
+        self._warm_up_detectors: dict[tuple[str, _Scope], WarmUpDetector] = {}
+        self._drift_detectors: dict[tuple[str, _Scope], DriftDetector] = {}
         self.affected_periods = AffectedPeriods(analytics)
         """The periods that injected faults affected. The search for gradual rises leaves them out."""
         self._resource_detectors = {
@@ -97,20 +113,26 @@ class IncidentDetector:
         """The end of the last analyzed minute, or 0 if there is none."""
         return self._analyzed_until_by_step.get(MINUTE, 0.0)
 
-    @property
-    def latency_degradation(self) -> Degradation | None:
-        """The lasting rise of the overall latency in the last analyzed minute, if there is one.
+    def latency_degradation(self, proxy: str | None = None) -> Degradation | None:
+        """Return the lasting rise of a proxy's latency in the last analyzed minute, if there is one.
 
-        The overall latency also rises when slow endpoints get a larger share of the requests. That is no degradation,
-        so if endpoints are known, at least one of them must have become slower too.
+        That latency also rises when slow endpoints get a larger share of the requests. That is no degradation, so if
+        the proxy has monitored endpoints, at least one of them must have become slower too.
+
+        Args:
+            proxy: One of the recording's `traffic_sources`.
         """
-        by_endpoint = {
-            endpoint: detector.degradation
-            for (metric, endpoint), detector in self._drift_detectors.items()
+        by_scope = {
+            scope: detector.degradation
+            for (metric, scope), detector in self._drift_detectors.items()
             if metric == _LATENCY_METRIC
         }
-        overall = by_endpoint.pop("", None)
-        return overall if not by_endpoint or any(by_endpoint.values()) else None
+        of_endpoints = [
+            degradation
+            for scope, degradation in by_scope.items()
+            if scope.endpoint and proxy in (None, self._analytics.proxy_of(scope.endpoint))
+        ]
+        return by_scope.get(_Scope(proxy)) if not of_endpoints or any(of_endpoints) else None
 
     # ---- Internals
 
@@ -131,7 +153,9 @@ class IncidentDetector:
             start += HOUR
 
     def _analyze_hour(self, start: float, end: float, excluded: Sequence[TimeRange]) -> Iterable[Anomaly]:
-        detectors = self._refresh_detectors()
+        sources = [_Scope(proxy) for proxy in self._analytics.traffic_sources()]
+        scopes = [*sources, *self._endpoint_scopes()]
+        detectors = self._refresh_detectors(sources, scopes)
         # The counts of partly recorded minutes would be too low.
         values_by_metric = {
             metric: self._analytics.series(
@@ -143,98 +167,98 @@ class IncidentDetector:
             values_by_metric["total_events"] = (
                 values_by_metric["total_events"] - self._analytics.series(metric, start, end, MINUTE).values
             )
-        request_counts = self._request_counts(start, end)
-        self._error_detectors = {
-            endpoint: self._error_detectors.get(endpoint) or ErrorRateDetector(with_endpoint("error_ratio", endpoint))
-            for endpoint in request_counts
-        }
+        request_counts = self._request_counts(scopes, start, end, MINUTE)
         drift_inputs = self._drift_inputs(start, end, excluded)
         for index in range(round((end - start) / MINUTE)):
             time = start + index * MINUTE
             for metric, (update, service) in detectors.items():
                 yield from self._record_signal(update(time, float(values_by_metric[metric][index])), service)
-            for (metric, endpoint), detector in self._warm_up_detectors.items():
-                _, requests = request_counts[endpoint]
+            for (metric, scope), detector in self._warm_up_detectors.items():
+                _, requests = request_counts[scope]
                 signal = detector.update(time, float(values_by_metric[metric][index]), float(requests[index]))
-                yield from self._record_signal(signal, endpoint)
-            for endpoint, (error_counts, requests) in request_counts.items():
-                yield from self._record_signal(
-                    self._error_detectors[endpoint].update(time, float(error_counts[index]), float(requests[index])),
-                    endpoint,
-                )
-            for (metric, endpoint), (values, requests) in drift_inputs.items():
-                drift_detector = self._drift_detectors[metric, endpoint]
-                signal = drift_detector.update(time, float(values[index]), float(requests[index]))
-                yield from self._record_signal(signal, endpoint)
+                yield from self._record_signal(signal, scope.endpoint)
+            for scope, (error_counts, requests) in request_counts.items():
+                signal = self._error_detectors[scope].update(time, float(error_counts[index]), float(requests[index]))
+                yield from self._record_signal(signal, scope.endpoint)
+            for (metric, scope), (values, requests) in drift_inputs.items():
+                signal = self._drift_detectors[metric, scope].update(time, float(values[index]), float(requests[index]))
+                yield from self._record_signal(signal, scope.endpoint)
             yield from self.incidents.advance(time)
 
-    def _refresh_detectors(self) -> Mapping[str, tuple[Callable[[float, float], Signal | None], str]]:
-        """Update the set of detectors that take one value per minute.
+    def _endpoint_scopes(self) -> list[_Scope]:
+        return [_Scope(endpoint=endpoint) for endpoint in self._analytics.busiest_endpoints()]
 
-        Return a mapping from each monitored metric to its detector's `update` method and its endpoint. The endpoint is
-        "" for a metric that covers all endpoints. Incidents report the endpoint as their service.
+    def _refresh_detectors(
+        self, sources: Sequence[_Scope], scopes: Sequence[_Scope]
+    ) -> Mapping[str, tuple[Callable[[float, float], Signal | None], str]]:
+        """Create the missing detectors for the requests of `sources` and the quality of `scopes`, and drop the others.
+
+        For the detectors that take one value per minute, return a mapping from the metric to the `update` method and
+        the endpoint, which is "" unless the metric is that of one. Incidents report the endpoint as their service.
         """
-        event_type_metrics = [
+        other_event_metrics = [
             metric
             for metric in self._analytics.metrics()
-            if metric.startswith("events.") and metric not in CLUSTER_EVENT_METRICS
+            if metric.startswith("events.") and metric not in (REQUEST_EVENTS_METRIC, *CLUSTER_EVENT_METRICS)
         ]
-        endpoint_by_metric = {
-            with_endpoint(_LATENCY_METRIC, endpoint): endpoint
-            for endpoint in ["", *self._analytics.busiest_endpoints()]
-        }
+        request_metrics = {source.request_metric: source for source in sources}
+        latency_metrics = {scope.metric(_LATENCY_METRIC): scope for scope in scopes}
         self._count_detectors = {
             name: self._count_detectors.get(name) or CountDetector(name)
-            for name in ["total_events", *event_type_metrics]
+            for name in ["total_events", *request_metrics, *other_event_metrics]
         }
         self._latency_detectors = {
-            name: self._latency_detectors.get(name) or LatencyDetector(name) for name in endpoint_by_metric
+            name: self._latency_detectors.get(name) or LatencyDetector(name) for name in latency_metrics
+        }
+        self._error_detectors = {
+            scope: self._error_detectors.get(scope) or ErrorRateDetector(scope.metric("error_ratio"))
+            for scope in scopes
         }
         self._warm_up_detectors = {
-            (name, endpoint): self._warm_up_detectors.get((name, endpoint)) or _warm_up_detector(name)
-            for name, endpoint in {REQUEST_EVENTS_METRIC: "", **endpoint_by_metric}.items()
+            (name, scope): self._warm_up_detectors.get((name, scope)) or WarmUpDetector(anomaly_type, name, minutes)
+            for metrics, anomaly_type, minutes in (
+                (request_metrics, AnomalyType.EVENT_SPIKE, COUNT_WARMUP_MINUTES),
+                (latency_metrics, AnomalyType.LATENCY, LATENCY_WARMUP_MINUTES),
+            )
+            for name, scope in metrics.items()
         }
         self._drift_detectors = {
-            (metric, endpoint): self._drift_detectors.get((metric, endpoint))
-            or DriftDetector(with_endpoint(metric, endpoint), measure)
+            (metric, scope): self._drift_detectors.get((metric, scope)) or DriftDetector(scope.metric(metric), measure)
             for metric, measure in _DRIFT_MEASURES.items()
-            for endpoint in endpoint_by_metric.values()
+            for scope in scopes
         }
+        endpoint_by_metric = {name: scope.endpoint for name, scope in latency_metrics.items()}
         detectors = self._count_detectors | self._latency_detectors | self._resource_detectors
         return {name: (detector.update, endpoint_by_metric.get(name, "")) for name, detector in detectors.items()}
 
     def _drift_inputs(
         self, start: float, end: float, excluded: Sequence[TimeRange]
-    ) -> dict[tuple[str, str], tuple[Floats, Floats]]:
+    ) -> dict[tuple[str, _Scope], tuple[Floats, Floats]]:
         """Return each drift detector's values and numbers of requests per minute, without the `excluded` periods.
 
         The number of requests is NaN only where faults hide the traffic, and 0 where nothing was recorded.
         """
 
-        def read(metric: str, endpoint: str, periods: Sequence[TimeRange]) -> Floats:
-            return self._analytics.series(with_endpoint(metric, endpoint), start, end, MINUTE, excluded=periods).values
+        def read(metric: str, scope: _Scope, periods: Sequence[TimeRange]) -> Floats:
+            return self._analytics.series(scope.metric(metric), start, end, MINUTE, excluded=periods).values
 
         requests = {
-            endpoint: np.where(read("requests", endpoint, ()) > 0, read("requests", endpoint, excluded), 0.0)
-            for endpoint in {endpoint for _, endpoint in self._drift_detectors}
+            scope: np.where(read("requests", scope, ()) > 0, read("requests", scope, excluded), 0.0)
+            for scope in {scope for _, scope in self._drift_detectors}
         }
         return {
-            (metric, endpoint): (read(metric, endpoint, excluded), requests[endpoint])
-            for metric, endpoint in self._drift_detectors
+            (metric, scope): (read(metric, scope, excluded), requests[scope]) for metric, scope in self._drift_detectors
         }
 
-    def _request_counts(self, start: float, end: float, step: int = MINUTE) -> dict[str, tuple[Floats, Floats]]:
-        """Return the numbers of failed and total requests per step, by endpoint.
-
-        The keys are the busiest endpoints, and "" for the sum over all endpoints.
-        """
-        if REQUEST_EVENTS_METRIC not in self._analytics.metrics():
-            return {}
+    def _request_counts(
+        self, scopes: Iterable[_Scope], start: float, end: float, step: int
+    ) -> dict[_Scope, tuple[Floats, Floats]]:
+        """Return the numbers of failed and of all requests per step, for each scope."""
         counts = {}
-        for endpoint in ["", *self._analytics.busiest_endpoints()]:
-            requests = self._analytics.series(with_endpoint("requests", endpoint), start, end, step).values
-            error_ratios = self._analytics.series(with_endpoint("error_ratio", endpoint), start, end, step).values
-            counts[endpoint] = (np.nan_to_num(error_ratios * requests), np.nan_to_num(requests))
+        for scope in scopes:
+            requests = self._analytics.series(scope.metric("requests"), start, end, step).values
+            error_ratios = self._analytics.series(scope.metric("error_ratio"), start, end, step).values
+            counts[scope] = (np.nan_to_num(error_ratios * requests), np.nan_to_num(requests))
         return counts
 
     def _analyze_cascades(self) -> Iterable[Anomaly]:
@@ -242,14 +266,12 @@ class IncidentDetector:
         start, end = self._take_pending_range(CASCADE_STEP_SECONDS)
         if start >= end:
             return
-        request_counts = {
-            name: counts for name, counts in self._request_counts(start, end, CASCADE_STEP_SECONDS).items() if name
-        }
+        request_counts = self._request_counts(self._endpoint_scopes(), start, end, CASCADE_STEP_SECONDS)
         for index in range(round((end - start) / CASCADE_STEP_SECONDS)):
             time = start + index * CASCADE_STEP_SECONDS
             counts = {
-                endpoint: RequestCounts(float(error_counts[index]), float(requests[index]))
-                for endpoint, (error_counts, requests) in request_counts.items()
+                scope.endpoint: RequestCounts(float(error_counts[index]), float(requests[index]))
+                for scope, (error_counts, requests) in request_counts.items()
                 if requests[index] > 0
             }
             yield from self._record_signal(self._cascade_detector.update(time, counts), "")
@@ -257,9 +279,3 @@ class IncidentDetector:
     def _record_signal(self, signal: Signal | None, service: str) -> Iterable[Anomaly]:
         if signal is not None:
             yield from self.incidents.observe(signal, self._analytics.faults, node=self.node, service=service)
-
-
-def _warm_up_detector(metric: str) -> WarmUpDetector:
-    if metric == REQUEST_EVENTS_METRIC:
-        return WarmUpDetector(AnomalyType.EVENT_SPIKE, metric, COUNT_WARMUP_MINUTES)
-    return WarmUpDetector(AnomalyType.LATENCY, metric, LATENCY_WARMUP_MINUTES)

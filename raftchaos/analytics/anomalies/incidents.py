@@ -1,7 +1,7 @@
 """Groups the signals of detectors into incidents, and records which injected faults explain them.
 
 A *signal* is a detector's report that one time step was anomalous. An *incident* is a sequence of signals with the same
-type, metric, node and service; the API calls it an `Anomaly`. One event usually shows in the metric of all traffic and
+type, metric, node and service; the API calls it an `Anomaly`. One event usually shows in the metric of a proxy and
 in those of its endpoints. Their signals form a single incident, which lists the metrics in `affected`.
 """
 
@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.analytics.recording.faults import KnownFault
-from raftchaos.analytics.results.recorded_metrics import base_name
+from raftchaos.analytics.results.recorded_metrics import base_name, proxy_of
 from raftchaos.analytics.results.views import Anomaly, AnomalyType
 
 CLOSE_AFTER_SECONDS: Final = 300.0
@@ -138,7 +138,8 @@ class IncidentTracker:
         tolerance = max(_SAME_ONSET_SECONDS, (signal.time - onset) / 2)
         for key, incident in of_other_metrics.items():
             began_together = onset - incident.opened_at <= tolerance
-            is_total_and_its_first_part = len(incident.affected) == 1 and not (service and incident.service)
+            are_both_parts = (service and incident.service) or (proxy_of(signal.metric) and proxy_of(incident.metric))
+            is_total_and_its_first_part = len(incident.affected) == 1 and not are_both_parts
             if incident.expected == is_expected and (began_together or is_total_and_its_first_part):
                 return key
         return own_key
@@ -153,8 +154,8 @@ class IncidentTracker:
 
 
 def _total_of(metric: str) -> str:
-    """Return the metric that covers `metric` together with those of all other endpoints or event types."""
-    return "total_events" if metric.startswith("events.") else base_name(metric)
+    """Return the metric that covers `metric` together with those of all other proxies, endpoints or event types."""
+    return "total_events" if metric.startswith(("events.", "requests")) else base_name(metric)
 
 
 def _new_incident(signal: Signal, causes: tuple[str, ...], node: str, service: str) -> Anomaly:

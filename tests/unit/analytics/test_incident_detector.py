@@ -145,6 +145,35 @@ def test_a_cascade_is_found_among_the_usual_errors(requests_per_second: float) -
     assert paths == [tuple(map(endpoint_name, (1, 2, 0)))]
 
 
+def test_steady_calls_to_a_dependency_do_not_hide_a_spike_of_requests() -> None:
+    recording = record_traffic(ChaosAnalytics(), 0, 13, lambda _: Traffic(requests=1200), endpoint="TCP db", proxy="db")
+    record_traffic(recording, 0, 13, lambda minute: Traffic(requests=240 if minute < 10 else 1000), proxy="web")
+    (incident,) = IncidentDetector(recording).advance()
+    assert (incident.type, incident.metric) == ("event_spike", 'requests{proxy="web"}')
+
+
+def test_calls_to_a_dependency_do_not_dilute_errors_that_are_spread_over_many_endpoints() -> None:
+    def conditions_at(second: int) -> Conditions:
+        return Conditions(
+            requests_per_second=np.full(150, 0.02),
+            error_ratio=np.full(150, 0.25 if second >= 120 else 0.0),
+            median_latency_ms=np.full(150, 50.0),
+        )
+
+    (incident,) = ProxiedService(conditions_at, has_dependency=True, seed=1).run_until(240, bucket_seconds=60)
+    assert (incident.type, incident.metric) == ("high_error_rate", 'error_ratio{proxy="web"}')
+
+
+def test_a_lasting_slowdown_is_attributed_to_its_proxy() -> None:
+    calls = Traffic(requests=1200, latency_p95=2)
+    recording = record_traffic(ChaosAnalytics(), 0, 30, lambda _: calls, endpoint="TCP db", proxy="db")
+    record_traffic(recording, 0, 30, lambda minute: Traffic(latency_p95=100 if minute < 20 else 300), proxy="web")
+    detector = IncidentDetector(recording)
+    detector.advance()
+    assert detector.latency_degradation("web") == pytest.approx((300, 100), rel=0.1)
+    assert detector.latency_degradation("db") is None
+
+
 def test_a_minute_waits_for_late_buckets() -> None:
     harness = DetectorHarness()
     harness.record_minutes(2)
