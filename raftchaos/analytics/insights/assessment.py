@@ -25,7 +25,7 @@ from raftchaos.analytics.insights.models import MetricModel
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline, current_value
 from raftchaos.analytics.insights.transitions import ShortWindow, reading_noise
 from raftchaos.analytics.results.views import Crossing, Forecast, ForecastPoint, Insight, InsightStatus, Limit
-from raftchaos.analytics.series import Floats, Series
+from raftchaos.analytics.series import Floats, Series, closest_reading
 
 
 class _WarningLevel(NamedTuple):
@@ -59,8 +59,10 @@ class _Present:
 
     @property
     def value(self) -> float:
-        """The current value. A median of the latest readings would lag behind a rise."""
-        return self.extrapolation.level.value if self.extrapolation.is_moving else current_value(self.recent)
+        """The current value, as observed. A median would lag behind a rise, so its line then selects a reading."""
+        if self.extrapolation.is_moving:
+            return closest_reading(self.recent.readings[-_DECISIVE_READINGS:], self.extrapolation.level.value)
+        return current_value(self.recent)
 
 
 def assess(
@@ -174,9 +176,9 @@ def worst_first(insights: Iterable[Insight]) -> list[Insight]:
 
 def _is_breached(present: _Present, limit: Limit) -> bool:
     """Return whether the current level is beyond a limit by more than the noise of the readings explains."""
-    excess = limit.excess(present.value)
+    excess = limit.excess(present.extrapolation.level.value)
     # Unlike the means below, the level of the regime ignores a short outage.
-    if min(excess, limit.excess(present.extrapolation.level.value)) <= 0:
+    if min(excess, limit.excess(present.value)) <= 0:
         return False
     if present.extrapolation.is_moving and excess > _BREACH_STANDARD_ERRORS * present.extrapolation.level.error:
         return True

@@ -71,7 +71,7 @@ def _outlook(insight: Insight) -> str:
     if limit.excess(insight.current) > 0:
         return f"and may already be {beyond} {limit_text}"
     if insight.status is InsightStatus.APPROACHING:
-        return f"and will probably {cross} {limit_text}"
+        return f"and will probably {cross} {limit_text} {_crossing_time(insight) or 'soon'}"
     return f"and may {cross} {limit_text}"
 
 
@@ -79,7 +79,7 @@ def _details(insight: Insight) -> Iterator[str]:
     def quantity(value: float) -> str:
         return format_quantity(value, insight.unit)
 
-    if crossing_time := _crossing_time(insight):
+    if insight.status is not InsightStatus.APPROACHING and (crossing_time := _crossing_time(insight)):
         yield f"That may happen {crossing_time}."
     if insight.status.is_warning and insight.limit.source == "history":
         yield f"The usual value is {quantity(insight.usual)}, and raftchaos derived the limit from it."

@@ -324,7 +324,7 @@ class Insight(ApiObject, frozen=True):
     usual: float
     """The level of the older part of the history."""
     current: float
-    """The median of the latest readings or, during a rise or fall, the present value of its trend."""
+    """The median of the latest readings or, during a rise or fall, the one of them that is closest to its trend."""
     predicted: float
     low: float
     """The lower bound of the 95% prediction interval."""

@@ -112,3 +112,34 @@ async def test_the_first_page_shows_the_warning_of_another_node_and_leads_to_its
     await browser.sees("The warnings of node-2 are unknown")
     await browser.sees("2 of 3 active")
     browser.forget_failed_requests()  # The page may have asked node-2 before it knew of its death.
+
+
+def start_with_explained_errors(cluster: Cluster) -> None:
+    """Start one peer, whose requests all failed during a fault ten minutes ago."""
+    cluster.start(1)
+    cluster.wait_ready()
+    peer = cluster["node-1"]
+    peer.stop()
+    peer.wait_childless()
+    now = time.time()
+    ages = np.arange(900.0, 0.0, -2.0)
+    recording = ChaosAnalytics(SystemClock())
+    recording.record_events(now - ages, "request", error=(ages > 600) & (ages < 720))
+    AdvancedAnalyticsEngine(recording).register_faults([KnownFault("errors", now - 730, now - 400)])
+    storage.save(recording, peer.data)
+    peer.start()
+    cluster.wait_ready()
+
+
+async def test_anomalies_that_faults_explain_are_collapsed(
+    cluster: Cluster, browser: Browser, link: Callable[[Cluster], str]
+) -> None:
+    await asyncio.to_thread(start_with_explained_errors, cluster)
+    await browser.open(link(cluster))
+    await browser.click("Analytics")
+    await browser.sees("1 anomaly that injected faults explain", 120)
+    await browser.sees("No unexplained anomalies")
+    assert "High error rate" not in await browser.value("document.querySelector('.anomalies').innerText")
+    await browser.value("document.querySelector('.anomalies summary').click()")
+    await browser.sees("High error rate")
+    browser.forget_failed_requests()  # The series may be too short for the charts.

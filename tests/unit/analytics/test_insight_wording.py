@@ -16,7 +16,7 @@ from tests.support.analytics.insights import WARNING
 @pytest.mark.parametrize(
     ("changes", "summary"),
     [
-        ({}, "Act soon: the error rate is 3 %, and will probably exceed its objective of 5 %."),
+        ({}, "Act soon: the error rate is 3 %, and will probably exceed its objective of 5 % in 5 to 16 min."),
         (
             {"status": InsightStatus.BREACHED, "current": 0.06123, "crossing": None},
             "Act now: the error rate is 6.1 %, above its objective of 5 %.",
@@ -46,9 +46,9 @@ def test_an_insight_leads_with_one_short_line(changes: dict[str, Any], summary: 
     assert with_wording(replace(WARNING, **changes)).summary == summary
 
 
-def test_the_recommendation_of_a_warning_says_when_where_and_what_to_do() -> None:
+def test_the_recommendation_of_a_warning_says_where_and_what_to_do() -> None:
     recommendation = with_wording(WARNING).recommendation
-    for part in ("in 5 to 16 min", "GET /cart", "Expect 10 % in 30 min", "Read the upstream's log"):
+    for part in ("GET /cart", "Expect 10 % in 30 min", "Read the upstream's log"):
         assert part in recommendation
 
 

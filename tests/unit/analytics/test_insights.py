@@ -64,6 +64,13 @@ def test_a_rise_toward_an_objective_is_announced_with_its_time() -> None:
     assert "add capacity" in warning.recommendation
 
 
+def test_the_current_value_of_a_rise_is_a_reading_and_not_a_fitted_value() -> None:
+    engine = engine_after(30, lambda minute: Traffic(latency_p95=100 + 4 * minute), latency_p95=250)
+    (warning,) = warnings_of(engine)
+    readings = engine.series("latency_p95", START + 60 * 25, START + 60 * 30, round(warning.step_seconds)).values
+    assert warning.current in readings
+
+
 def test_a_rise_that_begins_after_hours_of_steady_traffic_is_announced() -> None:
     (warning,) = warnings_of(engine_after(200, lambda minute: Traffic(latency_p95=100 + 3 * max(0, minute - 180))))
     assert (warning.metric, warning.status) == ("latency_p95", InsightStatus.APPROACHING)

@@ -2,7 +2,7 @@
 import { encodePath } from "./api.js";
 import { useQuery } from "./live.js";
 import { Card, Loading, ProblemAlert, RelativeTime, StateBadge, Table } from "./components.jsx";
-import { capitalize, formatMetric, formatNames, formatNumber, formatQuantity } from "./format.js";
+import { capitalize, formatCount, formatMetric, formatNames, formatNumber, formatQuantity } from "./format.js";
 import { InsightLine } from "./warnings.jsx";
 
 const POLLED = { seconds: 10, events: false };
@@ -35,7 +35,7 @@ function AnalyticsCard({ name, node, children }) {
 const insightColumns = (labels) => [
   ["Metric", ({ metric }) => formatMetric(metric, labels)],
   ["Status", ({ status }) => <StateBadge state={status}>{STATUS_LABELS[status]}</StateBadge>],
-  ["Latest", ({ current, unit }) => formatQuantity(current, unit)],
+  ["Observed", ({ current, unit }) => formatQuantity(current, unit)],
   ["Forecast", ({ predicted, unit }) => formatQuantity(predicted, unit)],
   ["95 % interval", ({ low, high, unit }) => `${formatQuantity(low, unit)} to ${formatQuantity(high, unit)}`],
   ["Forecast time", ({ dueAt }) => <RelativeTime ms={dueAt * 1000} />],
@@ -86,17 +86,29 @@ const anomalyColumns = (labels) => [
   ["Cause", ({ expected }) => (expected ? "injected fault" : <StateBadge state="bad">unexplained</StateBadge>)],
 ];
 
+/** The unexplained anomalies. Those of injected faults are collapsed, since a schedule adds some with every run. */
 export const Anomalies = ({ node, labels }) => (
   <AnalyticsCard name="anomalies" node={node}>
-    {({ anomalies }) => (
-      <Table
-        label="Anomalies of the last hour"
-        columns={anomalyColumns(labels)}
-        rows={anomalies}
-        rowKey={({ id }) => id}
-        emptyMessage="No anomalies were found in the last hour."
-      />
-    )}
+    {({ anomalies }) => {
+      const explained = anomalies.filter(({ expected }) => expected);
+      const tableProps = { columns: anomalyColumns(labels), rowKey: ({ id }) => id };
+      return (
+        <>
+          <Table
+            {...tableProps}
+            label="Unexplained anomalies of the last hour"
+            rows={anomalies.filter(({ expected }) => !expected)}
+            emptyMessage={`No ${explained.length ? "unexplained " : ""}anomalies were found in the last hour.`}
+          />
+          {explained.length > 0 && (
+            <details>
+              <summary>{formatCount(explained.length, "anomaly", "anomalies")} that injected faults explain</summary>
+              <Table {...tableProps} label="Anomalies that injected faults explain" rows={explained} />
+            </details>
+          )}
+        </>
+      );
+    }}
   </AnalyticsCard>
 );
 
