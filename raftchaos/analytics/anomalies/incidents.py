@@ -181,14 +181,17 @@ def _new_incident(signal: Signal, causes: tuple[str, ...], node: str, service: s
 def _updated_incident(incident: Anomaly, signal: Signal, causes: tuple[str, ...]) -> Anomaly:
     is_expected = incident.expected and bool(causes)
     is_most_severe = signal.severity >= incident.severity
-    # A longer path of a cascade may have new services between the known ones, so its order counts.
-    first_named = signal.affected if is_most_severe else ()
+    if signal.type is AnomalyType.CASCADING_FAILURE:
+        # The union of two paths would have no meaningful order.
+        affected = signal.affected if is_most_severe else incident.affected
+    else:
+        affected = tuple(dict.fromkeys((*incident.affected, signal.metric)))
     return replace(
         incident,
         updated_at=max(incident.updated_at, signal.time),
         severity=max(incident.severity, signal.severity),
         expected=is_expected,
         explained_by=tuple(sorted({*incident.explained_by, *causes})) if is_expected else (),
-        affected=tuple(dict.fromkeys((*first_named, *incident.affected, *(signal.affected or (signal.metric,))))),
+        affected=affected,
         evidence=dict(signal.evidence) if is_most_severe else incident.evidence,
     )

@@ -91,6 +91,15 @@ def test_a_cascade_is_explained_by_a_fault_of_any_service_on_its_path() -> None:
     assert IncidentTracker().observe(cascade, [fault])[0].expected
 
 
+def test_a_cascade_keeps_the_order_of_its_longest_path() -> None:
+    incidents = IncidentTracker()
+    for time, path in enumerate(["acd", "abcd", "bde"]):
+        incidents.observe(
+            Signal(AnomalyType.CASCADING_FAILURE, "errors", time, len(path) / 5, {}, affected=tuple(path))
+        )
+    assert [incident.affected for incident in incidents.since(0)] == [tuple("abcd")]
+
+
 def test_the_number_of_incidents_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "MAX_OPEN_INCIDENTS", 3)
     monkeypatch.setattr(module, "MAX_CLOSED_INCIDENTS", 2)

@@ -64,13 +64,6 @@ def test_a_rise_toward_an_objective_is_announced_with_its_time() -> None:
     assert "add capacity" in warning.recommendation
 
 
-def test_the_current_value_of_a_rise_is_a_reading_and_not_a_fitted_value() -> None:
-    engine = engine_after(30, lambda minute: Traffic(latency_p95=100 + 4 * minute), latency_p95=250)
-    (warning,) = warnings_of(engine)
-    readings = engine.series("latency_p95", START + 60 * 25, START + 60 * 30, round(warning.step_seconds)).values
-    assert warning.current in readings
-
-
 def test_a_rise_that_begins_after_hours_of_steady_traffic_is_announced() -> None:
     (warning,) = warnings_of(engine_after(200, lambda minute: Traffic(latency_p95=100 + 3 * max(0, minute - 180))))
     assert (warning.metric, warning.status) == ("latency_p95", InsightStatus.APPROACHING)
@@ -200,7 +193,8 @@ def test_readings_that_leave_the_forecast_change_the_insight_without_a_new_model
     insight = refreshed(engine)["latency_p95"]
     assert insight.status is InsightStatus.APPROACHING
     assert insight.made_at == pytest.approx(START + 58 * 60, abs=10)
-    assert insight.current == pytest.approx(rising(57.5).latency_p95, rel=0.05)
+    readings = engine.series("latency_p95", START + 60 * 56, START + 60 * 58, round(insight.step_seconds)).values
+    assert insight.current in readings
     assert engine.insight_tracker.outdated_metrics == {"latency_p95"}
 
 
