@@ -229,7 +229,7 @@ async def test_a_new_analyst_is_sent_the_active_faults(tmp_path: Path, monkeypat
     clock = SystemClock()
     analyst = AnalystProcess(tmp_path, "node-1", clock)
     proxy = ProxySupervisor(tmp_path / "proxy.sock", clock)
-    proxy.dropped_buckets = 3
+    proxy._dropped_buckets = 3
     health = NodeHealth("node-1", tmp_path, clock=clock, analyst=analyst, reverting=list)
     feed = AnalyticsFeed(analyst, health, proxy, "node-1")
     for run in ("one", "two"):
