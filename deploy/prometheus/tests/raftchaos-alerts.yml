@@ -232,6 +232,13 @@ tests:
               summary: "The faults of 1 ended runs of j may still be active (nodeLost)."
               runbook_url: https://raftchaos.example/docs/guides/runbooks/revert-unconfirmed.md
       - {eval_time: 240s, alertname: RaftchaosRevertUnconfirmed, exp_alerts: []}
+  - name: a lost node returns and confirms its revert within a minute
+    interval: 5s
+    input_series:
+      - {series: 'raftchaos_unconfirmed_reverts{job="j", instance="a", status="nodeLost"}', values: "0x3 1x8 0x12"}
+    alert_rule_test:
+      - {eval_time: 55s, alertname: RaftchaosRevertUnconfirmed, exp_alerts: []}
+      - {eval_time: 90s, alertname: RaftchaosRevertUnconfirmed, exp_alerts: []}
 
   - name: a fault outlives its lease
     interval: 5s

@@ -37,6 +37,7 @@ UNCHANGED: Final = {
     "raftchaos_operation_seconds": "as above",
     "raftchaos_failed_steps_total": "no step fails",
     "raftchaos_revert_failures_total": "no revert fails",
+    "raftchaos_unconfirmed_reverts": "every revert is confirmed",
     "raftchaos_fault_mismatches": "world and undo journal agree",
     "raftchaos_orphaned_faults": "nothing outlives its lease",
     "raftchaos_anomalies_total": "an anomaly needs a quarter of an hour of traffic before it",
