@@ -48,6 +48,8 @@ class InsightUpdater:
         self._started_at = -math.inf
         self._checked_at = -math.inf
         self._refreshed_at = -math.inf
+        self.is_restoring = True
+        """Whether the models of the recording from before this process are still missing, and so are its warnings."""
         self.components: dict[str, LatestComponents] = {}
         """The components of each metric's latest reading, renewed often enough to show a season of minutes."""
         self.insight_count = 0
@@ -84,6 +86,7 @@ class InsightUpdater:
         subjects = self._tracker.subjects(history)
         if not subjects:
             self._tracker.update({}, history)
+            self.is_restoring = False
             return
         self._started_at = now
         metrics = [subject.metric for subject in subjects]
@@ -107,6 +110,7 @@ class InsightUpdater:
         for metric, result in results.items():
             if isinstance(result, RaftchaosError):
                 log.warning("could not forecast %s: %s", metric, result)
+        self.is_restoring = False
         self._tracker.update(results, self._engine.history())
         self.components = self._tracker.latest_components(self._engine.analytics)
         self.insight_count += len(self._tracker.current)

@@ -258,6 +258,7 @@ class AnalystService:
             else math.nan,
             due_insights={insight.metric: insight for insight in reversed(tracker.past)},
             insights=tuple(tracker.current),
+            is_restoring=self._insight_updater.is_restoring,
             components=self._insight_updater.components,
             forecast_failures=dict(self._insight_updater.failure_counts),
             dropped_events=self._recording.dropped,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
@@ -11,6 +12,7 @@ from weakref import WeakValueDictionary
 from raftchaos.analytics.analyst.niceness import set_priority
 from raftchaos.analytics.analyst.protocol import TO_MAIN, FromMain, Query, QueryResult, ToMain
 from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME
 from raftchaos.common import limits
 from raftchaos.common.errors import AnalystUnavailable, TooLarge, error_from_code
 from raftchaos.common.http_server.fair_queue import SlotPool
@@ -61,10 +63,15 @@ class AnalystProcess(ChildProcess):
         self._caller_locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
         self.report = AnalystReport()
         """The analyst's latest report, or an empty one while the analyst is not running."""
-        self.is_down = False
-        """Whether the analyst has ended unexpectedly, and its replacement has not reported yet."""
+        # A recording from before this peer's start may hold warnings. Without one, there can be none yet.
+        self._is_restoring = os.path.exists(data_dir / RECORDING_FILE_NAME)
 
     # ---- Interface for other components
+
+    @property
+    def is_down(self) -> bool:
+        """Whether the warnings are unknown, because the analyst is being restarted and has no insights yet."""
+        return self.is_started and self._is_restoring
 
     @property
     def is_started(self) -> bool:
@@ -148,7 +155,7 @@ class AnalystProcess(ChildProcess):
     def _on_message(self, message: ToMain) -> None:
         if isinstance(message, AnalystReport):
             self.report = message
-            self.is_down = False
+            self._is_restoring = message.is_restoring
             return
         future = self._pending_queries.get(message.query_id)
         if future is None or future.done():
@@ -161,7 +168,7 @@ class AnalystProcess(ChildProcess):
     def _on_process_lost(self, reason: str) -> None:
         """Discard the analyst's last report, and fail all pending queries."""
         self.report = AnalystReport()
-        self.is_down = True
+        self._is_restoring = True
         for future in self._pending_queries.values():
             if not future.done():
                 future.set_exception(AnalystUnavailable(f"the analyst process is gone: {reason}"))

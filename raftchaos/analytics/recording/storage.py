@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.analytics.recording.store import ChaosAnalytics
+from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME
 from raftchaos.common.errors import DataCorrupt, HostEnvironmentError, UnsupportedFormat
 from raftchaos.common.records import formats
 from raftchaos.common.records.files import read_record, write_record
@@ -22,13 +23,10 @@ _RESOURCE_ERRORS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 
 log = logging.getLogger("raftchaos.analytics")
 
-FILE_NAME: Final = "recording"
-"""The name of the recording's file in the data directory."""
-
 
 def save(analytics: ChaosAnalytics, folder: Path) -> None:
     """Write the recording atomically, with a checksum. Raises HostEnvironmentError if writing fails."""
-    write_record(folder / FILE_NAME, formats.RECORDING, analytics.snapshot())
+    write_record(folder / RECORDING_FILE_NAME, formats.RECORDING, analytics.snapshot())
 
 
 def load(folder: Path, clock: Clock | None = None) -> ChaosAnalytics:
@@ -40,7 +38,7 @@ def load(folder: Path, clock: Clock | None = None) -> ChaosAnalytics:
     Raises:
         HostEnvironmentError: The folder cannot be read or written, or the process lacks memory or descriptors.
     """
-    path = folder / FILE_NAME
+    path = folder / RECORDING_FILE_NAME
     try:
         _check_size(path)
         data = read_record(path, formats.RECORDING, dict)

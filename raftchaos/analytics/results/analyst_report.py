@@ -70,6 +70,8 @@ class AnalystReport(Record, frozen=True, tag=True):
     """The newest due insight, by metric."""
     insights: tuple[Insight, ...] = ()
     """The current insights, worst first."""
+    is_restoring: bool = False
+    """Whether `insights` is empty only because a restarted analyst has not fitted its models again yet."""
     components: dict[str, LatestComponents] = field(default_factory=dict)
     """The latest decomposition of each metric. A metric that cannot be decomposed is omitted."""
     forecast_failures: dict[str, int] = field(default_factory=dict)

@@ -9,6 +9,8 @@ from typing import Final
 
 from raftchaos.common.errors import UsageError
 
+RECORDING_FILE_NAME: Final = "recording"
+"""The file in the data directory that holds the recorded metrics."""
 TRAFFIC_METRICS: Final = ("requests", "error_ratio", "latency_p95")
 """The metrics of the proxies' traffic that get insights."""
 EXHAUSTIBLE_RESOURCES: Final = ("cpu_percent", "memory_percent", "disk_percent")

@@ -396,7 +396,7 @@ class UncheckedCause(StrEnum):
     UNREACHABLE = "unreachable"
     """The node has not been declared failed, but the responding peer gets no valid answer from it."""
     ANALYST_DOWN = "analystDown"
-    """The node answers, but the process that computes its analytics has ended and is being restarted."""
+    """The node answers, but the process that computes its analytics is being restarted, and has no insights yet."""
 
 
 class UncheckedNode(ApiObject, frozen=True):

@@ -234,8 +234,11 @@ class AnalystServices(Protocol):
 
     report: AnalystReport
     """The latest report, which is empty while the analyst is not running. Reading it does not start the analyst."""
-    is_down: bool
-    """Whether the analyst has ended unexpectedly, and its replacement has not reported yet."""
+
+    @property
+    def is_down(self) -> bool:
+        """Whether the warnings are unknown, because the analyst is being restarted and has no insights yet."""
+        ...
 
     async def query(self, what: str, **fields: Any) -> bytes:
         """Return the encoded response to a query.

@@ -24,6 +24,7 @@ from raftchaos.analytics.analyst.service import AnalystService
 from raftchaos.analytics.analyst.supervisor import MAX_ANALYST_QUERIES, MAX_ANALYST_QUEUE, AnalystProcess
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.analytics.results.views import InsightStatus
 from raftchaos.common import limits
 from raftchaos.common.errors import AnalystUnavailable, Busy, NotFound, TooLarge
 from raftchaos.common.events import Event, EventType
@@ -197,6 +198,28 @@ def test_anomalies_explained_by_a_fault_stay_expected_after_a_restart(tmp_path: 
     assert {anomaly["id"]: anomaly["expected"] for anomaly in anomalies_of(restarted)} == {
         anomaly["id"]: True for anomaly in before
     }
+
+
+async def test_the_warnings_of_a_restarted_peer_are_unknown_until_its_models_are_fitted(tmp_path: Path) -> None:
+    clock = FakeClock(SystemClock().wall() - 40 * 60)
+    with contextlib.closing(AnalystService(tmp_path, "node-1", clock)) as predecessor:
+        record_minutes(predecessor, clock, 40, error=True)
+        predecessor.save()
+    analyst = AnalystProcess(tmp_path, "node-1", ClockAhead())
+    assert not analyst.is_down  # A peer without traffic never starts its analyst.
+    running = asyncio.create_task(analyst.run())
+    try:
+        analyst.request_report()
+        await until(lambda: not analyst.is_down, 120)
+        assert analyst.report.insights[0].status is InsightStatus.BREACHED
+    finally:
+        running.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await running
+
+
+def test_an_analyst_without_a_recording_has_nothing_to_restore(tmp_path: Path) -> None:
+    assert not AnalystService(tmp_path, "node-1", FakeClock(START)).tick().is_restoring
 
 
 def test_a_clock_jump_is_not_mistaken_for_missing_traffic(tmp_path: Path) -> None:

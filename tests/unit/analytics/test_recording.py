@@ -17,6 +17,7 @@ from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.events import ChaosEvent
 from raftchaos.analytics.recording.host_metrics import HostSampler
 from raftchaos.analytics.recording.store import ChaosAnalytics
+from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
@@ -322,8 +323,8 @@ def test_a_recording_survives_a_restart_and_a_damaged_file_is_set_aside(
         assert np.array_equal(restored.series(metric, T0, T0 + 500, 60).values, expected, equal_nan=True), metric
     restored.record_event("request", at=T0 + 700, endpoint="/a", latency_ms=3)
     assert np.isnan(restored.series("requests", T0 + 520, T0 + 690, 1).values).all()
-    contents = (tmp_path / storage.FILE_NAME).read_bytes()
-    (tmp_path / storage.FILE_NAME).write_bytes(contents[:100] + b"x" + contents[101:])
+    contents = (tmp_path / RECORDING_FILE_NAME).read_bytes()
+    (tmp_path / RECORDING_FILE_NAME).write_bytes(contents[:100] + b"x" + contents[101:])
     with caplog.at_level(logging.WARNING):
         empty = storage.load(tmp_path)
     assert "set aside" in caplog.text

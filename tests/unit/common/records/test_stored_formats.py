@@ -17,6 +17,7 @@ import pytest
 
 from raftchaos._version import VERSION
 from raftchaos.analytics.recording import storage
+from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.errors import DataCorrupt, UnsupportedFormat
@@ -135,13 +136,13 @@ def test_one_file_of_another_version_keeps_a_data_directory_closed(tmp_path: Pat
 def test_reports_and_recordings_of_another_version_do_not_close_a_data_directory(tmp_path: Path) -> None:
     (tmp_path / "reports").mkdir()
     write_record(tmp_path / "reports" / "old.msgpack", later(formats.TASK_REPORT), {})
-    write_record(tmp_path / storage.FILE_NAME, later(formats.RECORDING), {})
+    write_record(tmp_path / RECORDING_FILE_NAME, later(formats.RECORDING), {})
     DataDirectory(tmp_path).close()
 
 
 def test_every_recording_of_another_version_is_kept(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     for number in (1, 2):
-        write_record(tmp_path / storage.FILE_NAME, later(formats.RECORDING), number)
+        write_record(tmp_path / RECORDING_FILE_NAME, later(formats.RECORDING), number)
         storage.save(storage.load(tmp_path), tmp_path)
     for number in (1, 2):
         assert read_record(tmp_path / f"recording.unreadable-{number}", later(formats.RECORDING), int) == number
@@ -149,7 +150,7 @@ def test_every_recording_of_another_version_is_kept(tmp_path: Path, caplog: pyte
 
 
 def test_a_recording_that_cannot_be_opened_is_kept(tmp_path: Path) -> None:
-    (tmp_path / storage.FILE_NAME).mkdir()  # Unlike missing permissions, this also stops root.
+    (tmp_path / RECORDING_FILE_NAME).mkdir()  # Unlike missing permissions, this also stops root.
     storage.save(storage.load(tmp_path), tmp_path)
     assert (tmp_path / "recording.unreadable-1").is_dir()
 
@@ -162,7 +163,7 @@ def test_a_recording_stays_in_place_if_only_descriptors_are_lacking(tmp_path: Pa
     )
     loading = subprocess.run([sys.executable, "-c", script, tmp_path], capture_output=True, text=True, timeout=100)
     assert "HostEnvironmentError: cannot read" in loading.stderr
-    assert [file.name for file in tmp_path.iterdir()] == [storage.FILE_NAME]
+    assert [file.name for file in tmp_path.iterdir()] == [RECORDING_FILE_NAME]
 
 
 async def test_the_servers_of_a_proxied_cluster_in_another_version_are_not_overwritten(tmp_path: Path) -> None:
