@@ -132,6 +132,25 @@ def test_an_interrupted_scan_leaves_nothing_running(project: Project, signals: l
     wait_until(lambda: not project.processes(), 30, "the helpers of the peer have ended")
 
 
+def test_a_scan_that_loses_its_peer_says_that_no_revert_is_confirmed(project: Project, tmp_path: Path) -> None:
+    peer = PeerProcess("lost", tmp_path).start()
+    try:
+        wait_until(peer.ready, 60, "the peer is ready")
+        options = [f"--peer=127.0.0.1:{peer.api}", "--url", f"{project.origin}/account", "--timeout", "90"]
+        with project.start_scan(*options, "--", *project.service) as scan:
+            try:
+                wait_until(lambda: "Found:" in project.errors.read_text(), 30, "the first finding is shown")
+            finally:
+                peer.signal(signal.SIGKILL)
+            output, _ = scan.communicate(timeout=100)
+    finally:
+        peer.end()
+    errors = project.errors.read_text()
+    assert scan.returncode == 6, errors
+    assert "it is not confirmed that the scan's faults are reverted" in errors
+    assert json.loads(output)
+
+
 def test_the_peer_of_a_scan_starts_its_analyst_only_for_an_experiment(project: Project) -> None:
     scanned_port = project.add_proxy("scanned", project.dependency_port)
     other_port = project.add_proxy("other", project.dependency_port)
