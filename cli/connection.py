@@ -95,6 +95,8 @@ def _hint_in_context(error: RaftchaosError, context: click.Context, peers: str) 
     # Suggest the configuration that `raftchaos init` wrote, because a peer that is started without it has no proxies.
     if hint == START_A_PEER and os.path.isfile(_DEFAULT_PEER_CONFIG):
         return replace(START_A_PEER, command=f"{START_A_PEER.command} --config {_DEFAULT_PEER_CONFIG}")
+    if hint == START_A_PEER and (restart_hint := _restart_hint(peers)):
+        return restart_hint
     if PEERS_META_KEY not in context.meta:
         return hint
     root = context.find_root().command
@@ -109,6 +111,19 @@ def _hint_in_context(error: RaftchaosError, context: click.Context, peers: str) 
             return replace(hint, command=command_with_peer(root, hint.command, context.meta[PEERS_META_KEY]))
         case _:
             return hint
+
+
+def _restart_hint(peers: str) -> str | None:
+    """Return how to go on if the user has a stopped peer whose data a plain `raftchaos peer` would not use."""
+    from raftchaos.cli.other_members import find_stopped_peer
+
+    peer = find_stopped_peer(peers)
+    if peer is None:
+        return None
+    return (
+        f"your peer {peer.book.node}, whose data is in {peer.data_dir}, is not running: start it with the same options "
+        "as before, or name a running peer with --peer HOST:PORT or RAFTCHAOS_PEER"
+    )
 
 
 def _command_for_peer(context: click.Context, right_peer: str, wrong_peer: str) -> str:

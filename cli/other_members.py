@@ -19,7 +19,8 @@ from raftchaos.cluster.client import Client, Credentials
 from raftchaos.common.errors import HostEnvironmentError, OutcomeUnknown, RaftchaosError, Unauthenticated, Unreachable
 from raftchaos.common.identity import unix_socket
 from raftchaos.common.identity.address_book import AddressBook, read_address_book
-from raftchaos.common.identity.local_data_dirs import local_data_dirs
+from raftchaos.common.identity.local_data_dirs import is_in_default_folder, local_data_dirs
+from raftchaos.common.network.address import HTTP_PREFIX
 from raftchaos.common.network.blocking_http import BlockingConnection, HttpEndpoint
 
 T = TypeVar("T")
@@ -29,7 +30,7 @@ _FROZEN_AFTER_SECONDS: Final = 2.0
 
 
 class AbsentPeer(NamedTuple):
-    """A peer of this user that cannot serve a command, and that knew other members."""
+    """A peer of this user that cannot serve a command."""
 
     data_dir: Path
     book: AddressBook
@@ -63,6 +64,17 @@ def call_peer_or_members(
             if absent_peer is None:
                 raise
     return _call_members(absent_peer, request), absent_peer
+
+
+def find_stopped_peer(peers: str) -> AbsentPeer | None:
+    """Return the latest stopped peer that `--peer` may mean, if its data is not in the default folder."""
+    addresses = {text.strip().removeprefix(HTTP_PREFIX) for text in peers.split(",")}
+    for peer in _own_peers():
+        address = peer.book.address
+        is_meant = address in addresses if is_peer_named(peers) else unix_socket.is_machine_address(address)
+        if is_meant and not peer.is_running and not is_in_default_folder(peer.data_dir):
+            return peer
+    return None
 
 
 def _absent_machine_peer() -> AbsentPeer | None:
@@ -116,7 +128,12 @@ def _is_same_cluster(login: Login, book: AddressBook) -> bool:
 
 
 def _peers_with_members() -> Iterator[AbsentPeer]:
-    """Yield this user's peers in this network namespace that knew other members, the latest to change first."""
+    """Yield those of `_own_peers` that knew other members."""
+    return (peer for peer in _own_peers() if peer.book.members)
+
+
+def _own_peers() -> Iterator[AbsentPeer]:
+    """Yield this user's peers in this network namespace, the latest to change first."""
     for data_dir in _data_dirs_by_latest_change():
         try:
             book = read_address_book(data_dir)
@@ -125,7 +142,7 @@ def _peers_with_members() -> Iterator[AbsentPeer]:
         except RaftchaosError as error:
             print_note(f"warning: {error.message}")
             continue
-        if book and book.members and book.socket and unix_socket.is_own_socket(book.address, Path(book.socket)):
+        if book and book.socket and unix_socket.is_own_socket(book.address, Path(book.socket)):
             socket = Path(book.socket)
             # A scan's temporary peer may have taken the address.
             is_running = unix_socket.is_listening(socket) and not unix_socket.usage_lock_path(socket).exists()

@@ -22,6 +22,14 @@ def default_folder() -> Path:
     return state_home() / "raftchaos"
 
 
+def is_in_default_folder(data_dir: Path) -> bool:
+    """Return whether a peer finds this data directory by its name alone."""
+    try:
+        return data_dir.parent == default_folder()
+    except HostEnvironmentError:
+        return False
+
+
 def _links_folder() -> Path:
     """Return the folder with a symbolic link to each data directory that lies elsewhere."""
     return state_home() / "raftchaos-data-dirs"
@@ -35,7 +43,7 @@ def remember_data_dir(data_dir: Path) -> None:
         OSError: The user's state directory cannot be written.
     """
     data_dir = data_dir.absolute()
-    if data_dir == _SERVICE_DATA_DIR or data_dir.parent == default_folder():
+    if data_dir == _SERVICE_DATA_DIR or is_in_default_folder(data_dir):
         return
     folder = _links_folder()
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -290,14 +290,19 @@ def is_own_socket(address: str, socket_path: Path) -> bool:
         return False
 
 
-def is_killed_machine_peer(address: str) -> bool:
-    """Return whether an address is that of this machine's peer, and the peer `was_killed`.
+def is_machine_address(address: str) -> bool:
+    """Return whether a local peer with this address is the permanent peer of this machine.
 
-    On loopback, only the default address counts, because demos and tests kill peers on other ports.
+    On loopback, only the default address counts, because demos and tests leave peers behind on other ports.
     """
     host, port = parse_address(address)
     host = _canonical_host(host)
-    return (format_address(host, port) == DEFAULT_API or not is_loopback(host)) and was_killed(address)
+    return format_address(host, port) == DEFAULT_API or not is_loopback(host)
+
+
+def is_killed_machine_peer(address: str) -> bool:
+    """Return whether an address is that of this machine's peer, and the peer `was_killed`."""
+    return is_machine_address(address) and was_killed(address)
 
 
 def killed_machine_peer() -> str | None:

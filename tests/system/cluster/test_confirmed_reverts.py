@@ -134,6 +134,16 @@ def test_halt_and_status_reach_the_other_members_if_the_peer_is_frozen_or_stoppe
     assert machine.cli("status", "--peer", f"127.0.0.1:{machine.peer.api}").returncode == 3
 
 
+def test_a_stopped_single_peer_is_named_instead_of_the_advice_to_found_a_cluster(cluster: Cluster) -> None:
+    (peer,) = cluster.start(1).running()
+    wait_until(lambda: read_address_book(peer.data), 60, "the peer has stored its address")
+    peer.stop()
+    for command in ("status", "halt"):
+        result = peer.cli(command)
+        assert (result.returncode, f"whose data is in {peer.data}" in result.stderr) == (3, True), result.stderr
+        assert "`raftchaos peer" not in result.stderr
+
+
 def test_a_halt_that_names_the_absent_peer_reaches_the_other_members(cluster: Cluster, machine: Machine) -> None:
     """An interrupted `run --wait` suggests this command if its peer is frozen or has died."""
     address = f"127.0.0.1:{machine.peer.api}"

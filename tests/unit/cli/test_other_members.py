@@ -8,11 +8,12 @@ import pytest
 
 from raftchaos.cli import AUTO_PEER
 from raftchaos.cli.contexts import TOKEN_VARIABLE, Login, write_context
-from raftchaos.cli.other_members import call_peer_or_members
+from raftchaos.cli.other_members import call_peer_or_members, find_stopped_peer
 from raftchaos.cluster.client import Client
 from raftchaos.common.errors import Unreachable
 from raftchaos.common.identity.address_book import AddressBook, TlsFiles, write_address_book
 from raftchaos.common.identity.certificates import CertificateAuthority, certificate_to_pem, key_to_pem
+from raftchaos.common.identity.local_data_dirs import remember_data_dir
 from raftchaos.common.identity.unix_socket import server_socket_path
 
 MEMBER = "192.0.2.2:7481"
@@ -66,3 +67,15 @@ def test_they_do_not_stand_in_for_a_login_to_another_cluster() -> None:
     log_in(CertificateAuthority.create("other"))
     with pytest.raises(Unreachable, match=r"^no peer responds"):
         addresses_called_instead()
+
+
+@pytest.mark.parametrize(("address", "is_found"), [("192.0.2.3:7480", True), ("127.0.0.1:40000", False)])
+@pytest.mark.usefixtures("authority")
+def test_a_command_without_a_peer_means_only_the_permanent_one(tmp_path: Path, address: str, is_found: bool) -> None:
+    data_dir = tmp_path / "elsewhere"
+    data_dir.mkdir()
+    remember_data_dir(data_dir)
+    book = AddressBook(node="single", address=address, socket=str(server_socket_path(address)), members={}, tls=None)
+    write_address_book(data_dir, book)
+    assert (find_stopped_peer(AUTO_PEER) is not None) == is_found
+    assert find_stopped_peer("127.0.0.1:1") is None
