@@ -281,3 +281,9 @@ def bound_address(sock: HasFileno) -> str:
         return format_socket_address(duplicate.getsockname())
     finally:
         duplicate.close()
+
+
+def bound_port(sock: HasFileno) -> int | None:
+    """Return the port to which a socket is bound, or None for the Unix socket of a temporary proxy."""
+    with socket.socket(fileno=os.dup(sock.fileno())) as duplicate:
+        return None if duplicate.family == socket.AF_UNIX else int(duplicate.getsockname()[1])

@@ -47,6 +47,7 @@ from raftchaos.common.system.clock import Clock, SystemClock
 from raftchaos.peer.agent.proxy_config import (
     ProxyConfig,
     bound_address,
+    bound_port,
     call_resolving,
     format_socket_address,
     listen_on,
@@ -178,6 +179,7 @@ class ProxyManager:
                     raise UsageError(f"found {len(self.names())} proxies, but at most {limits.MAX_PROXIES} are allowed")
                 if duplicates := [name for name, count in Counter(self.names()).items() if count > 1]:
                     raise UsageError(f"the proxy name {duplicates[0]} is also used for a part of a cluster")
+                await self._release_reassigned_ports(inherited_sockets)
                 for name in sorted(self._configs):
                     try:
                         await self._start(self._configs[name], inherited_sockets)
@@ -196,6 +198,22 @@ class ProxyManager:
                 await self._write()
             except DiskFull as error:
                 log.warning("a proxy whose port was chosen freely may get another one at the next start: %s", error)
+
+    async def _release_reassigned_ports(self, inherited_sockets: dict[str, HasFileno]) -> None:
+        """Stop each running proxy whose port is now needed under another name or at another host address.
+
+        The proxy process outlives a start that fails, so every later start would find that port in use too.
+        """
+        addresses = {name: config.listen for name, config in self._configs.items()}
+        for config in self._configs.values():
+            addresses |= config.server_proxies
+        needed_ports = {parse_address(address, any_port=True)[1] for address in addresses.values()}
+        for name, sock in list(inherited_sockets.items()):
+            address = addresses.get(name)
+            is_reused = address is not None and await call_resolving(address, _listens_at, sock, address)
+            if not is_reused and bound_port(sock) in needed_ports:
+                await self._control.remove_proxy(name)
+                inherited_sockets.pop(name).close()
 
     def _configure(self, new_config: ProxyConfig) -> None:
         """Put a proxy of the config file in the place of the stored proxy with its name, if there is one."""
@@ -453,7 +471,7 @@ class ProxyManager:
             config.name: (config.listen, config.requested_listen),
             **{name: (address, address) for name, address in config.server_proxies.items()},
         }
-        running_specs = await self._control.proxies() if config.name in inherited_sockets else {}
+        running_specs = await self._control.proxies() if addresses.keys() & inherited_sockets.keys() else {}
         sockets: dict[str, HasFileno] = {}
         # Open all of a cluster's ports or none, so that no client is directed to a port that another program owns.
         with contextlib.ExitStack() as stack:
@@ -488,9 +506,10 @@ class ProxyManager:
             for number, (name, listen) in enumerate(config.server_proxies.items(), 1)
         ]
         # The proxy process may have outlived the previous main process, and the config file may have changed since.
-        if running_specs.get(config.name, first_spec) != first_spec:
+        specs = (first_spec, *server_specs)
+        if not all(spec.has_same_settings(running_specs.get(spec.name, spec)) for spec in specs):
             await self._stop(config)
-        for spec in (first_spec, *server_specs):
+        for spec in specs:
             await self._control.add_proxy(spec, sockets[spec.name])
 
     async def _stop(self, config: ProxyConfig) -> None:
@@ -539,6 +558,15 @@ class ProxyManager:
         await asyncio.to_thread(write_record, self._file, formats.PROXIES, configs)
 
 
+def _listens_at(sock: HasFileno, listen: str) -> bool:
+    """Return whether a socket is bound to `listen`, in which port 0 matches any port. This may resolve a host name."""
+    if bound_address(sock) == listen:
+        return True
+    actual_host, actual_port = parse_address(bound_address(sock))
+    _, (host, port, *_) = resolve_listen_address(listen)
+    return host == actual_host and port in (0, actual_port)
+
+
 def _reopen_listener(listen: str, requested_listen: str, inherited_socket: HasFileno | None) -> HasFileno:
     """Return a listening socket for `listen`, the proxy's previous address. Reuse the inherited socket if it matches.
 
@@ -546,11 +574,7 @@ def _reopen_listener(listen: str, requested_listen: str, inherited_socket: HasFi
     chooses a free port.
     """
     if inherited_socket is not None:
-        if bound_address(inherited_socket) == listen:
-            return inherited_socket
-        bound_host, bound_port = parse_address(bound_address(inherited_socket))
-        _, (host, port, *_) = resolve_listen_address(listen)
-        if host == bound_host and port in (0, bound_port):
+        if _listens_at(inherited_socket, listen):
             return inherited_socket
         inherited_socket.close()
     try:

@@ -76,7 +76,8 @@ class DataPlane:
     async def add_proxy(self, spec: ProxySpec, *sockets: socket.socket) -> str:
         """Start a proxy on listening sockets, and return its address. This takes ownership of the sockets.
 
-        Adding the same proxy again has no effect. Adding a temporary proxy again changes its upstream.
+        Adding the same proxy again only updates its forbidden ports. Adding a temporary proxy again also changes its
+        upstream.
 
         Raises:
             UsageError: A different proxy has this name, or there are too many proxies.
@@ -87,7 +88,9 @@ class DataPlane:
             if spec.is_temporary and existing_proxy.spec.listen == spec.listen:
                 existing_proxy.set_upstream(spec)
                 self._update_faults(existing_proxy, self.clock.boot())  # A new owner may have a scan.
-            elif existing_proxy.spec != spec:
+            elif existing_proxy.spec.has_same_settings(spec):
+                existing_proxy.spec = spec
+            else:
                 raise UsageError(f"proxy {spec.name} already exists with different settings")
             return existing_proxy.address
         if len(self.proxies) >= limits.MAX_PROXIES:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Final, NamedTuple
 
-from msgspec import Meta, to_builtins
+from msgspec import Meta, structs, to_builtins
 
 from raftchaos.common.network.address import (
     HTTPS_PREFIX,
@@ -138,6 +138,10 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
         if not self.unix_upstream:
             parse_address(self.listen, any_port=True)
             parse_service(self.upstream)
+
+    def has_same_settings(self, other: ProxySpec) -> bool:
+        """Return whether the specs are equal apart from `forbidden_ports`, which a running proxy can change."""
+        return structs.replace(other, forbidden_ports=self.forbidden_ports) == self
 
     @property
     def is_temporary(self) -> bool:

@@ -14,6 +14,7 @@ import psutil
 import pytest
 
 import raftchaos
+from raftchaos.common.network.address import parse_address
 from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
 from tests.support.processes.http_traffic import probe
@@ -108,6 +109,30 @@ def test_a_reload_reverts_faults_and_reads_the_configuration_again(
     reload(peer)
     assert (client.ask(), probe(added_port)[2]) == (200, 200)
     assert [child for child in psutil.Process(peer.pid).children() if child.status() == psutil.STATUS_ZOMBIE] == []
+
+
+def test_a_reload_gives_a_port_to_a_proxy_with_another_name_or_host(shop: Shop, peer: CopiedPeer) -> None:
+    (web,) = shop.proxies(NAME)
+    port = shop.ports[NAME]
+    for proxy in ({**web, "name": "renamed"}, {**web, "name": "renamed", "listen": f"0.0.0.0:{port}"}):
+        peer.config.write_text(json.dumps({"proxies": [proxy]}))
+        reload(peer)
+        (running,) = peer.get("/api/v1/proxies")["proxies"]
+        assert (running["name"], running["listen"], probe(port)[2]) == ("renamed", proxy["listen"], 200)
+
+
+def test_a_reload_that_opens_another_port_of_the_peer_keeps_the_connections(
+    shop: Shop, peer: CopiedPeer, client: KeptAliveHttp
+) -> None:
+    toxiproxy_port = free_port()
+    to_peer = {"name": "to-peer", "listen": f"127.0.0.1:{free_port()}", "upstream": f"127.0.0.1:{toxiproxy_port}"}
+    assert peer.cli("proxy", "add", *to_peer.values()).returncode == 0
+    settings = {"proxies": shop.proxies(NAME), "toxiproxy-listen": f"127.0.0.1:{toxiproxy_port}"}
+    peer.config.write_text(json.dumps(settings))
+    reload(peer)
+    assert client.ask() == 200
+    probe(parse_address(to_peer["listen"])[1])
+    wait_until(lambda: "that is a port of this peer itself" in peer.output(), 30, "the new port is forbidden")
 
 
 def test_a_reload_that_would_fail_is_refused(shop: Shop, peer: CopiedPeer, client: KeptAliveHttp) -> None:
