@@ -152,6 +152,8 @@ class Reaper:
         """Whether the reaper has acted on the expiry of the current lease."""
         self._overdue: set[str] = set()
         """The runs that should have ended, but are not yet reverted or not yet marked done."""
+        self._abandoned_runs: set[str] = set()
+        """The runs that were still open when the main process shut down."""
         self._problems: dict[str, str] = {}
         self._retry_at = 0.0
         self._backoff = Backoff(*RETRY_BACKOFF_SECONDS)
@@ -253,10 +255,11 @@ class Reaper:
     def _runs_to_revert(self, records: Iterable[UndoRecord]) -> set[str]:
         """Return the runs to revert when the lease expires.
 
-        A record whose `holder` is the main process is exempt from the lease for as long as that process lives.
+        A record whose `holder` is the main process is exempt from the lease until that process dies or shuts down.
+        Its death alone would not do, because a reload keeps the PID and the start time.
         """
         holder = f"{self._main.pid} {self._main.start}" if self._main.alive() else None
-        return {record.run for record in records if record.holder != holder}
+        return {record.run for record in records if record.holder != holder or record.run in self._abandoned_runs}
 
     # ---- reverting
 
@@ -334,7 +337,8 @@ class Reaper:
         if operation == "lease":
             return self._handle_lease(message.get("end"))
         if operation == "stop":
-            if self._overdue or self._journal_io.open_records():
+            self._abandoned_runs = {record.run for record in self._journal_io.open_records()}
+            if self._overdue or self._abandoned_runs:
                 return {"ok": False, "error": "some faults are not reverted yet"}
             self._should_exit = True
             return {"ok": True}

@@ -13,7 +13,7 @@ Two separate leases limit how long the faults stay active:
 
 Each key also has a record in the *undo journal*, the file that says how to revert each fault. The record names the main
 process as its *holder*. The reaper (the watchdog process) therefore ignores the node's lease for this record, and
-reverts it only when the main process dies.
+reverts it only when the main process dies or shuts down.
 """
 
 from __future__ import annotations

@@ -331,3 +331,17 @@ def test_a_record_held_by_the_main_process_ends_with_it_and_not_with_the_lease(w
     wait_until(lambda: world.reverted_by("own") == "reaper", "the record of main's life is done")
     assert world.proxy.on == set()
     assert reaper.wait(WAIT_SECONDS) == 0
+
+
+def test_a_held_record_that_is_open_at_a_shutdown_is_reverted_although_the_process_lives_on(
+    world: ReaperDriver,
+) -> None:
+    main = world.start_main()  # After a reload, the new main process has the same PID and start time.
+    holder = f"{main.pid} {process_start_time(main.pid)}"
+    world.open_record(holder=holder)
+    world.start_reaper(main, lease=0.0)
+    wait_until(lambda: world.request(do="hello"), "the reaper is running")
+    assert not world.request(do="stop")["ok"]
+    later_key = world.open_record("later", holder=holder)
+    wait_until(lambda: world.reverted_by() == "reaper", "the record is done")
+    assert world.proxy.on == {later_key}
