@@ -111,9 +111,7 @@ class EndpointResolver:
         socket = find_socket(address) if credentials is None or credentials.insecure else credentials.socket
         if socket is None and credentials is None:
             if was_killed(address):
-                raise NotSentError(
-                    f"{address}: your peer was killed; start it again with `raftchaos peer` and the same --config"
-                )
+                raise NotSentError(f"{address}: your peer was killed; start it again with the same options")
             host, port = parse_address(address)
             is_local = is_loopback(host)
             # Users often give the Raft port instead of the API port, so suggest the local peer with the nearest port.

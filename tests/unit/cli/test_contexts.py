@@ -68,7 +68,7 @@ def test_a_killed_local_peer_does_not_cause_a_fallback_to_another_cluster(own_pe
 
 def test_every_command_says_that_the_peer_was_killed(own_peer: socket.socket) -> None:
     own_peer.close()
-    with pytest.raises(Unreachable, match="your peer was killed; start it again"):
+    with pytest.raises(Unreachable, match="your peer was killed; start it again with the same options"):
         call_peer(LOCAL_ADDRESS, lambda client: client.status())
 
 
