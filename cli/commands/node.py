@@ -230,6 +230,8 @@ def promote(name: str, peers: str, output: str) -> None:
 def remove(name: str, peers: str, output: str) -> int:
     """Remove the node NAME from the cluster. Refused while it is alive and has runs; drain it first.
 
+    Its peer exits, which closes its proxies. Disable the peer's service afterward, or it is restarted in vain.
+
     If the node has not confirmed the revert of a fault, it is removed, but the exit code is 6. The fault stays listed
     until `raftchaos fault dismiss`.
 
