@@ -127,6 +127,11 @@ class PeerSettings:
         return self.data_dir.name.startswith(f"{self.name}@")
 
     @property
+    def proxy_socket(self) -> Path:
+        """The control socket of the proxy process."""
+        return self.data_dir / "proxy"
+
+    @property
     def own_ports(self) -> frozenset[int]:
         """The ports on which the peer listens. It never connects to these ports on behalf of an API caller."""
         addresses = (self.listen, self.raft_listen, self.toxiproxy_listen)

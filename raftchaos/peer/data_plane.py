@@ -70,7 +70,7 @@ class DataPlane:
         if TaskOwners(data_dir).is_enabled:
             proxy_arguments += ("--orphan-seconds", str(_TEST_RUN_ORPHAN_SECONDS))
         self.proxy = ProxySupervisor(
-            data_dir / "proxy", clock, arguments=proxy_arguments, on_ready=lambda ready: agent().wake()
+            settings.proxy_socket, clock, arguments=proxy_arguments, on_ready=lambda ready: agent().wake()
         )
         self.reaper = ReaperSupervisor(data_dir, clock, on_change=lambda: agent().wake())
         host = Host(

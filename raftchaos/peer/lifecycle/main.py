@@ -34,6 +34,7 @@ from raftchaos.peer.lifecycle.reload import Invocation, Reloader
 from raftchaos.peer.lifecycle.shutdown import await_unwrapped
 from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.peer.wiring import Peer
+from raftchaos.proxy.control.inherited import shut_down_inherited
 
 # Enough for the maximum number of connections on all three HTTP ports, plus the connections to all other peers.
 _MIN_FILE_DESCRIPTORS: Final = 4_096
@@ -81,6 +82,8 @@ def run(
         stop_requested = asyncio.Event()
         reloader = Reloader(settings, invocation, partial(_request_stop, stop_requested))
         runner.run(_run(settings, directory, token_text, usage_lock, stop_requested, reloader, eager=eager))
+    if reloader.is_cancelled:  # The signal may have come before the peer had control of its proxies, or after.
+        shut_down_inherited(settings.proxy_socket)
     return reloader.is_requested
 
 
@@ -209,9 +212,8 @@ async def _serve(
     try:
         await _run_unless_stopped(stop_requested, peer.start())
     except BaseException:
-        # A service may depend on the proxies that were already running, unless the peer is being stopped for good.
-        keeps_proxies = peer.data_plane.proxy.has_inherited_process and not stop_requested.is_set()
-        await peer.close(with_proxies=not keeps_proxies)
+        # A service may depend on the proxies that were already running.
+        await peer.close(with_proxies=not peer.data_plane.proxy.has_inherited_process)
         raise
     gc.collect()
     gc.freeze()  # The objects that exist now are long-lived, so the collector can skip them.

@@ -23,11 +23,13 @@ import psutil
 
 from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError, Refused
+from raftchaos.common.network.address import UNIX_PREFIX, parse_address
 from raftchaos.common.records.files import check_format_versions
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.text import join_names
-from raftchaos.peer.agent.proxy_config import parse_configured_proxy, validate_proxy
+from raftchaos.peer.agent.proxy_config import listen_on, parse_configured_proxy, validate_proxy
 from raftchaos.peer.config import PeerSettings
+from raftchaos.proxy.control.inherited import inherited_proxy_addresses
 
 _CHECK_OPTION: Final = "--check-reload"
 """The option of `raftchaos peer` that calls `check_settings`. Later releases must keep it, with its three values."""
@@ -92,8 +94,13 @@ def check_settings(settings: PeerSettings, running_peer: tuple[str, str, str]) -
         if new != old:
             raise Refused(f"a reload cannot change `{option}` from {old} to {new}; that needs a stop and a start")
     check_format_versions(settings.data_dir)
-    for entry in settings.proxies:
-        validate_proxy(parse_configured_proxy(entry))
+    running_addresses = inherited_proxy_addresses(settings.proxy_socket).values()
+    own_ports = {parse_address(address)[1] for address in running_addresses if not address.startswith(UNIX_PREFIX)}
+    for config in map(parse_configured_proxy, settings.proxies):
+        validate_proxy(config)
+        for address in (config.listen, *config.server_proxies.values()):
+            if parse_address(address, any_port=True)[1] not in own_ports:
+                listen_on(address).close()
 
 
 def _identifying(settings: PeerSettings) -> tuple[str, str, str]:
@@ -114,13 +121,14 @@ class Reloader:
         self._invocation = invocation
         self._stop = stop
         self._lock = asyncio.Lock()
-        self._is_cancelled = False
+        self.is_cancelled = False
+        """Whether the peer has been told to stop for good."""
         self.is_requested = False
         """Whether the shutdown is that of a reload."""
 
     def cancel(self) -> None:
         """Turn the shutdown into a final one, and refuse later requests."""
-        self._is_cancelled = True
+        self.is_cancelled = True
         self.is_requested = False
 
     async def request(self, temporary_proxies: Callable[[], Collection[str]]) -> None:
@@ -147,7 +155,7 @@ class Reloader:
                     f"{join_names(names)}",
                     hint="wait until that command has ended",
                 )
-            if self._is_cancelled:
+            if self.is_cancelled:
                 raise Refused(f"{self._settings.name} is stopping")
             LOGGER.info("reloading; the proxies keep relaying")
             self.is_requested = True

@@ -13,7 +13,7 @@ import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import reduce
 from pathlib import Path
-from typing import Self, TypeVar
+from typing import TypeVar
 
 from msgspec import structs
 
@@ -24,8 +24,9 @@ from raftchaos.probes.traffic.merging import merge_totals
 from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 from raftchaos.proxy.catalog import SCAN
 from raftchaos.proxy.control.client import ProxyClient
-from raftchaos.proxy.control.messages import ProcessInfo, Telemetry
-from raftchaos.proxy.control.process_handle import CONTROL_BUSY_TIMEOUT, ProxyProcessHandle
+from raftchaos.proxy.control.inherited import InheritedProcess
+from raftchaos.proxy.control.messages import Telemetry
+from raftchaos.proxy.control.process_handle import CONTROL_BUSY_TIMEOUT
 from raftchaos.proxy.measurement.effects import Effects, merge_effects_by_key
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.spec.proxy_spec import FaultSpec
@@ -38,36 +39,18 @@ log = logging.getLogger("raftchaos.proxy")
 class DrainingProcess:
     """One replaced process, and what it has last reported."""
 
-    def __init__(self, socket_path: Path, client: ProxyClient, info: ProcessInfo, clock: Clock) -> None:
-        """Take control of a process. Raises ProcessLookupError if it has exited."""
+    def __init__(self, socket_path: Path, process: InheritedProcess, clock: Clock) -> None:
         self.socket_path = socket_path
-        self.handle = ProxyProcessHandle(info.pid, None)
-        self.version = info.version
-        self.proxies = {spec.name: spec for spec in info.proxies}
+        self.handle = process.handle
+        self.version = process.info.version
+        self.proxies = {spec.name: spec for spec in process.info.proxies}
         self.effects: dict[str, Effects] = {}
         self.stats: dict[str, ProxyStatistics] = {}
         self.traffic = TrafficTotals()
-        self._client = client
+        self._client = process.client
         self._clock = clock
         self._cpu_ticks = self.handle.cpu_ticks()
         self._answered_at = clock.boot()
-
-    @classmethod
-    async def connect(cls, socket_path: Path, clock: Clock) -> Self | None:
-        """Take control of the process at this path, or return None if none listens there.
-
-        Raises:
-            ProxyUnavailable: A process listens, but does not respond.
-        """
-        try:
-            client = await ProxyClient.connect(socket_path)
-        except ProxyUnavailable:
-            return None
-        try:
-            return cls(socket_path, client, await client.hello(), clock)
-        except ProcessLookupError:
-            client.close()
-            return None
 
     async def call(self, request: Callable[[ProxyClient], Awaitable[T]]) -> T | None:
         """Send a request and return its result, or None if the process has exited, and with it its faults.

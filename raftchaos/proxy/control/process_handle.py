@@ -53,6 +53,12 @@ class ProxyProcessHandle:
         """Whether the process has not exited yet."""
         return not self._exited.is_set()
 
+    @property
+    def is_stopped(self) -> bool:
+        """Whether a signal or a debugger has stopped the process."""
+        state, _ticks = self._read_stat()
+        return state in "Tt"
+
     def cpu_ticks(self) -> int:
         """Return the CPU time that the process has used, in clock ticks."""
         _state, ticks = self._read_stat()

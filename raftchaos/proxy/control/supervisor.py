@@ -32,13 +32,13 @@ from raftchaos.common.errors import (
     Refused,
     UsageError,
 )
-from raftchaos.common.identity.unix_socket import listener_pid
 from raftchaos.common.system.clock import Backoff, Clock
 from raftchaos.common.system.threads import shielded
 from raftchaos.probes.traffic.merging import BucketMerger
 from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.draining import DrainingProcess, DrainingProcesses
+from raftchaos.proxy.control.inherited import connect_to_inherited
 from raftchaos.proxy.control.installation import installation_id
 from raftchaos.proxy.control.interface import HasFileno
 from raftchaos.proxy.control.messages import Telemetry
@@ -253,17 +253,11 @@ class ProxySupervisor:
 
         The socket of any other process is renamed, which makes room for a new one.
         """
-        try:
-            client = await ProxyClient.connect(self._socket_path)
-        except ProxyUnavailable:
+        inherited = await connect_to_inherited(self._socket_path, self._clock)
+        if inherited is None:
             return False
         self.has_inherited_process = True
-        try:
-            process_info = await client.hello()
-            child = ProxyProcessHandle(process_info.pid, None)
-        except (ProxyUnavailable, ProcessLookupError):
-            client.close()
-            return False
+        client, child, process_info = inherited
         if process_info.installation != await asyncio.to_thread(installation_id):
             log.info(
                 "replacing the proxy process %d, which runs the code of release %s", child.pid, process_info.version
@@ -285,17 +279,11 @@ class ProxySupervisor:
     async def _find_replaced_processes(self) -> None:
         """Take control of the processes whose sockets have been renamed, and revert their faults."""
         for path in await asyncio.to_thread(draining_socket_paths, self._socket_path):
-            try:
-                process = await DrainingProcess.connect(path, self._clock)
-            except ProxyUnavailable:
-                # Its connections would escape all faults, so it cannot be left running.
-                log.warning("killing the draining proxy process at %s, which does not respond", path)
-                with contextlib.suppress(ProcessLookupError):
-                    await ProxyProcessHandle(listener_pid(path), None).wait_or_kill(0.0)
-                process = None
-            if process is None:
+            inherited = await connect_to_inherited(path, self._clock)
+            if inherited is None:
                 path.unlink(missing_ok=True)
                 continue
+            process = DrainingProcess(path, inherited, self._clock)
             self.has_inherited_process = True
             self._draining.processes.append(process)
             await process.call(lambda client: client.set_faults(()))

@@ -8,6 +8,7 @@ import shutil
 import signal
 import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import psutil
@@ -141,6 +142,8 @@ def test_a_reload_that_would_fail_is_refused(shop: Shop, peer: CopiedPeer, clien
     peer.config.write_text(json.dumps({"proxies": [{**web, "upstream": "no port"}]}))
     refusal = peer.cli("reload")
     assert (refusal.returncode, "continues unchanged" in refusal.stderr) == (5, True), refusal.stderr
+    peer.config.write_text(json.dumps({"proxies": [{**web, "listen": web["upstream"], "upstream": "127.0.0.1:9"}]}))
+    assert "continues unchanged" in peer.cli("reload").stderr
     peer.config.write_text(json.dumps({"proxies": [web]}))
     peer.version_file.write_text("raise ImportError('half installed')\n")
     assert "half installed" in peer.cli("reload").stderr
@@ -166,3 +169,16 @@ def test_stopping_for_good_names_the_proxies_and_ends_every_process(peer: Copied
     assert "stops when this peer exits, closing 1 connection" in peer.output()
     assert client.ask() != 200
     peer.wait_childless()
+
+
+def test_peers_that_reload_together_change_their_protocol_without_losing_traffic(
+    shop: Shop, cluster: Cluster, peer: CopiedPeer, client: KeptAliveHttp
+) -> None:
+    cluster.peers["node-2"] = other = CopiedPeer("node-2", cluster.root)
+    other.start(peer.api)
+    cluster.wait_ready()
+    with (peer.version_file.parent / "common" / "records" / "formats.py").open("a") as formats:
+        formats.write("PEER_PROTOCOL += 1\n")
+    with SteadyTraffic({"kept alive": client.ask}) as traffic, ThreadPoolExecutor() as pool:
+        assert all(pool.map(reload, (peer, other)))
+    traffic.assert_none_failed()

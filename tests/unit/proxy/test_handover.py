@@ -18,6 +18,7 @@ from raftchaos.common.system.clock import SystemClock
 from raftchaos.probes.traffic.traffic_bucket import decode_start_time, decode_totals
 from raftchaos.proxy.catalog import SCAN
 from raftchaos.proxy.control.client import ProxyClient
+from raftchaos.proxy.control.inherited import shut_down_inherited
 from raftchaos.proxy.control.socket_paths import draining_socket_paths
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.spec.proxy_spec import FaultSpec
@@ -234,3 +235,21 @@ async def test_stopping_for_good_ends_the_old_process(world: ProxyProcessDriver,
     world.sockets["web"].close()
     with socket.socket() as client:
         assert client.connect_ex(("127.0.0.1", world.ports["web"])) != 0
+
+
+async def test_a_frozen_process_does_not_keep_a_main_process_from_starting(
+    world: ProxyProcessDriver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    frozen = psutil.Process(world.process.pid)
+    frozen.suspend()
+    monkeypatch.setitem(ProxyClient.hello.__kwdefaults__ or {}, "timeout", 1.0)
+    await restart(world)
+    assert world.process.ready
+    await until(lambda: not frozen.is_running())
+
+
+async def test_processes_without_a_main_process_can_be_stopped(world: ProxyProcessDriver, old: OldConnection) -> None:
+    processes = [psutil.Process(old.pid), psutil.Process(world.process.pid)]
+    await world.process.stop(shutdown=False)
+    await asyncio.to_thread(shut_down_inherited, Path(world.process.socket_path))
+    await until(lambda: not any(process.is_running() for process in processes))

@@ -1,0 +1,74 @@
+"""Finds the proxy processes that have outlived the previous main process."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from pathlib import Path
+from typing import NamedTuple
+
+from raftchaos.common.errors import ProxyUnavailable
+from raftchaos.common.identity.unix_socket import listener_pid
+from raftchaos.common.records.record import from_plain
+from raftchaos.common.system.clock import Clock
+from raftchaos.proxy.control.client import ProxyClient
+from raftchaos.proxy.control.messages import ProcessInfo
+from raftchaos.proxy.control.process_handle import CONTROL_BUSY_TIMEOUT, ProxyProcessHandle
+from raftchaos.proxy.control.protocol import call_all
+from raftchaos.proxy.control.socket_paths import draining_socket_paths
+
+log = logging.getLogger("raftchaos.proxy")
+
+
+class InheritedProcess(NamedTuple):
+    """A running proxy process that has responded to this main process."""
+
+    client: ProxyClient
+    handle: ProxyProcessHandle
+    info: ProcessInfo
+
+
+async def connect_to_inherited(socket_path: Path, clock: Clock) -> InheritedProcess | None:
+    """Take control of the process that listens at a control socket, or return None if there is none.
+
+    A busy process is waited for. One that hangs is killed, because it holds the ports and no fault could reach it.
+    """
+    started_at = clock.boot()
+    while True:
+        try:
+            client = await ProxyClient.connect(socket_path)
+        except ProxyUnavailable:
+            return None
+        try:
+            info = await client.hello()
+            return InheritedProcess(client, ProxyProcessHandle(info.pid, None), info)
+        except (ProxyUnavailable, ProcessLookupError):
+            client.close()
+        pid = listener_pid(socket_path)
+        if not pid:
+            return None
+        with contextlib.suppress(ProcessLookupError):
+            handle = ProxyProcessHandle(pid, None)
+            if handle.is_stopped or clock.boot() - started_at > CONTROL_BUSY_TIMEOUT:
+                log.warning("killing the proxy process %d, which does not respond; this closes its connections", pid)
+                await handle.wait_or_kill(0.0)
+                return None
+            handle.release()
+
+
+def inherited_proxy_addresses(socket_path: Path) -> dict[str, str]:
+    """Return the listen addresses of the proxies of a running process by name, or {} if none responds. This blocks."""
+    try:
+        (info,) = call_all(socket_path, [{"operation": "hello"}])
+    except ProxyUnavailable:
+        return {}
+    return {spec.name: spec.listen for spec in from_plain(info, ProcessInfo).proxies}
+
+
+def shut_down_inherited(socket_path: Path) -> None:
+    """Ask all proxy processes of a peer to exit, and log the proxies that this closes. This blocks."""
+    for path in (socket_path, *draining_socket_paths(socket_path)):
+        for name, address in inherited_proxy_addresses(path).items():
+            log.warning("closing the proxy %s at %s, because the peer is stopped", name, address)
+        with contextlib.suppress(ProxyUnavailable):  # Usually, no process is left.
+            call_all(path, [{"operation": "shutdown"}])
