@@ -240,13 +240,17 @@ def remove(name: str, peers: str, output: str) -> int:
       raftchaos node remove node-2
     """
 
-    async def remove_node(client: Client) -> tuple[bool, NodeRemovalResponse]:
-        had_failed = (await client.node(name)).status is NodeStatus.FAILED
-        return had_failed, await client.remove_node(name)
+    async def remove_node(client: Client) -> tuple[NodeView, NodeRemovalResponse]:
+        return await client.node(name), await client.remove_node(name)
 
-    had_failed, response = call_peer(peers, remove_node)
+    node, response = call_peer(peers, remove_node)
+    had_failed = node.status is NodeStatus.FAILED
     exit_code = unconfirmed_exit_code(response.unconfirmed_faults)
     lines = [f"{escape(name)} is no longer a member of the cluster", *unconfirmed_parts(response.unconfirmed_faults)]
+    if node.recently_used_proxies and not had_failed:
+        lines.append(
+            f"its peer exits, and closes these proxies in use: {escape(', '.join(node.recently_used_proxies))}"
+        )
     if had_failed and not exit_code:  # The cluster does not list the faults of the toxiproxy API.
         lines.append(
             "if its machine still runs, run `raftchaos fault revert --all` there to revert any remaining faults"

@@ -182,3 +182,11 @@ def test_peers_that_reload_together_change_their_protocol_without_losing_traffic
     with SteadyTraffic({"kept alive": client.ask}) as traffic, ThreadPoolExecutor() as pool:
         assert all(pool.map(reload, (peer, other)))
     traffic.assert_none_failed()
+
+
+def test_removing_a_node_names_the_proxies_that_it_closes(shop: Shop) -> None:
+    cluster = shop.start(2).cluster
+    wait_until(lambda: cluster[NAME].get("/api/v1/nodes/node-2")["recentlyUsedProxies"], 30, "the traffic is seen")
+    assert "closes these proxies in use: web" in cluster[NAME].cli("node", "remove", "node-2").stdout
+    cluster["node-2"].wait_exit(30)
+    cluster["node-2"].wait_childless()
