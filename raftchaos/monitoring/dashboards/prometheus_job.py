@@ -190,6 +190,7 @@ async def _ensure_token(
     if reusable := _find_reusable_token(text, tokens, now):
         token = JobToken(reusable.name, reusable.expires_ms, is_new=False, is_shared=is_shared)
     else:
+        _check_writable(file, permissions)  # A token that cannot be stored would stay valid, unused, for a year.
         # Names must be unique, and another folder may hold the token of another Prometheus.
         name = f"prometheus-{secrets.token_hex(4)}"
         issued = await client.create_token(name, "viewer", _TOKEN_LIFETIME_SECONDS)
@@ -197,6 +198,13 @@ async def _ensure_token(
         token = JobToken(name, issued.expires_ms, is_new=True, is_shared=is_shared)
     write_atomically(file, text.encode(), permissions)
     return token
+
+
+def _check_writable(file: Path, permissions: Permissions) -> None:
+    """Raise `HostEnvironmentError` unless a file with these permissions can be written beside `file`."""
+    trial_file = file.with_name(f"{file.name}.trial")
+    write_atomically(trial_file, b"trial", permissions)
+    trial_file.unlink(missing_ok=True)
 
 
 def _read_token_file(file: Path) -> tuple[str, Permissions]:
@@ -210,7 +218,7 @@ def _read_token_file(file: Path) -> tuple[str, Permissions]:
         return "", private
     except OSError as error:
         raise HostEnvironmentError(f"cannot read {file}: {error.strerror}") from error
-    if folder_status.st_uid != os.geteuid() or folder_status.st_mode & stat.S_IWOTH:
+    if folder_status.st_uid != os.geteuid() or folder_status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
         return text, private  # Another user may have created the file in order to be given the token.
     return text, Permissions(stat.S_IMODE(status.st_mode), status.st_uid, status.st_gid)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import stat
 import time
@@ -15,7 +16,7 @@ import yaml
 from raftchaos.cluster.client import Client, Credentials
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.common.errors import NoQuorum
+from raftchaos.common.errors import HostEnvironmentError, NoQuorum
 from raftchaos.common.network.http_client import http_session
 from raftchaos.monitoring.dashboards.export import export
 from raftchaos.monitoring.dashboards.prometheus_job import ExportedJob, export_job, read_cluster
@@ -113,6 +114,32 @@ async def test_the_job_stays_as_it_was_if_no_token_can_be_issued(exporter: Expor
     with pytest.raises(NoQuorum):
         await exporter.export(days_later=185)
     assert exporter.contents() == before
+
+
+async def test_no_token_is_issued_if_its_file_cannot_be_written(
+    exporter: Exporter, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse_group(descriptor: int, uid: int, gid: int) -> None:
+        """Fail as for a user outside the group. The kernel would not refuse root, who may be running the tests."""
+        if gid == NOBODY:
+            raise PermissionError(errno.EPERM, os.strerror(errno.EPERM))
+
+    monkeypatch.setattr(os, "fchown", refuse_group)
+    before = exporter.contents()
+    tokens = exporter.secured.peer.state.access.tokens
+    with pytest.raises(HostEnvironmentError, match="not permitted"):
+        await exporter.export(gid=NOBODY)
+    assert exporter.secured.peer.state.access.tokens == tokens
+    assert exporter.contents() == before
+
+
+@pytest.mark.parametrize("folder_mode", [0o775, 0o757])
+async def test_a_file_that_others_could_have_made_does_not_keep_its_mode(exporter: Exporter, folder_mode: int) -> None:
+    exporter.token_file.parent.chmod(folder_mode)
+    exporter.token_file.touch()
+    exporter.token_file.chmod(0o644)
+    await exporter.export()
+    assert exporter.permissions()[0] == 0o600
 
 
 async def test_a_token_that_can_write_is_replaced(exporter: Exporter) -> None:
