@@ -198,6 +198,13 @@ MUTANTS = (
         "pass",
     ),
     Mutant(
+        "the failed revert of a node that was lost counts toward the blast radius",
+        "cluster.state_machine.apply.reverts:record_late_failure",
+        "REVERT_FAILED",
+        UNCONFIRMED,
+        "True",
+    ),
+    Mutant(
         "the faults of a removed node stay listed",
         "cluster.state_machine.apply.nodes:remove_node",
         "is_first_release_cluster",

@@ -79,6 +79,11 @@ def _plan_task(round_: PlanningRound, progress: Progress) -> list[Command]:
     if _is_halt_in_flight(round_, progress):
         return []
     unreverted_runs = [run for run in progress.runs if run.status is RunStatus.REVERT_FAILED]
+    unreverted_runs += [
+        record.run
+        for run_id, record in sorted(round_.state.unreverted_runs.items())
+        if run_id.task == task.id and record.is_late_failure and record.is_known_active
+    ]
     if unreverted_runs:
         explanation = Explanation.of(ReasonCategory.STEP_FAILED, not_reverted(unreverted_runs[0]))
         return [_wind_down(round_, task, TaskStatus.REVERT_FAILED, explanation)]

@@ -106,6 +106,15 @@ def _check_live_runs(state: ClusterState) -> Iterator[str]:
             yield f"the run {key} is {run.status} and was never granted"
 
 
+def _runs_under_limits(state: ClusterState) -> list[Run]:
+    """Return the runs that have counted toward the limits ever since they were granted.
+
+    A lost run counts again once its node reports a failed revert, but other runs may have taken its place by then.
+    """
+    late_failures = {record.id for record in state.unreverted_runs.values() if record.is_late_failure}
+    return [run for run in runs_in_blast_radius(state) if run.id not in late_failures]
+
+
 def _check_blast_radius(state: ClusterState) -> Iterator[str]:
     """Check the limits on simultaneous faults (guarantees G5 and G7 of `docs/explanations/guarantees.md`).
 
@@ -113,7 +122,7 @@ def _check_blast_radius(state: ClusterState) -> Iterator[str]:
     affected nodes and pods in the whole cluster stays within each task's limits. A task's limits are checked only while
     the task has faults of its own, because a waiting task affects nothing.
     """
-    runs = runs_in_blast_radius(state)
+    runs = _runs_under_limits(state)
     affected_nodes = nodes_of(runs)
     affected_pods = pods_of(state, runs)
     for key in sorted(state.tasks):
@@ -137,7 +146,7 @@ def _check_blast_radius(state: ClusterState) -> Iterator[str]:
 
 def _check_scans(state: ClusterState) -> Iterator[str]:
     """Check that no scan shares a target with another run."""
-    runs = sorted(runs_in_blast_radius(state), key=lambda run: run.id)
+    runs = sorted(_runs_under_limits(state), key=lambda run: run.id)
     scan_runs = [run for run in runs if SCAN in fault_keys(state, run)]
     for scan_run, run in product(scan_runs, runs):
         if run.id != scan_run.id and run.node == scan_run.node and not set(run.targets).isdisjoint(scan_run.targets):

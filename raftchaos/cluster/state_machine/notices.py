@@ -11,6 +11,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos.common.records.record import Count, Record
+from raftchaos.common.schema.reason import NameSample
 from raftchaos.experiments.reasons.explanation import Explanation
 
 
@@ -50,6 +51,11 @@ class Notice(Record, frozen=True):
     """The sorted names of the receivers that are not known to have received the notice."""
     explanation: Explanation = Explanation()
     """The structured reasons for a verdict, which are turned into text on delivery. Empty for other notices."""
+    unconfirmed_nodes: NameSample | None = None
+    """The nodes on which the task's faults may still have been active at its end.
+
+    None if every fault was reverted or dismissed, and for notices other than verdicts.
+    """
 
     @property
     def position(self) -> tuple[int, int]:

@@ -95,11 +95,13 @@ class UnrevertedRun(Record, frozen=True, omit_defaults=True):
     """The record of a run whose revert is not confirmed. It outlives the run's task and the run's node."""
 
     run: Run
-    """The run with its targets, as it was when it ended."""
+    """The run with its targets, as it was when it ended, except for the status and reason of a late failure."""
     fault_types: tuple[str, ...] = ()
     is_node_removed: bool = False
     dismissed_by: str | None = None
     """The name of the operator who has taken over the responsibility for the faults, or None."""
+    is_late_failure: bool = False
+    """Whether the node reported its failed revert only after the cluster had lost the node and ended the run."""
 
     @property
     def id(self) -> RunId:

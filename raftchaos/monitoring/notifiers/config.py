@@ -4,8 +4,9 @@
       - {name: pager, type: webhook, url: "https://example.com/hooks/chaos", secret-file: /etc/raftchaos/pager.secret}
       - {name: chat, type: slack, url-file: /etc/raftchaos/chat.url}
 
-With `only: failures`, a receiver is not notified of tasks whose verdict is `passed` or `observed`. A Slack URL is
-a secret, so it is read from a file, as is a webhook's secret key. Both files are read at startup.
+With `only: failures`, a receiver is not notified of tasks whose verdict is `passed` or `observed`, unless their faults
+may still be active. A Slack URL is a secret, so it is read from a file, as is a webhook's secret key. Both files are
+read at startup.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ class NotifierSettings:
     file: str
     """The path of the file that contains the webhook's secret key or the Slack URL."""
     only_failures: bool = False
-    """Whether to skip notifications for tasks whose verdict is `passed` or `observed`."""
+    """Whether to skip notifications for tasks whose verdict is `passed` or `observed` and that left no fault behind."""
 
 
 def notifier_settings(entries: list[dict[str, str]]) -> tuple[NotifierSettings, ...]:

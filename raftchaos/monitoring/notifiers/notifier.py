@@ -79,7 +79,8 @@ class Notifier:
         Raises:
             DeliveryError: The receiver did not respond with a 2xx status in time.
         """
-        if self._only_failures and notice.verdict in (Verdict.PASSED, Verdict.OBSERVED):
+        has_ended_well = notice.verdict in (Verdict.PASSED, Verdict.OBSERVED) and notice.unconfirmed_nodes is None
+        if self._only_failures and has_ended_well:
             return
         headers = {
             "User-Agent": f"raftchaos/{VERSION}",

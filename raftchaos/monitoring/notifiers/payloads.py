@@ -16,7 +16,7 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from raftchaos.cluster.state_machine.notices import Notice, NoticeKind
-from raftchaos.common.schema.reason import Abridged
+from raftchaos.common.schema.reason import Abridged, NameSample
 from raftchaos.experiments.reasons.sentences import describe_explanation
 
 ID_HEADER: Final = "Raftchaos-Id"
@@ -30,7 +30,7 @@ def global_notice_id(cluster: str, notice: Notice) -> str:
 
 
 def describe_notice(notice: Notice) -> str:
-    """Return a one-sentence description of a notice."""
+    """Return a one-line description of a notice."""
     reason = notice.reason or describe_explanation(notice.explanation, plain=True)
     reason_suffix = f": {reason}" if reason else ""
     actor_suffix = f" by {notice.caller_name}" if notice.caller_name else ""
@@ -38,7 +38,17 @@ def describe_notice(notice: Notice) -> str:
         return f"The fault of run {notice.run} on {notice.node} could not be reverted{reason_suffix}"
     if notice.kind == NoticeKind.HALTED:
         return f"The cluster was halted from {notice.node}{actor_suffix}{reason_suffix}"
-    return f"Task {notice.task} has ended: {notice.status}, verdict {notice.verdict}{reason_suffix}"
+    outcome = f"Task {notice.task} has ended: {notice.status}, verdict {notice.verdict}{reason_suffix}"
+    if notice.unconfirmed_nodes is None:
+        return outcome
+    return f"{outcome.removesuffix('.')}. {_describe_unconfirmed(notice.unconfirmed_nodes)}"
+
+
+def _describe_unconfirmed(nodes: NameSample) -> str:
+    names = ", ".join(nodes.first)
+    if omitted_count := nodes.total - len(nodes.first):
+        names += f" and {omitted_count} more"
+    return f"Its faults may still be active on {names}: the revert is not confirmed. Run `raftchaos fault list`."
 
 
 def webhook_body(cluster: str, notice: Notice) -> bytes:
@@ -61,6 +71,7 @@ def webhook_body(cluster: str, notice: Notice) -> bytes:
             for reason in notice.explanation.reasons
         ],
         "by": notice.caller_name,
+        "revertUnconfirmed": notice.kind == NoticeKind.REVERT_FAILED or notice.unconfirmed_nodes is not None,
     }
     return json.dumps(payload, ensure_ascii=False).encode("utf-8", "replace")
 

@@ -191,17 +191,21 @@ def _reconcile_local(view: View, local: LocalRun) -> Iterator[Action]:
             yield from _reconcile_irreversible(view, local, desired)
         else:
             yield from _reconcile_active(view, local, desired)
-    elif (
-        local.phase is LocalRunPhase.REVERTING
-        and local.stuck
-        and _is_own_run(view, desired)
-        and desired is not None
-        and desired.live
-    ):
+    elif local.phase is LocalRunPhase.REVERTING and local.stuck and _is_failure_unreported(view, local, desired):
         # Reverting has kept failing (`stuck`), and `problem` is the latest error.
         yield ReportFinished(local.id, RunStatus.REVERT_FAILED, local.problem, local.effects)
     elif local.phase is LocalRunPhase.REVERTED and view.log_replayed:
         yield from _reconcile_reverted(view, local, desired)
+
+
+def _is_failure_unreported(view: View, local: LocalRun, desired: Run | None) -> bool:
+    """Return whether the cluster still takes a run that cannot be reverted for live, or for lost with its node."""
+    if desired is not None and desired.live:
+        return _is_own_run(view, desired)
+    record = view.state.unreverted_runs.get(local.id) if view.log_replayed else None
+    if record is None or not record.can_be_confirmed_by(view.node):
+        return False
+    return record.run.status is not RunStatus.REVERT_FAILED
 
 
 def _reconcile_active(view: View, local: LocalRun, desired: Run | None) -> Iterator[Action]:

@@ -182,3 +182,18 @@ def test_a_peer_whose_processes_are_all_frozen_for_a_while(cluster: Cluster, tmp
         cluster.wait_ready()
         for row, exit_code, output in scene.results(is_member=True):
             assert (exit_code, "is confirmed" in output) == (scene.code_afterward(row), False), output
+
+
+@pytest.mark.timeout(600)
+def test_a_lost_peer_that_returns_and_cannot_revert(cluster: Cluster, tmp_path: Path) -> None:
+    with injected_fault(cluster, tmp_path, seconds=300) as scene:
+        scene.signal_all_processes(signal.SIGSTOP)
+        scene.check_waiting_command()
+        scene.signal_all_processes(signal.SIGCONT)
+        wait_until(lambda: scene.metric() == {"revertFailed": 1}, 180, "the node has reported the failure")
+        listing = scene.peer.cli("fault", "list")
+        scene.assert_admits_fault("fault list", listing.returncode, listing.stdout, 6)
+        assert "Remove the cause of the failure" in listing.stdout
+        scene.repair()
+        wait_until(lambda: not scene.metric(), 60, "the node has confirmed the revert")
+        assert not scene.effect.exists()

@@ -17,15 +17,19 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.cluster.state_machine import task_summary
+from raftchaos.cluster.state_machine.apply.reverts import is_first_release_cluster
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.cluster.state_machine.commands import NoticesDelivered
 from raftchaos.cluster.state_machine.notices import Notice, NoticeKind
 from raftchaos.cluster.state_machine.results import CommandResult, ok
 from raftchaos.cluster.state_machine.truncation import abridge_explanation
+from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common import limits
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.runs import RunStatus
+from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.text import clip
+from raftchaos.experiments.results.unconfirmed import left_behind, node_names
 from raftchaos.experiments.state.nodes import Node
 
 MAX_NOTICE_REASON_BYTES: Final = 256
@@ -55,7 +59,11 @@ def enqueue_notices(transaction: Transaction) -> None:
         notice = _build_notice(event, kind, names)
         if kind is NoticeKind.VERDICT:
             explanation = task_summary.decode_summary(transaction.finished_tasks[event.task]).explanation
-            notice = replace(notice, explanation=abridge_explanation(explanation, MAX_NOTICE_EXPLANATION_BYTES))
+            notice = replace(
+                notice,
+                explanation=abridge_explanation(explanation, MAX_NOTICE_EXPLANATION_BYTES),
+                unconfirmed_nodes=_unconfirmed_nodes(transaction, event.task),
+            )
         transaction.notices.put(notice.id, notice)
     while len(transaction.notices) > limits.MAX_PENDING_NOTICES:
         transaction.notices.drop(next(iter(transaction.notices)))
@@ -98,6 +106,14 @@ def _notice_kind(event: Event) -> NoticeKind | None:
         has_just_failed = event.data["to"] == revert_failed and event.data["from"] != revert_failed
         return NoticeKind.REVERT_FAILED if has_just_failed else None
     return NoticeKind.VERDICT if event.type is EventType.TASK_STATUS and "verdict" in event.data else None
+
+
+def _unconfirmed_nodes(transaction: Transaction, task: str) -> NameSample | None:
+    """Return the nodes on which a task has left faults behind, or None if there are none."""
+    if is_first_release_cluster(transaction):
+        return None
+    names = node_names(left_behind(unconfirmed_faults(transaction.commit(), task=task)))
+    return NameSample.from_names(names) if names else None
 
 
 def _build_notice(event: Event, kind: NoticeKind, names: tuple[str, ...]) -> Notice:

@@ -15,6 +15,7 @@ from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.common import limits
 from raftchaos.common.hints import InspectWith
+from raftchaos.common.runs import RunStatus
 from raftchaos.common.text import clip
 from raftchaos.experiments.state.runs import Run, UnrevertedRun
 
@@ -46,6 +47,19 @@ def record_lost_run(transaction: Transaction, live_run: Run) -> None:
         return  # There is nothing to revert.
     run = replace(transaction.runs[run_id], targets=live_run.targets)
     transaction.unreverted_runs.put(run_id, UnrevertedRun(run, transaction.base.fault_types_of(run_id)))
+
+
+def record_late_failure(transaction: Transaction, record: UnrevertedRun, problem: str) -> CommandResult:
+    """Record that a lost node has returned, and cannot revert a run that the cluster had ended in its absence.
+
+    The run keeps its status within its task, which may have finished by now. A repeated report changes nothing.
+    """
+    if record.run.status is RunStatus.REVERT_FAILED:
+        return results.ok(existing=True)
+    run = replace(record.run, status=RunStatus.REVERT_FAILED, reason=clip(problem, limits.MAX_RUN_REASON_BYTES))
+    transaction.unreverted_runs.put(run.id, replace(record, run=run, is_late_failure=True))
+    transaction.emit_run_status(run, str(record.run.status))
+    return results.ok(late=True)
 
 
 def drop_records_of(transaction: Transaction, node: str) -> None:

@@ -169,7 +169,7 @@ def run_active(transaction: Transaction, command: commands.RunActive) -> Command
 
 
 def run_finished(transaction: Transaction, command: commands.RunFinished) -> CommandResult:
-    """Record the end of a run. If the cluster has already ended the run, only its effects are added."""
+    """Record the end of a run. For a run that has already ended, record only its effects and its revert."""
     run = _find_run(transaction, command.run)
     run_id = _parse_run_id(command.run)
     record = None if run_id is None else transaction.unreverted_runs.get(run_id)
@@ -188,10 +188,11 @@ def run_finished(transaction: Transaction, command: commands.RunFinished) -> Com
     if command.status not in transitions.REPORTABLE_STATUSES:
         return results.refuse(results.USAGE, f"{results.quoted(command.status)} is not a final run status")
     status = RunStatus(command.status)
-    if unreverted_run is not None and status is not RunStatus.REVERT_FAILED:
-        return _record_late_revert(transaction, unreverted_run, run, command)
-    if run is None:
-        return results.ok(existing=True)
+    if record is not None:
+        if status is RunStatus.REVERT_FAILED:
+            return reverts.record_late_failure(transaction, record, command.reason)
+        return _record_late_revert(transaction, record.run, run, command)
+    assert run is not None
     effects = _bounded_effects(transaction, run, command)
     if run.live:
         reason = command.reason

@@ -154,7 +154,7 @@ class Transaction:
         """Add a new run."""
         transitions.check_run(None, transitions.PLAN, run.status)
         self.runs.put(run.id, run)
-        self._emit_run_status(run, "")
+        self.emit_run_status(run, "")
 
     def transition_run(self, run: Run, cause: str, status: RunStatus, **changes: Any) -> Run:
         """Change a run's status and other fields, and emit the event.
@@ -172,7 +172,7 @@ class Transaction:
             targets = updated.targets if status is RunStatus.REVERT_FAILED else ()
             updated = replace(updated, ended_ms=self.context.wall_ms, targets=targets)
         self.runs.put(run.id, updated)
-        self._emit_run_status(updated, str(run.status))
+        self.emit_run_status(updated, str(run.status))
         return updated
 
     def transition_task(self, task: Task, cause: str, status: TaskStatus, **changes: Any) -> Task:
@@ -202,7 +202,8 @@ class Transaction:
             notices_dropped=self.notices_dropped,
         )
 
-    def _emit_run_status(self, run: Run, previous_status: str) -> None:
+    def emit_run_status(self, run: Run, previous_status: str) -> None:
+        """Emit the event of a change in a run's status."""
         data: dict[str, Any] = {
             "from": previous_status,
             "to": str(run.status),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from msgspec.structs import replace
 
 from raftchaos.cluster.state_machine import commands as c
@@ -10,6 +11,7 @@ from raftchaos.cluster.state_machine.apply.restore import prepare_restored_state
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.cluster.state_machine.notices import Notice
 from raftchaos.common import limits
+from raftchaos.common.schema.reason import NameSample
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import NoResponseInTime
 from raftchaos.experiments.state.statuses import ReasonCategory
@@ -79,6 +81,34 @@ def test_a_failed_revert_creates_one_notice() -> None:
     driver.must(replace(failed, effects=[{"affected": 3}]))  # its effect comes late
     (notice,) = notices(driver)
     assert (notice.kind, notice.run, notice.node, notice.reason) == ("revertFailed", "t/1/0/n1/1", "n1", "it is stuck")
+
+
+def cluster_with_lost_run() -> StateMachineDriver:
+    """Return a cluster with a receiver, in which the node n2 has just been lost during a fault of the task t."""
+    driver = cluster_with_receivers("pager", nodes=2)
+    driver.accept("t", orchestration("parallel"))
+    driver.until(lambda: [run.status for run in driver.state.runs.values()] == ["active"] * 2)
+    driver.fail("n2")
+    return driver
+
+
+@pytest.mark.parametrize("is_confirmed", [False, True])
+def test_a_verdict_names_the_nodes_whose_faults_may_still_be_active(is_confirmed: bool) -> None:
+    driver = cluster_with_lost_run()
+    if is_confirmed:
+        driver.must(c.RunFinished("t/1/0/n2/1", "n2", 1, "interrupted"))
+    driver.finish("t")
+    (notice,) = notices(driver)
+    assert notice.unconfirmed_nodes == (None if is_confirmed else NameSample(("n2",), 1))
+
+
+def test_a_lost_node_that_then_fails_to_revert_creates_one_notice() -> None:
+    driver = cluster_with_lost_run()
+    driver.finish("t")
+    for _ in range(2):
+        driver.must(c.RunFinished("t/1/0/n2/1", "n2", 1, "revertFailed", "it is stuck"))
+    _, notice = notices(driver)
+    assert (notice.kind, notice.run, notice.node, notice.reason) == ("revertFailed", "t/1/0/n2/1", "n2", "it is stuck")
 
 
 def test_a_notice_is_removed_once_every_receiver_has_it() -> None:

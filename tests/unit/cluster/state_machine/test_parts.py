@@ -180,9 +180,10 @@ def _largest_notice(index: int) -> Notice:
     reason = "r" * MAX_NOTICE_REASON_BYTES
     # A real notice has either a reason or an explanation, so one with both is an upper bound.
     explanation = Explanation.of(None, CancelRequested("r" * MAX_NOTICE_EXPLANATION_BYTES))
-    return Notice(
+    notice = Notice(
         f"{2**60}-{index}", "revertFailed", 2**60, task, run, name, "revertFailed", "", reason, name, names, explanation
     )
+    return replace(notice, unconfirmed_nodes=NameSample.from_names([name] * limits.MAX_NODES))
 
 
 def _largest_access() -> Access:

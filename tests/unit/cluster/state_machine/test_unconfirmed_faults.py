@@ -7,6 +7,7 @@ from collections.abc import Callable
 import msgpack
 import pytest
 
+from raftchaos.cluster.planning.blast_radius import runs_in_blast_radius
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
 from raftchaos.cluster.state_machine.apply.restore import prepare_restored_state
@@ -73,8 +74,11 @@ def test_its_node_confirms_it_by_a_report_or_a_restart(
     restarting = after_failure(failure)
     if is_dismissed:
         reporting.must(c.DismissFault(RUN))
-    reporting.must(c.RunFinished(RUN, "n1", 1, "revertFailed"))
     assert listed(reporting) == [(RUN, UnconfirmedStatus.DISMISSED if is_dismissed else status)]
+    reporting.must(c.RunFinished(RUN, "n1", 1, "revertFailed"))
+    assert listed(reporting) == [
+        (RUN, UnconfirmedStatus.DISMISSED if is_dismissed else UnconfirmedStatus.REVERT_FAILED)
+    ]
     reporting.must(c.RunFinished(RUN, "n1", 1, "interrupted"))
     restarting.restart("n1")
     assert listed(reporting) == listed(restarting) == []
@@ -87,6 +91,25 @@ def test_a_new_node_with_the_same_name_confirms_nothing(failure: Failure, status
     driver.must(driver.registration("n1", directory="another"))
     assert not driver.do(c.RunFinished(RUN, "n1", 1, "interrupted"))["ok"]
     assert listed(driver) == [(RUN, status)]
+
+
+def test_a_lost_node_that_then_fails_to_revert_counts_toward_the_blast_radius() -> None:
+    driver = after_failure(lose_node)
+    assert not runs_in_blast_radius(driver.state)
+    driver.must(c.RunFinished(RUN, "n1", 1, "revertFailed", "it is stuck"))
+    (fault,) = unconfirmed_faults(snapshot.unpack(driver.machine.snapshot()).state)
+    assert (fault.status, fault.problem, fault.faults) == (UnconfirmedStatus.REVERT_FAILED, "it is stuck", ("latency",))
+    assert [(str(run.id), run.targets) for run in runs_in_blast_radius(driver.state)] == [(RUN, ("proxy:web",))]
+
+
+def test_a_lost_node_that_then_fails_to_revert_ends_the_task_that_went_on_without_it() -> None:
+    driver = StateMachineDriver(2)
+    driver.accept("t", orchestration("sequential", step("one", 60)))
+    driver.until(lambda: any(run.status == "active" for run in driver.state.runs.values()))
+    driver.fail("n1")
+    driver.until(lambda: any(run.status == "active" for run in driver.state.runs.values()))
+    driver.must(c.RunFinished(RUN, "n1", 1, "revertFailed", "it is stuck"))
+    assert driver.finish("t").status == "revertFailed"
 
 
 def test_a_dismissal_names_its_caller_and_frees_the_target() -> None:
@@ -131,12 +154,14 @@ def test_the_log_of_the_first_release_gives_the_same_state_as_its_snapshot(failu
     driver = StateMachineDriver(2)
     for name, node in driver.nodes.items():
         node.incarnation += 1
-        driver.must(driver.registration(name, version=c.FIRST_RELEASE))
+        driver.must(driver.registration(name, version=c.FIRST_RELEASE, notifiers=["pager"]))
     after_failure(failure, driver)
     # That release stored only the runs whose revert had failed, and nothing else about them.
     old_snapshot = msgpack.unpackb(driver.machine.snapshot(), strict_map_key=False)
     old_snapshot[1] = 14
     old_snapshot[9] = [record["run"] for record in old_snapshot[9] if record["run"][1] == "revertFailed"]
+    for notice in old_snapshot[18]:
+        del notice["unconfirmedNodes"]
     assert snapshot.unpack(msgpack.packb(old_snapshot)).state == driver.state
     driver.must(c.RemoveNode("n1"))
     assert listed(driver) == []

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.state_machine.notices import Notice
 from raftchaos.common.errors import HostEnvironmentError
-from raftchaos.common.schema.reason import Abridged
+from raftchaos.common.schema.reason import Abridged, NameSample
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system import threads
 from raftchaos.common.system.clock import SystemClock
@@ -92,6 +92,7 @@ async def test_a_webhook_is_signed_and_has_all_fields(tmp_path: Path) -> None:
         "reason": "a <b> & c",
         "reasonCodes": [],
         "by": "ops",
+        "revertUnconfirmed": False,
     }
     assert receiver.got[1][1] == body, "every attempt sends the same body"
 
@@ -137,6 +138,21 @@ async def test_a_receiver_can_subscribe_to_failures_only(tmp_path: Path) -> None
         for verdict in "passed", "failed", "observed", "inconclusive", "":
             await notifier.send(replace(VERDICT, verdict=verdict))
     assert [body["verdict"] for body in receiver.bodies] == ["failed", "inconclusive", ""]
+
+
+async def test_every_receiver_hears_that_a_fault_may_still_be_active(tmp_path: Path) -> None:
+    notice = replace(VERDICT, verdict="passed", reason="", unconfirmed_nodes=NameSample.from_names(["a", "b", "c"]))
+    async with NotificationReceiver() as receiver:
+        settings = NotifierSettings("pager", WEBHOOK, receiver.url, secret_file(tmp_path, KEY), only_failures=True)
+        await Notifier(settings, SystemClock(), CLUSTER, run_probe).send(notice)
+        await slack(tmp_path, receiver.url).send(notice)
+    webhook_payload, slack_payload = receiver.bodies
+    assert webhook_payload["revertUnconfirmed"]
+    assert webhook_payload["text"] == (
+        "Task checkout-1 has ended: completed, verdict passed. Its faults may still be active on a, b and 1 more: "
+        "the revert is not confirmed. Run `raftchaos fault list`."
+    )
+    assert slack_payload["text"].startswith(webhook_payload["text"])
 
 
 async def test_an_error_status_is_a_failure(tmp_path: Path) -> None:

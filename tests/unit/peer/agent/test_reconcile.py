@@ -384,3 +384,11 @@ def test_a_lost_run_is_confirmed_only_if_nothing_of_it_remains() -> None:
     assert list(reconcile(never_started).actions) == [ReportFinished(RUN, RunStatus.INTERRUPTED, "leaseEnded")]
     assert not reconcile(dataclasses.replace(never_started, unfinished_runs=frozenset({str(RUN)}))).actions
     assert not reconcile(dataclasses.replace(never_started, local_runs={RUN: local(LocalRunPhase.REVERTING)})).actions
+
+
+@pytest.mark.parametrize("recorded_status", [RunStatus.INTERRUPTED, RunStatus.REVERT_FAILED])
+def test_the_failed_revert_of_a_lost_run_is_reported_until_it_is_recorded(recorded_status: RunStatus) -> None:
+    node_view = view(local_run=local(LocalRunPhase.REVERTING, stuck=True, problem="no"))
+    state = replace(node_view.state, unreverted_runs={RUN: UnrevertedRun(run(recorded_status))})
+    expected = [ReportFinished(RUN, RunStatus.REVERT_FAILED, "no")] if recorded_status is RunStatus.INTERRUPTED else []
+    assert list(reconcile(dataclasses.replace(node_view, state=state)).actions) == expected
