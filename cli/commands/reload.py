@@ -10,12 +10,15 @@ import click
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import client_options
 from raftchaos.cli.views.output import escape, show
+from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
 from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError, Unreachable, UsageError
+from raftchaos.experiments.results.unconfirmed import left_behind
 
 if TYPE_CHECKING:
     from raftchaos.cluster.client import Client
     from raftchaos.cluster.messages.cluster import ClusterStatus, ReloadResponse
+    from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
 
 _RETURN_TIMEOUT_SECONDS: Final = 60.0
 _POLL_INTERVAL_SECONDS: Final = 0.2
@@ -23,11 +26,12 @@ _POLL_INTERVAL_SECONDS: Final = 0.2
 
 @click.command("reload")
 @client_options
-def command(peers: str, output: str) -> None:
+def command(peers: str, output: str) -> int:
     """Restart a peer with the code and the configuration file that are installed now, and wait until it is ready.
 
     The proxies keep their ports and their connections. The peer reverts its faults first, so drain its node if tasks
-    are running. If the new code rejects the configuration, the peer continues unchanged.
+    are running. If the new code rejects the configuration, the peer continues unchanged. If a fault cannot be reverted,
+    the peer does not become ready, and the exit code is 6.
 
     \b
     Example:
@@ -45,11 +49,25 @@ def command(peers: str, output: str) -> None:
         )
     reload = call_peer(peers, lambda client: client.reload(), warn_if_stale=False, allow_fallback=False)
     status = _wait_for_return(addresses[0], reload)
-    show(output, status, f"{escape(status.name)} is ready again, with release {escape(status.version)}")
+    if status.ready:
+        show(output, status, f"{escape(status.name)} is ready again, with release {escape(status.version)}")
+        return 0
+    faults = _own_faults_left_behind(status)
+    summary = f"{escape(status.name)} is running, but is not ready: {escape('; '.join(status.reasons))}"
+    show(output, status, summary, *unconfirmed_parts(faults))
+    return unconfirmed_exit_code(faults)
+
+
+def _own_faults_left_behind(status: ClusterStatus) -> list[UnconfirmedFault]:
+    return [fault for fault in left_behind(status.unconfirmed_faults) if fault.node == status.name]
 
 
 def _wait_for_return(address: str, reload: ReloadResponse) -> ClusterStatus:
-    """Return the status of the peer once it has started again and is ready. Raises `Unreachable` if it does not."""
+    """Return the status of the peer once it has started again and is ready, or has left a fault behind until the end.
+
+    Raises:
+        Unreachable: If the peer is not ready in time for another reason.
+    """
 
     async def read_status(client: Client) -> tuple[ClusterStatus, int]:
         # The registry is read first, so that the status is certain to come from the incarnation that it shows.
@@ -59,6 +77,7 @@ def _wait_for_return(address: str, reload: ReloadResponse) -> ClusterStatus:
     deadline = time.monotonic() + _RETURN_TIMEOUT_SECONDS
     while True:
         time.sleep(_POLL_INTERVAL_SECONDS)
+        is_overdue = time.monotonic() > deadline
         try:
             status, incarnation = call_peer(address, read_status, warn_if_stale=False, allow_fallback=False)
         except RaftchaosError as error:
@@ -66,8 +85,10 @@ def _wait_for_return(address: str, reload: ReloadResponse) -> ClusterStatus:
         else:
             if status.ready and incarnation > reload.incarnation:
                 return status
+            if is_overdue and not status.ready and _own_faults_left_behind(status):
+                return status
             problem = "; ".join(status.reasons) or "the cluster has not registered its new start"
-        if time.monotonic() > deadline:
+        if is_overdue:
             raise Unreachable(
                 f"{reload.name} is not ready {_RETURN_TIMEOUT_SECONDS:g} s after its reload: {problem}",
                 hint="read the peer's log. If the peer has exited, start it again: its proxies relay without it for "

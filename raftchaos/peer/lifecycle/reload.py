@@ -29,6 +29,7 @@ from raftchaos.common.subprocesses import spawn
 from raftchaos.common.text import join_names
 from raftchaos.peer.agent.proxy_config import listen_on, parse_configured_proxy, validate_proxy
 from raftchaos.peer.config import PeerSettings
+from raftchaos.peer.toxiproxy.config_file import read_definitions
 from raftchaos.proxy.control.inherited import inherited_proxy_addresses
 
 _CHECK_OPTION: Final = "--check-reload"
@@ -94,6 +95,8 @@ def check_settings(settings: PeerSettings, running_peer: tuple[str, str, str]) -
         if new != old:
             raise Refused(f"a reload cannot change `{option}` from {old} to {new}; that needs a stop and a start")
     check_format_versions(settings.data_dir)
+    if settings.toxiproxy_config is not None:
+        read_definitions(settings.toxiproxy_config)
     running_addresses = inherited_proxy_addresses(settings.proxy_socket).values()
     own_ports = {parse_address(address)[1] for address in running_addresses if not address.startswith(UNIX_PREFIX)}
     for config in map(parse_configured_proxy, settings.proxies):

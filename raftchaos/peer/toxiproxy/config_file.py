@@ -28,7 +28,7 @@ async def load_config_file(path: Path, collection: ProxyCollection) -> None:
         HostEnvironmentError: A proxy cannot listen at its address.
         Refused: A proxy cannot be added or replaced, for example because it uses TLS.
     """
-    definitions = _read_definitions(path)
+    definitions = read_definitions(path)
     loaded: list[Json] = []
     try:
         await collection.populate(definitions, loaded)
@@ -38,7 +38,8 @@ async def load_config_file(path: Path, collection: ProxyCollection) -> None:
         raise _with_subject(error, _describe_proxy(path, len(loaded) + 1, definitions[len(loaded)].name)) from error
 
 
-def _read_definitions(path: Path) -> list[ProxyDefinition]:
+def read_definitions(path: Path) -> list[ProxyDefinition]:
+    """Return the proxies of the file. Raises `UsageError` if it cannot be read, or is invalid."""
     data = read_bytes(path)
     try:
         entries = proxy_entries(parse_json(data))

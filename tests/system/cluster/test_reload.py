@@ -20,6 +20,7 @@ from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
 from tests.support.processes.http_traffic import probe
 from tests.support.processes.kept_alive import KeptAliveHttp, SteadyTraffic, relaying_process
+from tests.support.processes.stuck_plugin import write_stuck_plugin
 
 NAME = "node-1"
 
@@ -136,6 +137,19 @@ def test_a_reload_that_opens_another_port_of_the_peer_keeps_the_connections(
     wait_until(lambda: "that is a port of this peer itself" in peer.output(), 30, "the new port is forbidden")
 
 
+@pytest.mark.timeout(300)
+def test_a_reload_names_a_fault_that_it_cannot_revert(cluster: Cluster, tmp_path: Path) -> None:
+    experiment = write_stuck_plugin(tmp_path)
+    cluster.config["plugins"] = str(tmp_path / "plugins")
+    cluster.start(1)
+    cluster.submit(experiment)
+    wait_until((tmp_path / "active").exists, 30, "the fault is active")
+    result = cluster.peers[NAME].cli("reload")
+    (tmp_path / "repaired").touch()
+    assert (result.returncode, "plugin:stuck" in result.stdout) == (6, True), result.stdout + result.stderr
+    wait_until(lambda: not (tmp_path / "active").exists(), 60, "the fault is reverted")
+
+
 def test_a_reload_that_would_fail_is_refused(shop: Shop, peer: CopiedPeer, client: KeptAliveHttp) -> None:
     incarnation = peer.get(f"/api/v1/nodes/{NAME}")["incarnation"]
     (web,) = shop.proxies(NAME)
@@ -143,6 +157,11 @@ def test_a_reload_that_would_fail_is_refused(shop: Shop, peer: CopiedPeer, clien
     refusal = peer.cli("reload")
     assert (refusal.returncode, "continues unchanged" in refusal.stderr) == (5, True), refusal.stderr
     peer.config.write_text(json.dumps({"proxies": [{**web, "listen": web["upstream"], "upstream": "127.0.0.1:9"}]}))
+    assert "continues unchanged" in peer.cli("reload").stderr
+    toxiproxy_file = peer.root / "toxiproxy.json"
+    toxiproxy_file.write_text("[{")
+    toxiproxy = {"toxiproxy-listen": f"127.0.0.1:{free_port()}", "toxiproxy-config": str(toxiproxy_file)}
+    peer.config.write_text(json.dumps({"proxies": [web], **toxiproxy}))
     assert "continues unchanged" in peer.cli("reload").stderr
     peer.config.write_text(json.dumps({"proxies": [web]}))
     peer.version_file.write_text("raise ImportError('half installed')\n")
