@@ -19,7 +19,7 @@ from typing import Any, Final, TypeVar
 from raftchaos.cluster.log_clock import LogClock
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common import limits
-from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.errors import RaftchaosError, RevertFailed
 from raftchaos.common.identity.usage_lock import TaskOwners, UsageLock
 from raftchaos.common.subprocesses.spawn import new_event_loop
 from raftchaos.common.system.clock import SystemClock
@@ -231,8 +231,13 @@ async def _serve(
             is_stopped = stop_requested.is_set() and not reloader.is_requested
             is_final = is_stopped or is_temporary or peer.shutdown_monitor.removed
             await _close(peer, with_proxies=is_final, is_reload=reloader.is_requested)
-    if not reloader.is_requested:
-        LOGGER.info("%s has ended", settings.name)
+    if reloader.is_requested:
+        return
+    LOGGER.info("%s has ended", settings.name)
+    if runs := sorted({fault.run for fault in peer.agent.unreverted_faults()}):
+        raise RevertFailed(
+            f"the faults of {join_names(runs)} may still be active; the reaper keeps trying to revert them"
+        )
 
 
 async def _shut_down(peer: Peer, peer_task: asyncio.Task[None]) -> None:

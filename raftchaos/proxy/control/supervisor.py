@@ -287,6 +287,7 @@ class ProxySupervisor:
             self.has_inherited_process = True
             self._draining.processes.append(process)
             await process.call(lambda client: client.set_faults(()))
+            await process.refresh()
 
     async def _take_over_listeners(self, process: DrainingProcess) -> None:
         """Let the current process accept on the sockets of a replaced one, and only then have that one stop.

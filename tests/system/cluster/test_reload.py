@@ -183,7 +183,6 @@ def test_a_start_that_fails_leaves_the_proxies_relaying(shop: Shop, peer: Copied
 def test_stopping_for_good_names_the_proxies_and_ends_every_process(peer: CopiedPeer, client: KeptAliveHttp) -> None:
     peer.upgrade()
     reload(peer)
-    wait_until(lambda: peer.get("/api/v1/proxies")["proxies"][0]["stats"]["active"], 30, "the connection is counted")
     assert peer.stop() == 0
     assert "stops when this peer exits, closing 1 connection" in peer.output()
     assert client.ask() != 200
@@ -209,3 +208,13 @@ def test_removing_a_node_names_the_proxies_that_it_closes(shop: Shop) -> None:
     assert "closes these proxies in use: web" in cluster[NAME].cli("node", "remove", "node-2").stdout
     cluster["node-2"].wait_exit(30)
     cluster["node-2"].wait_childless()
+
+
+def test_a_peer_that_stops_without_reverting_a_fault_exits_with_6(cluster: Cluster, tmp_path: Path) -> None:
+    experiment = write_stuck_plugin(tmp_path)
+    cluster.config["plugins"] = str(tmp_path / "plugins")
+    cluster.start(1).submit(experiment)
+    wait_until((tmp_path / "active").exists, 30, "the fault is active")
+    assert (cluster[NAME].stop(60), (tmp_path / "active").exists()) == (6, True)
+    (tmp_path / "repaired").touch()
+    wait_until(lambda: not (tmp_path / "active").exists(), 60, "the reaper has reverted the fault")
