@@ -134,6 +134,15 @@ def test_halt_and_status_reach_the_other_members_if_the_peer_is_frozen_or_stoppe
     assert machine.cli("status", "--peer", f"127.0.0.1:{machine.peer.api}").returncode == 3
 
 
+@pytest.fixture
+def no_other_peers(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Hide the records of the peers of earlier tests, which a command would suggest."""
+    with TemporaryDirectory() as runtime_dir:  # The path of a socket must be short.
+        monkeypatch.setenv(RUNTIME_DIR_VARIABLE, runtime_dir)
+        yield
+
+
+@pytest.mark.usefixtures("no_other_peers")
 def test_a_stopped_single_peer_is_named_instead_of_the_advice_to_found_a_cluster(cluster: Cluster) -> None:
     (peer,) = cluster.start(1).running()
     wait_until(lambda: read_address_book(peer.data), 60, "the peer has stored its address")

@@ -57,7 +57,9 @@ def check_panels(tmp_path: Path) -> Callable[..., None]:
     return check
 
 
-def peer_series(job: str, peers: int, extra: str = "", health: float = 95, **values: float) -> dict[str, str]:
+def peer_series(
+    job: str, peers: int, extra: str = "", health: float = 95, lost_runs: float = 0, **values: float
+) -> dict[str, str]:
     """Return series with the same values on each peer. Only the first peer is the leader."""
     series = {}
     for number in range(peers):
@@ -65,6 +67,7 @@ def peer_series(job: str, peers: int, extra: str = "", health: float = 95, **val
         series[f"raftchaos_is_leader{{{target}}}"] = f"{int(number == 0)}x60"
         series[f"raftchaos_raft_applied_index{{{target}}}"] = "70x60"
         series[f'raftchaos_health_score{{{target}, component="total"}}'] = f"{health}x60"
+        series[f'raftchaos_unconfirmed_reverts{{{target}, status="nodeLost"}}'] = f"{lost_runs}x60"
         for name, value in values.items():
             series[f"raftchaos_{name}{{{target}}}"] = f"{value}x60"
         for node in range(peers):
@@ -102,6 +105,10 @@ def test_it_is_not_safe_to_start_while_a_service_is_unhealthy(check_panels: Call
 
 def test_it_is_not_safe_to_start_while_faults_are_active(check_panels: Callable[..., None]) -> None:
     check_panels(peer_series("j", 3, **{**HEALTHY, "active_faults": 1}), {("overview", "Safe to start"): {"{}": 0}})
+
+
+def test_it_is_not_safe_to_start_while_a_revert_is_unconfirmed(check_panels: Callable[..., None]) -> None:
+    check_panels(peer_series("j", 3, lost_runs=1, **HEALTHY), {("overview", "Safe to start"): {"{}": 0}})
 
 
 def test_it_is_not_safe_to_start_while_there_is_a_warning(check_panels: Callable[..., None]) -> None:
