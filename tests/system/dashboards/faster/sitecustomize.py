@@ -36,7 +36,6 @@ def accelerate() -> None:
     raftchaos.common.system.clock.SystemClock = FasterClock  # type: ignore[assignment, misc]
 
     from raftchaos.analytics.analyst import insight_updater, loop, protocol, service
-    from raftchaos.analytics.recording import store as recording_store
     from raftchaos.analytics.recording import uptime
     from raftchaos.analytics.recording.faults import KnownFault
     from raftchaos.analytics.recording.store import ChaosAnalytics
@@ -48,9 +47,9 @@ def accelerate() -> None:
         match message:
             case protocol.TrafficUpdate():
                 bucket = TrafficBucket.decode(message.bucket)
-                return replace(
-                    message, bucket=replace(bucket, at=int(accelerated(bucket.at)), step=bucket.step).encode()
-                )
+                # The bucket must cover its whole minute, because seconds without a bucket are unknown.
+                stretched = replace(bucket, at=int(accelerated(bucket.at)), step=int(SPEED * bucket.step))
+                return replace(message, bucket=stretched.encode())
             case protocol.FaultUpdate():
                 return replace(message, faults=tuple(map(translated_fault, message.faults)))
             case protocol.ClusterEvent():
@@ -80,7 +79,6 @@ def accelerate() -> None:
     service.AnalystService.handle_message = lambda self, message: handle_message(self, translated(message))  # type: ignore[method-assign]
     # A bucket's real delay is unchanged, which amounts to minutes here.
     uptime.MAX_DELAY_SECONDS *= SPEED  # type: ignore[misc]
-    recording_store.MAX_DELAY_SECONDS = uptime.MAX_DELAY_SECONDS  # type: ignore[misc]
     loop.TICK_INTERVAL_SECONDS *= SPEED  # type: ignore[misc]
     # Take a reading in each accelerated minute.
     loop.HOST_SAMPLE_INTERVAL_SECONDS = SPEED / 3  # type: ignore[misc]
