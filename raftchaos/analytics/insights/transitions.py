@@ -91,7 +91,7 @@ class ShortWindow:
     def without_ended_breaches(self, limit: Limit, recent: Series, usual: float) -> Series:
         """Return the long readings with gaps in place of the breaches that have ended abruptly.
 
-        A line through such a breach would predict that it goes on, or comes back.
+        A line through such a breach would predict that it continues, or comes back.
         """
         positions = np.flatnonzero(np.isfinite(recent.values))
         readings = recent.readings

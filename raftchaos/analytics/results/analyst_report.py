@@ -31,7 +31,7 @@ COMPONENTS: Final = LatestComponents.__struct_fields__
 
 
 class ProxyLatency(Record, frozen=True):
-    """What the health score needs to know about the history of one proxy. A value of NaN means unknown."""
+    """The latency history of one proxy, for the health score. A value of NaN means unknown."""
 
     usual_ms: float = math.nan
     """The usual 95th percentile of latency, in milliseconds."""

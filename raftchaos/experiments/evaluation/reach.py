@@ -484,7 +484,7 @@ class ReachEvaluator:
 
 @dataclass(slots=True)
 class ReachAnalysis:
-    """One call of `ReachEvaluator.evaluate` with inputs that do not change, so that any thread can run it."""
+    """A call of `ReachEvaluator.evaluate` with inputs that do not change, so that any thread can run it."""
 
     evaluator: ReachEvaluator
     task: Task

@@ -48,7 +48,7 @@ _HEADER: Final = (
 
 @dataclass(frozen=True, slots=True)
 class ScrapedCluster:
-    """What the job needs to know about a cluster."""
+    """The properties of a cluster from which the job is built."""
 
     nodes: tuple[NodeView, ...]
     authorities: str | None

@@ -22,7 +22,7 @@ Obstacle = InsightWarning | UncheckedNode
 
 
 class ClusterWarnings(Protocol):
-    """What the nodes have answered when they were asked for their warnings."""
+    """The nodes' responses to a request for their warnings."""
 
     @property
     def warnings(self) -> Sequence[InsightWarning]:

@@ -5,7 +5,7 @@ arrived and the immutable replicated state, and gets back encoded commands. By t
 safe, because the state machine checks every command against the state and the term at its place in the log.
 
 The slowest part of a verdict, the `ReachAnalysis`, has a second thread. The planner meanwhile keeps watching the other
-tasks, so a breach never has to wait for somebody else's verdict before its faults are reverted.
+tasks, so a breach never has to wait for another task's verdict before its faults are reverted.
 """
 
 from __future__ import annotations

@@ -264,5 +264,5 @@ async def _close(peer: Peer, *, with_proxies: bool, is_reload: bool) -> None:
                 join_names(list(names)),
             )
     finally:
-        # A process without proxies is of no use to anybody while the peer is down.
+        # A process without proxies has nothing to relay while the peer is down.
         await peer.close(with_proxies=with_proxies or not peer.proxies.names())

@@ -37,7 +37,7 @@ log = logging.getLogger("raftchaos.proxy")
 
 
 class DrainingProcess:
-    """One replaced process, and what it has last reported."""
+    """A replaced process, with the counters that it has last reported."""
 
     def __init__(self, socket_path: Path, process: InheritedProcess, clock: Clock) -> None:
         self.socket_path = socket_path

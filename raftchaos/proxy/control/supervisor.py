@@ -251,7 +251,7 @@ class ProxySupervisor:
     async def _adopt(self) -> bool:
         """Take control of the process at the control socket if it runs the installed code, and return whether it does.
 
-        The socket of any other process is renamed, which makes room for a new one.
+        The socket of any other process is renamed, so that a new one can listen at its path.
         """
         inherited = await connect_to_inherited(self._socket_path, self._clock)
         if inherited is None:
