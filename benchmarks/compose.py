@@ -21,7 +21,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.scan.results import ScanResult
+from raftchaos.scan.results.scan_result import ScanResult
 from tests.applications.application import PASSWORD, SECRETS_FOLDER, Application, Deployment
 from tests.applications.catalog import gitea, kinto
 from tests.applications.client import Client

@@ -39,7 +39,7 @@ from benchmarks.report import cell, machine, show, table
 from benchmarks.scan_parts import services
 from benchmarks.scan_parts.timing import Preparation, Timing, time_run
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.scan.check import severity_rank
+from raftchaos.scan.results.scan_result import severity_rank
 from tests.applications.flows.pretix_payment import ORDERS
 from tests.applications.processes import START_TIMEOUT_SECONDS, SuiteError
 

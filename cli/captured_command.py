@@ -17,8 +17,8 @@ from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess
 from raftchaos.scan.capture.router import CapturedDependency, CaptureEvent
 from raftchaos.scan.capture.session import Capture
 from raftchaos.scan.capture.supervisor import FORWARDED_SIGNALS, become_subreaper
-from raftchaos.scan.capture.untouched import OVERRIDABLE_REASONS, UntouchedReason, describe_untouched
 from raftchaos.scan.compose.options import ComposeOptions, ComposeStep
+from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS, UntouchedReason, describe_untouched
 
 _SIGNAL_EXIT_BASE: Final = 128
 """Shells report a fatal signal as this plus the signal's number."""

@@ -23,7 +23,7 @@ from raftchaos.cli.onboarding.recorded import RecordedRequest, is_login, parse_h
 from raftchaos.cli.onboarding.selection import MAX_SELECTED_REQUESTS, Selection, select_requests
 from raftchaos.cli.views.output import print_note, sanitize, typed_command
 from raftchaos.common.errors import UsageError
-from raftchaos.scan.workloads.http.sources import parse_url_options
+from raftchaos.scan.inputs.declared_requests import parse_url_options
 
 PASSWORD_VARIABLE: Final = "RAFTCHAOS_LOGIN_PASSWORD"
 _PATH_OPTION: Final = re.compile(r"\s*([A-Za-z]+\s+)?/")

@@ -22,11 +22,11 @@ from raftchaos.cli.scan_run import print_scan_notes, run_scan
 from raftchaos.cli.views.output import as_yaml, print_note, sanitize, show
 from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.scan.compose.options import ComposeOptions
-from raftchaos.scan.results import ReportWithResult, ScanResult
+from raftchaos.scan.results.scan_result import ReportWithResult, ScanResult
 
 if TYPE_CHECKING:
     from raftchaos.cli.views.scan_findings import FindingsView
-    from raftchaos.scan.workflow import Scan
+    from raftchaos.scan.workflow.scan import Scan
 
 _CONFIG_HEADER: Final = """\
 # `raftchaos scan` repeats this scan. Add any of its options, as in `skip-check: [isolation]` or `allow-writes: true`.
@@ -69,8 +69,8 @@ class ScanOptions(NamedTuple):
 @contextlib.contextmanager
 def service_running(origin: str, options: ScanOptions) -> Iterator[None]:
     """Run the service for the duration of a block that may prompt. `running_service` lists the errors."""
-    from raftchaos.scan.plan import START_TIMEOUT_SECONDS
-    from raftchaos.scan.targets.http_service import running_compose_service, running_service
+    from raftchaos.scan.inputs.plan import START_TIMEOUT_SECONDS
+    from raftchaos.scan.workloads.http.service import running_compose_service, running_service
 
     if not options.starts_service:  # The user runs the service.
         yield

@@ -346,7 +346,7 @@ def _started_peer(plan: _PeerPlan, *, for_run: bool) -> Iterator[tuple[spawn.Pro
     try:
         # These imports are slow and are needed as soon as the peer is ready, so they overlap with its startup.
         importlib.import_module("raftchaos.cli.runner")
-        importlib.import_module("raftchaos.cluster.client" if for_run else "raftchaos.scan.workflow")
+        importlib.import_module("raftchaos.cluster.client" if for_run else "raftchaos.scan.workflow.scan")
 
         if not becomes_ready(settings.listen, lambda: process.poll() is None):
             process.terminate()

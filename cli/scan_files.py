@@ -11,7 +11,7 @@ from raftchaos.cli.views.output import as_yaml
 from raftchaos.common.errors import UsageError
 from raftchaos.common.system.files import read_text
 from raftchaos.experiments.results.scan_report import AcceptedFinding
-from raftchaos.scan.results import ScanResult
+from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.wording.accepted import accepted_document, parse_accepted
 from raftchaos.scan.wording.summary import build_scan_report
 

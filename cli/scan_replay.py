@@ -16,7 +16,7 @@ from typing import Final
 import click
 from click.core import ParameterSource
 
-from raftchaos.scan.workloads.http.sources import mask_tokens
+from raftchaos.scan.inputs.declared_requests import mask_tokens
 
 _MAX_LENGTH: Final = 200
 """A longer command would hide the finding."""

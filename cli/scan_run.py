@@ -19,9 +19,9 @@ from raftchaos.scan.compose.options import ComposeStep
 if TYPE_CHECKING:
     from raftchaos.cli.views.scan_findings import FindingsView
     from raftchaos.cli.views.scan_progress import ScanDisplay
-    from raftchaos.scan.plan import ScanNotice, ScanPlan
-    from raftchaos.scan.results import ScanResult
-    from raftchaos.scan.workflow import Scan
+    from raftchaos.scan.inputs.plan import ScanNotice, ScanPlan
+    from raftchaos.scan.results.scan_result import ScanResult
+    from raftchaos.scan.workflow.scan import Scan
 
 DEFAULT_APPLICATION: Final = Path("chaos/application.yaml")
 _MAX_DURATION_SECONDS: Final = 6 * 3600
@@ -86,7 +86,7 @@ def run_scan(
     project_files = [] if plan.application is None else [plan.application.file]
     with temporary_peer(peers, project_files, needs_proxies=bool(plan.proxies) or not plan.starts_program) as addresses:
         from raftchaos.cli.views.scan_progress import ScanDisplay
-        from raftchaos.scan.workflow import Scan
+        from raftchaos.scan.workflow.scan import Scan
 
         scan = Scan(plan)
         accepted = {entry.fingerprint for entry in plan.accepted}
@@ -161,7 +161,7 @@ def _run(scan: Scan, peers: str, display: ScanDisplay) -> ScanResult | None:
 
 
 def _describe_notice(notice: ScanNotice) -> str:
-    from raftchaos.scan import plan
+    from raftchaos.scan.inputs import plan
     from raftchaos.scan.wording.sentences import describe_failure_without_faults, request_label
 
     match notice:

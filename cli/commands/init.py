@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from raftchaos.cli.views.scan_findings import FindingsView
     from raftchaos.experiments.spec.application import ApplicationSpec
     from raftchaos.probes.spec.resolved import ResolvedProbe
-    from raftchaos.scan.results import ReportWithResult
+    from raftchaos.scan.results.scan_result import ReportWithResult
 
 _CONFIG_FILE_NAME: Final = "peer.yaml"
 _PEER_HEADER: Final = """\

@@ -14,7 +14,7 @@ from raftchaos.common.errors import UsageError
 from raftchaos.experiments.report import SCAN_FORMATS, format_for_path
 
 if TYPE_CHECKING:
-    from raftchaos.scan.results import ReportWithResult
+    from raftchaos.scan.results.scan_result import ReportWithResult
 
 _HINT: Final = "write it with `raftchaos scan --shard K/N --report shard-K.json`, using this version of raftchaos"
 
@@ -60,7 +60,7 @@ def _read_shard(file: Path) -> ReportWithResult:
     import msgspec
 
     from raftchaos.experiments.results.scan_report import FORMAT_VERSION
-    from raftchaos.scan.results import ReportWithResult
+    from raftchaos.scan.results.scan_result import ReportWithResult
 
     try:
         report = msgspec.json.decode(file.read_bytes(), type=ReportWithResult)

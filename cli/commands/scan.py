@@ -38,11 +38,11 @@ if TYPE_CHECKING:
     from raftchaos.cli.views.scan_findings import FindingsView
     from raftchaos.experiments.results.scan_report import AcceptedFinding, ScanReport
     from raftchaos.scan.compose.options import ComposeOptions
-    from raftchaos.scan.plan import ApplicationFile, ScanPlan, WorkerPlan
+    from raftchaos.scan.inputs.openapi import OperationOptions
+    from raftchaos.scan.inputs.plan import ApplicationFile, ScanPlan, WorkerPlan
     from raftchaos.scan.planning.shards import Shard
-    from raftchaos.scan.results import ScanResult
-    from raftchaos.scan.workflow import Scan
-    from raftchaos.scan.workloads.http.openapi import OperationOptions
+    from raftchaos.scan.results.scan_result import ScanResult
+    from raftchaos.scan.workflow.scan import Scan
 
 _TRIALS: Final = ("restart", "pause", "lost_reply", "failed_write", "half_open", "demotion", "resets", "stop", "kill")
 """The values of `WorkerFault`, whose import would slow down `--help`."""
@@ -440,8 +440,8 @@ def _refuse_unrelated_options(options: _Options) -> None:
 
 def _worker_plan(options: _Options) -> WorkerPlan | None:
     from raftchaos.probes.catalog.base import is_url
-    from raftchaos.scan.plan import WorkerPlan
-    from raftchaos.scan.settings import WorkerSettings
+    from raftchaos.scan.inputs.plan import WorkerPlan
+    from raftchaos.scan.model.settings import WorkerSettings
 
     if options.enqueue is None:
         return None
@@ -512,7 +512,7 @@ def _parse_shard(options: _Options) -> Shard | None:
 
 
 def _operation_options(options: _Options) -> OperationOptions:
-    from raftchaos.scan.workloads.http.openapi import OperationOptions
+    from raftchaos.scan.inputs.openapi import OperationOptions
 
     if options.openapi is None and (options.included or options.excluded or options.path_values):
         raise UsageError("--include, --exclude and --path-value apply only to --openapi")
@@ -535,10 +535,10 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
     from raftchaos.cli.onboarding.recorded import parse_header
     from raftchaos.experiments.results.scan_report import Severity
     from raftchaos.probes.catalog.base import is_url
-    from raftchaos.scan.plan import ScanPlan
-    from raftchaos.scan.registry import load_check_file
-    from raftchaos.scan.settings import ScanSettings
-    from raftchaos.scan.workloads.http.sources import parse_url_options
+    from raftchaos.scan.checks.framework.registry import load_check_file
+    from raftchaos.scan.inputs.declared_requests import parse_url_options
+    from raftchaos.scan.inputs.plan import ScanPlan
+    from raftchaos.scan.model.settings import ScanSettings
 
     if options.program and is_url(options.program[0]):
         raise UsageError("found a URL in the place of the command", hint="put --url before it")
@@ -627,7 +627,7 @@ def _read_application(options: _Options) -> ApplicationFile | None:
         return None
     from raftchaos.cli.files import read_documents
     from raftchaos.experiments.spec.documents import Application
-    from raftchaos.scan.plan import ApplicationFile
+    from raftchaos.scan.inputs.plan import ApplicationFile
 
     file = options.application or DEFAULT_APPLICATION
     applications = [document.model for document in read_documents([file]) if isinstance(document.model, Application)]

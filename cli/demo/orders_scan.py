@@ -10,11 +10,11 @@ from raftchaos.cli.demo.processes import SHOP_COMMAND
 from raftchaos.cluster.client import Client
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.experiments.results.scan_report import ScanReport
-from raftchaos.scan.plan import CaptureSkipped, ScanNotice, ScanPlan
-from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.inputs.declared_requests import parse_url_options
+from raftchaos.scan.inputs.plan import CaptureSkipped, ScanNotice, ScanPlan
+from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.wording.summary import with_result
-from raftchaos.scan.workflow import Scan
-from raftchaos.scan.workloads.http.sources import parse_url_options
+from raftchaos.scan.workflow.scan import Scan
 
 PLANTED_WEAKNESSES: Final = frozenset({"timeout", "duplicate_write", "late_write", "race_condition"})
 """The checks that the orders service fails."""

@@ -21,7 +21,7 @@ from raftchaos.experiments.report.scan.findings import acceptance_notes, new_fin
 from raftchaos.experiments.report.text import count_of
 from raftchaos.experiments.results.scan_report import Criticality, MatrixRow
 from raftchaos.experiments.state.statuses import Verdict
-from raftchaos.scan.results import ReportWithResult
+from raftchaos.scan.results.scan_result import ReportWithResult
 from raftchaos.scan.wording.coverage import describe_gaps_briefly
 
 if TYPE_CHECKING:

@@ -25,8 +25,8 @@ from raftchaos.cli.views.scan_findings import FindingsView
 from raftchaos.cli.views.scan_text import COLUMN_GAP, first_destinations, one_line, wrap
 from raftchaos.experiments.report.scan.findings import check_label
 from raftchaos.experiments.report.text import count_of
-from raftchaos.scan import progress
-from raftchaos.scan.results import Finding
+from raftchaos.scan.results import progress
+from raftchaos.scan.results.scan_result import Finding
 from raftchaos.scan.wording.coverage import describe_destinations
 from raftchaos.scan.wording.sentences import describe_damage, site_label
 from raftchaos.scan.wording.summary import describe_new_finding
@@ -35,8 +35,8 @@ if TYPE_CHECKING:
     from rich.console import RenderableType
     from rich.live import Live
 
-    from raftchaos.scan.capture.untouched import UntouchedDestination
-    from raftchaos.scan.results import Dependency
+    from raftchaos.scan.model.untouched import UntouchedDestination
+    from raftchaos.scan.results.scan_result import Dependency
 
 MAX_SILENCE_SECONDS: Final = 300
 """Without a terminal, the status is printed after this time without output, since some CI systems end a silent job."""

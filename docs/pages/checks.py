@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.scan.check import Check, DeploymentCheck, JobCheck
-from raftchaos.scan.registry import built_in_checks
+from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, JobCheck
+from raftchaos.scan.checks.framework.registry import built_in_checks
 
 _HEAD: Final = """# The checks of a scan
 

@@ -5,27 +5,38 @@
       | work             | faults
     workload ------> procedures --> history --> checks --> coverage --> report
 
-| concept   | what it is                                                             | where         |
-|-----------|------------------------------------------------------------------------|---------------|
-| target    | The program under test, which the scan starts, watches and stops.      | `targets`     |
-| workload  | Its work: HTTP requests, flows, a test command, or jobs.               | `workloads`   |
-| trial     | Some of that work under chosen faults.                                 | `planning`    |
-| procedure | A way to carry out a trial, such as holding a call.                    | `procedures`  |
-| history   | What happened in one trial.                                            | `history`     |
-| check     | A kind of weakness. It plans trials, judges histories, and words both. | `checks`      |
-| case      | One check at one call of one request. Each ends with a status.         | `coverage`    |
+| concept   | what it is                                                             | where             |
+|-----------|------------------------------------------------------------------------|-------------------|
+| target    | The program under test, which the scan starts, watches and stops.      | `targets`         |
+| workload  | Its work: HTTP requests, flows, a command, or jobs.                    | `workloads`       |
+| trial     | Some of that work under chosen faults.                                 | `model.trials`    |
+| procedure | A way to carry out a trial, such as holding a call.                    | `procedures`      |
+| history   | What happened in one trial.                                            | `history`         |
+| check     | A kind of weakness. It plans trials, judges histories, and words both. | `checks`          |
+| case      | One check at one call of one request. Each ends with a status.         | `engine.coverage` |
 
-Around them:
+Each folder imports only from those further down in this list, which `setup.cfg` enforces:
 
-- `capture` routes the connections of a program through the proxies, and `compose` those of a Compose service.
-- `session` and `tracer` switch faults at the peer, and receive the calls that the proxies saw.
-- `plan` and `settings` are the input of a scan, and `results` is its output. `merge` joins the results of shards.
-- `check` is the interface of a check, and `registry` finds the checks. `repetition_check` is the common part of
-  those that send the same request twice.
-- `wording` builds the report, with the `evidence` for each finding and the `advice` on how to fix it.
+- `workflow` is a whole scan: it starts the target and a task on the peer, and runs the engine.
+- `engine` is the loop that learns, plans, runs, judges and confirms.
+- `workloads` give the target its work, and `procedures` carry out the trials.
+- `source_lines` asks the target for its stacks, which show the line of code behind a finding.
+- `targets` start, watch and stop the program under test.
+- `secrets` finds the user's credentials, and keeps them out of reports.
+- `inputs` is what the user asks for. `proxies` switches faults at the peer, and receives the calls that it saw.
+- `compose` routes the connections of a Compose service through the proxies, and `capture` those of a program.
 
-Start reading at `engine`, the loop that connects them, and at `checks.wrong_status`. `workflow.Scan` surrounds the
-engine with the start of the target and a task on the peer. `DESIGN.md` gives the reasons for the design.
+The others only compute:
+
+- `checks` has one module for each check, and their interface in `checks.framework`.
+- `wording` builds the report, with the `evidence` for each finding and the `advice` on how to fix it. Its formats, such
+  as SARIF, JUnit and HTML, are in `raftchaos.experiments.report.scan`, because a peer renders stored reports too.
+- `planning` keeps the knowledge of a scan, and derives trials from it.
+- `results` is the output of a scan as data.
+- `history` holds the events of a trial, and works out what they have stored.
+- `model` defines the terms that all others use, such as a trial, a case, and the profile of a request.
+
+Start reading at `engine.loop`, and at `checks.wrong_status`. `DESIGN.md` gives the reasons for the design.
 
 The names in `__all__` are public: `Scan` runs a scan, and the others serve to write a check.
 """
@@ -34,16 +45,16 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from raftchaos.experiments.results.scan_report import Severity
-    from raftchaos.scan.cases import NotApplicable, NotTested
-    from raftchaos.scan.check import Check, Evidence, JobCheck, Judgment, Plan, Weakness
+    from raftchaos.scan.checks.framework.check import Check, Evidence, JobCheck, Judgment, Plan, Weakness
     from raftchaos.scan.history.requests import History
-    from raftchaos.scan.plan import ScanPlan
+    from raftchaos.scan.inputs.declared_requests import parse_url_options
+    from raftchaos.scan.inputs.plan import ScanPlan
+    from raftchaos.scan.model.cases import NotApplicable, NotTested
+    from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
     from raftchaos.scan.planning import faults
     from raftchaos.scan.planning.knowledge import Knowledge
-    from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
-    from raftchaos.scan.results import Dependency, Description, Finding
-    from raftchaos.scan.workflow import Scan
-    from raftchaos.scan.workloads.http.sources import parse_url_options
+    from raftchaos.scan.results.scan_result import Dependency, Description, Finding
+    from raftchaos.scan.workflow.scan import Scan
 
 __all__ = [
     "Check",
@@ -69,26 +80,26 @@ __all__ = [
 ]
 
 _LAZY_IMPORTS = {
-    "Check": "raftchaos.scan.check",
-    "Dependency": "raftchaos.scan.results",
-    "Description": "raftchaos.scan.results",
-    "DistinctCall": "raftchaos.scan.planning.learning",
-    "Evidence": "raftchaos.scan.check",
-    "Finding": "raftchaos.scan.results",
+    "Check": "raftchaos.scan.checks.framework.check",
+    "Dependency": "raftchaos.scan.results.scan_result",
+    "Description": "raftchaos.scan.results.scan_result",
+    "DistinctCall": "raftchaos.scan.model.profiles",
+    "Evidence": "raftchaos.scan.checks.framework.check",
+    "Finding": "raftchaos.scan.results.scan_result",
     "History": "raftchaos.scan.history.requests",
-    "JobCheck": "raftchaos.scan.check",
-    "Judgment": "raftchaos.scan.check",
+    "JobCheck": "raftchaos.scan.checks.framework.check",
+    "Judgment": "raftchaos.scan.checks.framework.check",
     "Knowledge": "raftchaos.scan.planning.knowledge",
-    "NotApplicable": "raftchaos.scan.cases",
-    "NotTested": "raftchaos.scan.cases",
-    "Plan": "raftchaos.scan.check",
-    "RequestProfile": "raftchaos.scan.planning.learning",
-    "Scan": "raftchaos.scan.workflow",
-    "ScanPlan": "raftchaos.scan.plan",
+    "NotApplicable": "raftchaos.scan.model.cases",
+    "NotTested": "raftchaos.scan.model.cases",
+    "Plan": "raftchaos.scan.checks.framework.check",
+    "RequestProfile": "raftchaos.scan.model.profiles",
+    "Scan": "raftchaos.scan.workflow.scan",
+    "ScanPlan": "raftchaos.scan.inputs.plan",
     "Severity": "raftchaos.experiments.results.scan_report",
-    "Weakness": "raftchaos.scan.check",
+    "Weakness": "raftchaos.scan.checks.framework.check",
     "faults": "raftchaos.scan.planning",
-    "parse_url_options": "raftchaos.scan.workloads.http.sources",
+    "parse_url_options": "raftchaos.scan.inputs.declared_requests",
 }
 
 

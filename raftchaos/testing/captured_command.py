@@ -15,7 +15,7 @@ from raftchaos.common.errors import NotFound
 from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess
 from raftchaos.scan.capture.router import CapturedDependency
 from raftchaos.scan.capture.session import Capture
-from raftchaos.scan.capture.untouched import UntouchedDestination
+from raftchaos.scan.model.untouched import UntouchedDestination
 from raftchaos.testing.injection import FaultInjector, Proxy, background_loop, run_on
 
 _POLL_INTERVAL_SECONDS: Final = 0.01

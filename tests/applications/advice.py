@@ -15,7 +15,7 @@ from pathlib import Path
 
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.advice.catalog import CATALOG
-from raftchaos.scan.results import Finding, Problem, ScanResult
+from raftchaos.scan.results.scan_result import Finding, Problem, ScanResult
 from tests.applications.data_scans import check_services
 from tests.support.services.data_services.catalog import RUNTIMES, SERVICES, SOURCES, DataService, data_dependencies
 from tests.support.services.sample_shops.scans import run_scan, running_peer

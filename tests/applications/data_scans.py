@@ -13,7 +13,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from raftchaos.scan.results import ScanResult
+from raftchaos.scan.results.scan_result import ScanResult
 from tests.support.services.data_services.catalog import DATA_CHECKS, SERVICES, DataService, data_dependencies
 from tests.support.services.sample_shops.scans import run_scan, running_peer
 

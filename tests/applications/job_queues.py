@@ -28,7 +28,7 @@ import yaml
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.scan.history.jobs import ScannedWorker
-from raftchaos.scan.results import ReportWithResult
+from raftchaos.scan.results.scan_result import ReportWithResult
 from tests.applications import dependencies
 from tests.applications.installation import install_from_npm, install_from_pypi
 from tests.applications.processes import Interrupted, ProcessGroup, SuiteError, interrupted

@@ -22,7 +22,7 @@ import msgspec
 import yaml
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.scan.results import Finding, ReportWithResult
+from raftchaos.scan.results.scan_result import Finding, ReportWithResult
 from tests.applications import dependencies
 from tests.applications.application import (
     SECRETS_FOLDER,

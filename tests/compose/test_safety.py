@@ -12,10 +12,10 @@ import time
 import pytest
 
 from raftchaos.common.errors import UsageError
-from raftchaos.scan.cases import Gap
 from raftchaos.scan.compose.options import ComposeOptions
 from raftchaos.scan.compose.project import Project
 from raftchaos.scan.compose.session import running_originals
+from raftchaos.scan.model.cases import Gap
 from tests.support.docker.images import PYTHON_IMAGE, REDIS_IMAGE
 from tests.support.docker.projects import RAFTCHAOS, WAIT_SECONDS, Background, ComposeProject
 from tests.support.docker.scripted_shop import ScriptedShop

@@ -9,11 +9,11 @@ import pytest
 
 from raftchaos.cluster.client import Client
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.scan.cases import Gap
 from raftchaos.scan.compose.options import ComposeOptions
 from raftchaos.scan.compose.project import Project
-from raftchaos.scan.plan import ScanPlan
-from raftchaos.scan.results import LeftOutService
+from raftchaos.scan.inputs.plan import ScanPlan
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.results.scan_result import LeftOutService
 from raftchaos.scan.targets.compose_service import ComposeService
 from tests.support.docker import queued_shop
 from tests.support.docker.images import PYTHON_IMAGE, REDIS_IMAGE

@@ -1169,16 +1169,16 @@ MUTANTS = (
     ),
     Mutant(
         "a known secret is masked even if it is escaped",
-        "scan.evidence.escapes:find_all",
+        "scan.secrets.escapes:find_all",
         "layers strings",
-        "unit/scan/test_secrets.py",
+        "unit/scan/secrets/test_secrets.py",
         "True",
     ),
     Mutant(
         "only the JVM's user can supply its stacks",
-        "scan.targets.jvm_stacks:_check_listener",
+        "scan.source_lines.jvm_stacks:_check_listener",
         "",
-        "unit/scan/test_jvm_stacks.py",
+        "unit/scan/source_lines/test_jvm_stacks.py",
         "return",
     ),
     Mutant(

@@ -8,22 +8,15 @@ from typing import Any
 from msgspec.structs import replace
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
-from raftchaos.scan.check import Check, Weakness
+from raftchaos.scan.checks.framework.check import Check, Weakness
 from raftchaos.scan.history.effects import with_effect
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.profiles import Background, RequestKind, RequestProfile, RequestTraits, Sample, learn_profile
+from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.model.trials import Stage
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import (
-    Background,
-    RequestKind,
-    RequestProfile,
-    RequestTraits,
-    Sample,
-    learn_profile,
-)
-from raftchaos.scan.planning.trials import Stage
-from raftchaos.scan.settings import ScanSettings
 
 CALL_SECONDS = 0.001
 RESET = {"fault_ids": ("fault",), "outcome": CallOutcome.CONNECTION_LOST}

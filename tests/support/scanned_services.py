@@ -21,15 +21,15 @@ from raftchaos.proxy.control.scan_messages import ScanCommand
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec, encode_for_proxy
 from raftchaos.proxy.spec.trials import Trace, TrialFault
-from raftchaos.scan.check import BaseCheck, Check
-from raftchaos.scan.engine import Engine
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.planning.learning import RequestKind
+from raftchaos.scan.checks.framework.check import BaseCheck, Check
+from raftchaos.scan.checks.framework.registry import select_checks
+from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.profiles import RequestKind
+from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.procedures.request import IdenticalCopies, ResponseListener
-from raftchaos.scan.registry import select_checks
-from raftchaos.scan.results import ScanResult
-from raftchaos.scan.session import ScanSession
-from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.proxies.session import ScanSession
+from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 

@@ -31,7 +31,7 @@ log = logging.getLogger(__name__)
 
 
 class ScanSession(ClientBase):
-    """A running scan, which `Client.start_scan` returns. It implements `raftchaos.scan.session.ScanSession`.
+    """A running scan, which `Client.start_scan` returns. It implements `raftchaos.scan.proxies.session.ScanSession`.
 
     Use it as an asynchronous context manager. It renews the scan in the background, which needs a responsive event
     loop. Leaving the block without `finish` cancels the task.

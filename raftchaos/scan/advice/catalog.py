@@ -12,7 +12,7 @@ from raftchaos.experiments.results.finding_details import FindingDetails
 from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.advice import java, node, python
 from raftchaos.scan.advice.model import Advice, Library
-from raftchaos.scan.results import Dependency, Finding, Problem
+from raftchaos.scan.results.scan_result import Dependency, Finding, Problem
 
 ADVICE_BY_LANGUAGE: Final = {"Python": python.ADVICE, "JavaScript": node.ADVICE, "Java": java.ADVICE}
 CATALOG: Final = {advice.name: advice for pieces in ADVICE_BY_LANGUAGE.values() for advice in pieces}

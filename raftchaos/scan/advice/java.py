@@ -6,7 +6,7 @@ from typing import Final
 
 from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.advice.model import Advice, Library, snippet
-from raftchaos.scan.results import Problem
+from raftchaos.scan.results.scan_result import Problem
 
 HIKARI: Final = Library("HikariCP", "HikariCP", "2.7.9", ("com.zaxxer.hikari",), hides_driver=True)
 PGJDBC: Final = Library("pgjdbc", "postgresql", "42.5.5", ("org.postgresql",))

@@ -6,7 +6,7 @@ import textwrap
 from dataclasses import dataclass
 
 from raftchaos.proxy.results.calls import CallProtocol
-from raftchaos.scan.results import Problem
+from raftchaos.scan.results.scan_result import Problem
 
 
 @dataclass(frozen=True)

@@ -6,7 +6,7 @@ from typing import Final
 
 from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.advice.model import Advice, Library, snippet
-from raftchaos.scan.results import Problem
+from raftchaos.scan.results.scan_result import Problem
 
 PG: Final = Library("node-postgres", "pg", "8.23.1", ("pg", "pg-pool"))
 DRIZZLE: Final = Library("Drizzle", "drizzle-orm", "0.45.4", ("drizzle-orm",), hides_driver=True)

@@ -6,7 +6,7 @@ from typing import Final
 
 from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.advice.model import Advice, Library, snippet
-from raftchaos.scan.results import Problem
+from raftchaos.scan.results.scan_result import Problem
 
 PSYCOPG2: Final = Library("psycopg2", "psycopg2-binary", "2.9.13", ("psycopg2",))
 PSYCOPG: Final = Library("psycopg", "psycopg", "3.3.11", ("psycopg",))

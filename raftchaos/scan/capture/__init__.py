@@ -10,7 +10,6 @@ In the process that starts the command:
 - `session` defines `Capture`, the entry point, and `process` controls a command with all of its descendants.
 - `router` finds or creates the proxy for a destination, and `policy` decides whether it gets one and what it is called.
 - `owners` identifies the program behind a listening socket, and `hosts` resolves and probes other destinations.
-- `untouched` lists the reasons why a destination gets no proxy.
 - `containers` asks Docker which container is behind an address.
 - `https` chooses the HTTPS hosts that get faults, and `name_relay` tells their connections from others by name.
 

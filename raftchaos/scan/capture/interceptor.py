@@ -19,7 +19,7 @@ from raftchaos.scan.capture.addresses import MAX_SOCKADDR_BYTES, decode_sockaddr
 from raftchaos.scan.capture.listeners import Listener, ListenerTable, refuses_at_once
 from raftchaos.scan.capture.messages import PassedUntouched, Route, RouteAnswer, RouteQuery
 from raftchaos.scan.capture.notifications import ConnectCall, Notifications
-from raftchaos.scan.capture.untouched import UntouchedReason
+from raftchaos.scan.model.untouched import UntouchedReason
 
 _QUERY_TIMEOUT_SECONDS: Final = 8.0
 """The time after which the router counts as stopped. It exceeds the router's own timeouts."""

@@ -6,7 +6,7 @@ from typing import Final
 
 from raftchaos.common.records.record import Record
 from raftchaos.scan.capture.unavailable import UnavailableReason
-from raftchaos.scan.capture.untouched import UntouchedReason
+from raftchaos.scan.model.untouched import UntouchedReason
 
 MAX_MESSAGE_BYTES: Final = 8 * 1024 * 1024
 """More than the kernel allows for a command with its environment, which is the largest message."""

@@ -16,7 +16,7 @@ from typing import Final
 
 from raftchaos.common.network.address import format_address, is_loopback
 from raftchaos.common.network.well_known_services import SERVICES_BY_PORT, service_for_server
-from raftchaos.scan.capture.untouched import OVERRIDABLE_REASONS, UntouchedReason
+from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS, UntouchedReason
 
 _TUNNEL_PROGRAMS: Final = re.compile(
     r"""

@@ -33,7 +33,7 @@ from raftchaos.scan.capture.messages import (
     SupervisorMessage,
 )
 from raftchaos.scan.capture.unavailable import CaptureUnavailable
-from raftchaos.scan.capture.untouched import UntouchedReason
+from raftchaos.scan.model.untouched import UntouchedReason
 
 STOP_GRACE_SECONDS: Final = 3.0
 """The default time between SIGTERM and SIGKILL."""

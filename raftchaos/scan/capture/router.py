@@ -39,7 +39,7 @@ from raftchaos.scan.capture.name_relay import NameRelay
 from raftchaos.scan.capture.owners import Ownership, find_ownership
 from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess
 from raftchaos.scan.capture.unavailable import CaptureUnavailable, UnavailableReason
-from raftchaos.scan.capture.untouched import UntouchedDestination, UntouchedReason
+from raftchaos.scan.model.untouched import UntouchedDestination, UntouchedReason
 
 _PEER_TIMEOUT_SECONDS: Final = 4.0
 """The longest time for which a `connect()` waits for the peer."""

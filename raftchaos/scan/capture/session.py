@@ -13,7 +13,7 @@ from raftchaos.scan.capture.hosts import HostPattern
 from raftchaos.scan.capture.notifications import check_support
 from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess
 from raftchaos.scan.capture.router import CapturedDependency, CaptureEvent, Router
-from raftchaos.scan.capture.untouched import UntouchedDestination
+from raftchaos.scan.model.untouched import UntouchedDestination
 
 
 class Capture:

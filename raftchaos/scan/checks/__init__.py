@@ -1,1 +1,1 @@
-"""The built-in checks. Each module defines one as `CHECK`, and `raftchaos.scan.registry` discovers it."""
+"""The built-in checks. Each module defines one as `CHECK`. What they have in common is in `framework`."""

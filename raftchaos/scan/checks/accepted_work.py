@@ -6,12 +6,12 @@ from typing import Final
 
 from raftchaos.experiments.report.text import format_duration
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.scan.cases import NotTested
-from raftchaos.scan.check import DeploymentCheck, Judgment, Weakness, on_development_server
+from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness, on_development_server
 from raftchaos.scan.history.deployments import DeploymentEvent, RestartHistory
+from raftchaos.scan.model.cases import NotTested
+from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.deployments import SWEEP_FACTOR
-from raftchaos.scan.results import Dependency, Description, Finding
-from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import request_label, without_backticks
 
 _MAY_RESUME_LATER: Final = NotTested(

@@ -11,17 +11,17 @@ from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import count_of, format_duration
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.spec.trials import TrialFault
-from raftchaos.scan.cases import NotApplicable, NotTested
-from raftchaos.scan.check import SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
-from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.checks.framework.check import SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.cases import NotApplicable, NotTested
+from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trials import Procedure, Stage
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.background import BackgroundCall
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
-from raftchaos.scan.planning.trials import Procedure, Stage
-from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 
 _NAME: Final = "background"

@@ -13,16 +13,24 @@ from raftchaos.common.records.record import Text
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.proxy.spec.trials import TrialFault
-from raftchaos.scan.cases import Gap, NotApplicable, NotTested
-from raftchaos.scan.check import NOT_A_SERVICE, SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.checks.framework.check import (
+    NOT_A_SERVICE,
+    SERVICE_EXITED,
+    Check,
+    Evidence,
+    Judgment,
+    Plan,
+    Weakness,
+)
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
+from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.model.trials import Stage, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
-from raftchaos.scan.planning.trials import Stage, Trial
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 
 _NAME: Final = "cache_fallback"

@@ -7,20 +7,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.scan.cases import NotTested
-from raftchaos.scan.check import Judgment, Weakness
+from raftchaos.scan.checks.framework.check import Judgment, Weakness
+from raftchaos.scan.checks.framework.repetition_check import judge_retry, repetition_check
+from raftchaos.scan.checks.framework.repetition_wording import describe_retry
 from raftchaos.scan.history.anomalies import Comparison
 from raftchaos.scan.history.writes import resource_of
+from raftchaos.scan.model.cases import NotTested
+from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import repetitions
-from raftchaos.scan.repetition_check import (
-    judge_retry,
-    repetition_check,
-)
-from raftchaos.scan.results import Dependency, Description, Finding
-from raftchaos.scan.settings import ScanSettings
-from raftchaos.scan.wording.repetitions import (
-    describe_retry,
-)
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 
 RESETS_DATA: Final = NotTested(
     "resets_data", "the service erases or adds data when it starts. Prepare the data before the scan"

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.scan.cases import Gap
-from raftchaos.scan.check import DeploymentCheck, Judgment, Weakness
+from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness
 from raftchaos.scan.history.deployments import DeploymentHistory
-from raftchaos.scan.results import Dependency, Description, Finding
-from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_outcome, without_backticks
 
 

@@ -12,19 +12,19 @@ from typing import Final
 from raftchaos.common.records.record import Count
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
-from raftchaos.scan.cases import Gap, NotApplicable, NotTested
-from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.essential_writes import is_live_notification
-from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import commit_points, stored_writes, surely_writes, transactions
+from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.model.outcomes import OutcomeKind
+from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trials import Procedure
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
-from raftchaos.scan.planning.trials import Procedure
-from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import format_times, paragraph, request_label, without_backticks
 
 MAY_BE_REPEATABLE: Final = NotTested(

@@ -14,17 +14,17 @@ from raftchaos.common.records.record import Count, Integer
 from raftchaos.experiments.report.text import count_of
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
-from raftchaos.scan.cases import Gap, NotApplicable, NotTested
-from raftchaos.scan.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
-from raftchaos.scan.history.content import Content, StableContent
-from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.checks.framework.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import surely_writes
+from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.model.content import Content, StableContent
+from raftchaos.scan.model.outcomes import OutcomeKind
+from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
+from raftchaos.scan.model.trials import Procedure, Stage, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
-from raftchaos.scan.planning.trials import Procedure, Stage, Trial
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import request_label, without_backticks
 
 _NAME: Final = "empty_result"

@@ -21,19 +21,19 @@ from raftchaos.common.records.record import Integer, Text, Texts
 from raftchaos.common.text import format_names
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
-from raftchaos.scan.cases import Gap, NotApplicable, NotTested
-from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.claims import Claim, claim_of
 from raftchaos.scan.history.effects import Effects, names_of
 from raftchaos.scan.history.essential_writes import assigned_columns, essential_writes, is_bookkeeping
-from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, is_query, surely_writes
+from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
-from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 
 _FAILURE_COLUMN: Final = re.compile("error|fail|retr|attempt|stale|pending|check", re.IGNORECASE)

@@ -14,17 +14,25 @@ from raftchaos.experiments.report.text import count_of, format_duration
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.proxy.spec.trials import TrialFault
-from raftchaos.scan.cases import Gap, NotApplicable, NotTested
-from raftchaos.scan.check import NOT_A_SERVICE, SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
-from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.checks.framework.check import (
+    NOT_A_SERVICE,
+    SERVICE_EXITED,
+    Check,
+    Evidence,
+    Judgment,
+    Plan,
+    Weakness,
+)
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.history.writes import NOT_A_WRITE
+from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trials import Procedure, Stage, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
-from raftchaos.scan.planning.trials import Procedure, Stage, Trial
-from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 
 _NAME: Final = "failover"

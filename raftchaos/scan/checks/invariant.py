@@ -6,16 +6,16 @@ Damaged data stays damaged, so a repetition would prove nothing. The control is 
 from __future__ import annotations
 
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.scan.cases import Gap
-from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
-from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.history.verification import NO_INVARIANT
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 
 

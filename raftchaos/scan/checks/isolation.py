@@ -11,8 +11,7 @@ from typing import Final
 from raftchaos.common.records.record import Count, Finite, Texts
 from raftchaos.common.text import format_names
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.scan.cases import Gap, NotTested
-from raftchaos.scan.check import (
+from raftchaos.scan.checks.framework.check import (
     NOT_A_SERVICE,
     SERVICE_EXITED,
     WHOLE_DEPENDENCY,
@@ -23,11 +22,12 @@ from raftchaos.scan.check import (
     Weakness,
 )
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.cases import Gap, NotTested
+from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
+from raftchaos.scan.model.trials import Procedure
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
-from raftchaos.scan.planning.trials import Procedure
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import format_times, precise_duration, request_label, without_backticks
 
 NO_INDEPENDENT_REQUEST: Final = NotTested(

@@ -7,24 +7,21 @@ from typing import Final
 
 from raftchaos.experiments.report.text import format_duration
 from raftchaos.proxy.results.calls import CallOutcome
-from raftchaos.scan.cases import NotTested
-from raftchaos.scan.check import Judgment
-from raftchaos.scan.history.anomalies import Comparison, certain
-from raftchaos.scan.history.writes import is_job
-from raftchaos.scan.planning import repetitions
-from raftchaos.scan.repetition_check import (
+from raftchaos.scan.checks.framework.check import Judgment
+from raftchaos.scan.checks.framework.repetition_check import (
     UNKNOWN_RESULT,
     RepetitionAnomalies,
     note_on,
     repetition_check,
     weakness_of,
 )
-from raftchaos.scan.results import Dependency, Description, Finding, Problem
-from raftchaos.scan.settings import ScanSettings
-from raftchaos.scan.wording.repetitions import (
-    AFTER_COMMIT_FIX,
-    describe_anomalies,
-)
+from raftchaos.scan.checks.framework.repetition_wording import AFTER_COMMIT_FIX, describe_anomalies
+from raftchaos.scan.history.anomalies import Comparison, certain
+from raftchaos.scan.history.writes import is_job
+from raftchaos.scan.model.cases import NotTested
+from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.planning import repetitions
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
 
 NO_WORKER: Final = NotTested(

@@ -11,18 +11,18 @@ from typing import Final
 from raftchaos.common.records.record import Finite, Text
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call
-from raftchaos.scan.cases import Gap, NotTested
-from raftchaos.scan.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.checks.framework.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import Effects
-from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, NOT_A_WRITE, surely_writes
+from raftchaos.scan.model.cases import Gap, NotTested
+from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.model.trials import Stage
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
-from raftchaos.scan.planning.trials import Stage
-from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 
 MAY_BE_FOLLOW_UP: Final = NotTested(

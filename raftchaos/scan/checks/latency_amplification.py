@@ -16,14 +16,22 @@ from raftchaos.experiments.report import fixes
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.proxy.spec.trials import TrialFault
-from raftchaos.scan.cases import Gap, NotApplicable, NotTested
-from raftchaos.scan.check import NOT_A_SERVICE, WHOLE_DEPENDENCY, Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.checks.framework.check import (
+    NOT_A_SERVICE,
+    WHOLE_DEPENDENCY,
+    Check,
+    Evidence,
+    Judgment,
+    Plan,
+    Weakness,
+)
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trials import Stage, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
-from raftchaos.scan.planning.trials import Stage, Trial
-from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import precise_duration, request_label, without_backticks
 
 _MIN_SEQUENTIAL_CALLS: Final = 20

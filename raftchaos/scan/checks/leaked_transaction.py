@@ -11,19 +11,19 @@ from raftchaos.common.records.record import Texts
 from raftchaos.common.text import format_names
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind
-from raftchaos.scan.cases import Gap, NotApplicable, NotTested
-from raftchaos.scan.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.checks.framework.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import count_calls, has_abandoned_transaction, names_of
-from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write, split_transactions
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, stored_writes
+from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trials import Procedure
 from raftchaos.scan.planning import interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
-from raftchaos.scan.planning.trials import Procedure
-from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 
 NOT_USED_AGAIN: Final = NotTested(

@@ -14,33 +14,33 @@ from msgspec import structs
 
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
-from raftchaos.scan.cases import Gap, NotTested
-from raftchaos.scan.check import Judgment, Weakness
-from raftchaos.scan.history.anomalies import AnomalyKind, Comparison, certain, doubted
-from raftchaos.scan.history.copies import SecondCopy, is_server_error
-from raftchaos.scan.history.effects import count_calls
-from raftchaos.scan.history.essential_writes import essential_writes
-from raftchaos.scan.history.outcomes import OutcomeKind
-from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
-from raftchaos.scan.history.transactions import DATA_KINDS, may_write, returns_data, split_transactions
-from raftchaos.scan.history.writes import resource_of, stored_writes
-from raftchaos.scan.planning import repetitions
-from raftchaos.scan.planning.learning import call_key
-from raftchaos.scan.repetition_check import (
+from raftchaos.scan.checks.framework.check import Judgment, Weakness
+from raftchaos.scan.checks.framework.repetition_check import (
     CATCH_UP_SECONDS,
     RepetitionAnomalies,
     note_on,
     repetition_check,
     weakness_of,
 )
-from raftchaos.scan.results import Dependency, Description, Finding, Problem
-from raftchaos.scan.settings import ScanSettings
-from raftchaos.scan.wording.repetitions import (
+from raftchaos.scan.checks.framework.repetition_wording import (
     IDEMPOTENCY_KEY_FIX,
     describe_anomalies,
     repeated_action,
     subject_of,
 )
+from raftchaos.scan.history.anomalies import AnomalyKind, Comparison, certain, doubted
+from raftchaos.scan.history.copies import SecondCopy, is_server_error
+from raftchaos.scan.history.effects import count_calls
+from raftchaos.scan.history.essential_writes import essential_writes
+from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
+from raftchaos.scan.history.transactions import DATA_KINDS, may_write, returns_data, split_transactions
+from raftchaos.scan.history.writes import resource_of, stored_writes
+from raftchaos.scan.model.cases import Gap, NotTested
+from raftchaos.scan.model.outcomes import OutcomeKind
+from raftchaos.scan.model.profiles import call_key
+from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.planning import repetitions
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
 
 GAVE_UP: Final = NotTested(

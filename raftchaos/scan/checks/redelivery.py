@@ -9,24 +9,16 @@ from http import HTTPStatus
 from typing import Final
 
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.scan.cases import NotTested
-from raftchaos.scan.check import Judgment
+from raftchaos.scan.checks.framework.check import Judgment
+from raftchaos.scan.checks.framework.repetition_check import RepetitionAnomalies, note_on, repetition_check, weakness_of
+from raftchaos.scan.checks.framework.repetition_wording import describe_anomalies, repeated_action
 from raftchaos.scan.history.anomalies import Comparison, certain, doubted
 from raftchaos.scan.history.copies import is_server_error
 from raftchaos.scan.history.totals import Measure, Quantity
+from raftchaos.scan.model.cases import NotTested
+from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import repetitions
-from raftchaos.scan.repetition_check import (
-    RepetitionAnomalies,
-    note_on,
-    repetition_check,
-    weakness_of,
-)
-from raftchaos.scan.results import Dependency, Description, Finding, Problem
-from raftchaos.scan.settings import ScanSettings
-from raftchaos.scan.wording.repetitions import (
-    describe_anomalies,
-    repeated_action,
-)
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
 
 SECOND_DELIVERY_FAILED: Final = NotTested(

@@ -14,16 +14,16 @@ from raftchaos.experiments.report import fixes
 from raftchaos.experiments.report.text import format_duration
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CONNECT_CALL, Call, CallKind, CallOutcome, CallProtocol
-from raftchaos.scan.cases import Gap, NotTested
-from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.cases import Gap, NotTested
+from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trials import Stage
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.later_work import LaterWork
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
-from raftchaos.scan.planning.trials import Stage
-from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import precise_duration, request_label, without_backticks
 
 _MIN_ATTEMPTS: Final = 8

@@ -6,10 +6,10 @@ from http import HTTPStatus
 
 from raftchaos.experiments.report.text import format_duration
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.scan.check import DeploymentCheck, Judgment, Weakness, on_development_server
+from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness, on_development_server
 from raftchaos.scan.history.deployments import DeploymentEvent, StopHistory
-from raftchaos.scan.results import Dependency, Description, Finding
-from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_outcome, request_label
 
 

@@ -14,17 +14,17 @@ from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import format_duration
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
-from raftchaos.scan.cases import Gap, NotApplicable, NotTested
-from raftchaos.scan.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
-from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.checks.framework.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
+from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trials import Procedure
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
-from raftchaos.scan.planning.trials import Procedure
-from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 
 NOT_VISIBLE: Final = NotTested(

@@ -8,11 +8,11 @@ from __future__ import annotations
 from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import format_duration
 from raftchaos.experiments.results.scan_report import Criticality, Severity
-from raftchaos.scan.check import DeploymentCheck, Judgment, Weakness
+from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness
 from raftchaos.scan.history.deployments import DeploymentEvent, StartHistory
+from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.deployments import SWEEP_FACTOR
-from raftchaos.scan.results import Dependency, Description, Finding
-from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_exit, describe_outcome, request_label, without_backticks
 
 

@@ -25,21 +25,21 @@ from raftchaos.experiments.report import fixes
 from raftchaos.experiments.report.text import format_duration
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallKind
-from raftchaos.scan.cases import Gap, NotTested
-from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.claims import Claim, claim_of
 from raftchaos.scan.history.effects import Effects, count_calls, names_of, usual_counts
 from raftchaos.scan.history.essential_writes import essential_writes
-from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import Transaction, may_write
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, commit_points, resource_of
+from raftchaos.scan.model.cases import Gap, NotTested
+from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.profiles import CallKey, DistinctCall, RequestProfile, UsualWrite, call_key
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trials import Stage
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import CallKey, DistinctCall, RequestProfile, UsualWrite, call_key
-from raftchaos.scan.planning.trials import Stage
-from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
 
 MAY_BE_BEST_EFFORT: Final = NotTested(

@@ -10,12 +10,12 @@ from typing import Final
 
 from raftchaos.experiments.report.text import format_duration
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.scan.cases import NotApplicable, NotTested
-from raftchaos.scan.check import JobCheck, Judgment, Weakness
+from raftchaos.scan.checks.framework.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.writes import may_be_essential
-from raftchaos.scan.results import Dependency, Description, Finding
-from raftchaos.scan.settings import WorkerSettings
+from raftchaos.scan.model.cases import NotApplicable, NotTested
+from raftchaos.scan.model.settings import WorkerSettings
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.workers import queue_label
 
 _NO_FAILED_WRITE: Final = NotApplicable("no_failed_write", "the trial does not reject a write of a job")

@@ -7,16 +7,16 @@ from raftchaos.experiments.report import fixes
 from raftchaos.experiments.report.text import format_duration
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind
-from raftchaos.scan.cases import Gap, NotTested
-from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
-from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.cases import Gap, NotTested
+from raftchaos.scan.model.outcomes import OutcomeKind
+from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trials import Procedure, Stage
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
-from raftchaos.scan.planning.trials import Procedure, Stage
-from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.results import Dependency, Description, Finding, Problem
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import paragraph, request_label, without_backticks
 
 

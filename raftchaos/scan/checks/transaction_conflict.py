@@ -12,26 +12,23 @@ from typing import Final
 from raftchaos.common.records.record import Texts
 from raftchaos.common.text import format_names
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.scan.cases import NotTested
-from raftchaos.scan.check import Evidence, Judgment, Weakness
-from raftchaos.scan.history.anomalies import AnomalyKind, Comparison, certain, doubted
-from raftchaos.scan.history.effects import Effects, names_of
-from raftchaos.scan.history.requests import History
-from raftchaos.scan.planning import repetitions
-from raftchaos.scan.planning.learning import call_key
-from raftchaos.scan.repetition_check import (
+from raftchaos.scan.checks.framework.check import Evidence, Judgment, Weakness
+from raftchaos.scan.checks.framework.repetition_check import (
     CATCH_UP_SECONDS,
     RepetitionAnomalies,
     note_on,
     repetition_check,
     weakness_of,
 )
-from raftchaos.scan.results import Dependency, Description, Finding, Problem
-from raftchaos.scan.settings import ScanSettings
-from raftchaos.scan.wording.repetitions import (
-    describe_anomalies,
-    repeated_action,
-)
+from raftchaos.scan.checks.framework.repetition_wording import describe_anomalies, repeated_action
+from raftchaos.scan.history.anomalies import AnomalyKind, Comparison, certain, doubted
+from raftchaos.scan.history.effects import Effects, names_of
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.cases import NotTested
+from raftchaos.scan.model.profiles import call_key
+from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.planning import repetitions
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import request_label, without_backticks
 
 NOTHING_STORED: Final = NotTested(

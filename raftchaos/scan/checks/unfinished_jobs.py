@@ -7,11 +7,11 @@ from typing import Final
 from raftchaos.experiments.report.text import format_duration
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallProtocol
-from raftchaos.scan.cases import NotTested
-from raftchaos.scan.check import JobCheck, Judgment, Weakness
+from raftchaos.scan.checks.framework.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
-from raftchaos.scan.results import Dependency, Description, Finding
-from raftchaos.scan.settings import WorkerSettings
+from raftchaos.scan.model.cases import NotTested
+from raftchaos.scan.model.settings import WorkerSettings
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.workers import describe_trials, job_fix, share_of_jobs, was_or_were
 
 _REDELIVERY: Final = (

@@ -6,16 +6,10 @@ loses its reply, and the scan then retries as a client does.
 
 from __future__ import annotations
 
+from raftchaos.scan.checks.framework.repetition_check import RepetitionAnomalies, judge_retry, repetition_check
+from raftchaos.scan.checks.framework.repetition_wording import describe_retry
 from raftchaos.scan.planning import repetitions
-from raftchaos.scan.repetition_check import (
-    RepetitionAnomalies,
-    judge_retry,
-    repetition_check,
-)
-from raftchaos.scan.results import Dependency, Description, Finding
-from raftchaos.scan.wording.repetitions import (
-    describe_retry,
-)
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_outcome
 
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.scan.check import JobCheck, Judgment, Weakness
+from raftchaos.scan.checks.framework.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerState, WorkerTrialResult
-from raftchaos.scan.results import Dependency, Description, Finding
-from raftchaos.scan.settings import WorkerSettings
+from raftchaos.scan.model.settings import WorkerSettings
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_exit
 from raftchaos.scan.wording.workers import describe_trials, job_fix, queue_label
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from raftchaos.experiments.report.text import format_duration
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.scan.cases import NotTested
-from raftchaos.scan.check import JobCheck, Judgment, Weakness
+from raftchaos.scan.checks.framework.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
-from raftchaos.scan.results import Dependency, Description, Finding
-from raftchaos.scan.settings import WorkerSettings
+from raftchaos.scan.model.cases import NotTested
+from raftchaos.scan.model.settings import WorkerSettings
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.workers import describe_trials, job_fix, queue_label, share_of_jobs
 
 

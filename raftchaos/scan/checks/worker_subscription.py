@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from raftchaos.common.text import format_names
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.scan.cases import NotApplicable, NotTested
-from raftchaos.scan.check import JobCheck, Judgment, Weakness
+from raftchaos.scan.checks.framework.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerFault, WorkerTrialResult
-from raftchaos.scan.results import Dependency, Description, Finding
-from raftchaos.scan.settings import WorkerSettings
+from raftchaos.scan.model.cases import NotApplicable, NotTested
+from raftchaos.scan.model.settings import WorkerSettings
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.workers import describe_trials, queue_label
 
 

@@ -11,15 +11,15 @@ from typing import Final
 from raftchaos.common.records.record import Integer
 from raftchaos.experiments.report import fixes
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.scan.cases import Gap
-from raftchaos.scan.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
-from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.checks.framework.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.outcomes import OutcomeKind
+from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
+from raftchaos.scan.model.trials import Procedure
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
-from raftchaos.scan.planning.trials import Procedure
-from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import request_label, without_backticks
 
 _RETRYABLE_STATUSES: Final = frozenset(

@@ -15,7 +15,7 @@ from raftchaos.common.network.container_engine import COMPOSE_PROJECT_LABEL, REP
 from raftchaos.scan.compose.docker import Container
 from raftchaos.scan.compose.project import Project
 from raftchaos.scan.compose.sidecar_client import sidecar_image
-from raftchaos.scan.results import LeftOutService
+from raftchaos.scan.results.scan_result import LeftOutService
 
 _PRINT_TCP_TABLES: Final = "import glob; [print(open(table).read()) for table in glob.glob('/proc/net/tcp*')]"
 _WORD_BYTES: Final = 4

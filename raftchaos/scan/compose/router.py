@@ -33,13 +33,13 @@ from raftchaos.scan.capture.https import HttpsPlan, https_upstream
 from raftchaos.scan.capture.listeners import ListenerTable, source_host
 from raftchaos.scan.capture.name_relay import NameRelay
 from raftchaos.scan.capture.router import DATABASE_PROTOCOLS, CapturedDependency, CaptureEvent, UntouchedCounter
-from raftchaos.scan.capture.untouched import UntouchedReason
 from raftchaos.scan.compose.docker import Container
 from raftchaos.scan.compose.project import NOT_ONE_OFF, Project
 from raftchaos.scan.compose.sidecar import SHORTCUT_SECONDS
 from raftchaos.scan.compose.sidecar_client import SidecarClient
 from raftchaos.scan.compose.supervision import Supervision
 from raftchaos.scan.compose.tunnel import Address, connect
+from raftchaos.scan.model.untouched import UntouchedReason
 
 _LOOPBACK: Final = "127.0.0.1"
 _ALL_NETWORKS: Final = ("0.0.0.0/0", "::/0")

@@ -23,7 +23,6 @@ from raftchaos.scan.capture.https import HttpsPlan
 from raftchaos.scan.capture.listeners import is_local_host
 from raftchaos.scan.capture.process import ProcessOptions
 from raftchaos.scan.capture.router import CapturedDependency, CaptureEvent
-from raftchaos.scan.capture.untouched import UntouchedDestination
 from raftchaos.scan.compose import trust
 from raftchaos.scan.compose.container import ServiceContainer
 from raftchaos.scan.compose.docker import Container
@@ -37,7 +36,8 @@ from raftchaos.scan.compose.sidecar_client import SidecarClient, check_sidecar, 
 from raftchaos.scan.compose.supervision import Supervision
 from raftchaos.scan.compose.volumes import VolumePolicy
 from raftchaos.scan.compose.watchdog import Watchdog
-from raftchaos.scan.results import LeftOutService
+from raftchaos.scan.model.untouched import UntouchedDestination
+from raftchaos.scan.results.scan_result import LeftOutService
 
 _KEYS_THAT_COMPOSE_APPLIES_AT_START: Final = frozenset({"secrets", "configs", "post_start"})
 _HOOK_KEYS: Final = frozenset({"post_start", "pre_stop"})

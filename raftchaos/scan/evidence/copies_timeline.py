@@ -14,8 +14,8 @@ from raftchaos.scan.history.copies import SecondCopy
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import returns_data, split_transactions
 from raftchaos.scan.history.writes import resource_of
-from raftchaos.scan.planning.learning import RequestProfile
-from raftchaos.scan.planning.trials import Procedure
+from raftchaos.scan.model.profiles import RequestProfile
+from raftchaos.scan.model.trials import Procedure
 
 
 def copies_timeline(history: History, profile: RequestProfile) -> tuple[TimelineEvent, ...]:

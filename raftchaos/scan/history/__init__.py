@@ -1,6 +1,7 @@
-"""The events of a trial, as data for checks to judge.
+"""The events of a trial, as data for checks to judge. Nothing here performs I/O.
 
-- `requests` has the history of a request, and `outcomes` the ways in which one ends.
-- `writes` derives from the calls of a history which writes took effect.
-- `jobs` has the history of a worker's trial, and `deployments` those of starts and stops.
+- `requests` has the history of a request, `jobs` that of a worker's trial, and `deployments` those of starts and stops.
+- `transactions` and `writes` derive from the calls of a history which writes took effect.
+- `effects` compares them with those of a normal run, and `later_work` counts those that follow a response.
+- `anomalies` compares the `totals` of a repeated request with those of serial runs, its `baseline`.
 """

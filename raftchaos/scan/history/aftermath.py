@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.model.outcomes import Outcome
 
 
 @dataclass(frozen=True)

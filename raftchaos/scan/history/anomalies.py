@@ -18,12 +18,12 @@ from raftchaos.proxy.results.calls import Call, CallKind, ValueKind
 from raftchaos.scan.history.baseline import Baseline, UsualCounts, agreed
 from raftchaos.scan.history.effects import Effects, normal_transactions
 from raftchaos.scan.history.essential_writes import is_bookkeeping
+from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect, WrittenValue
 from raftchaos.scan.history.writes import is_job, resource_of
-from raftchaos.scan.planning.later_work import LaterWork
-from raftchaos.scan.planning.learning import call_key
-from raftchaos.scan.planning.trials import Procedure
+from raftchaos.scan.model.profiles import call_key
+from raftchaos.scan.model.trials import Procedure
 
 _DERIVED_KINDS: Final = (ValueKind.NUMBER, ValueKind.DOCUMENT)
 """The kinds of value that services compute from what they have read. Flags and texts are equal for other reasons."""

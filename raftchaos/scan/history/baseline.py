@@ -14,12 +14,12 @@ from typing import Final, NamedTuple, TypeVar
 
 from raftchaos.proxy.results.calls import Call, CallProtocol, ValueKind, WriteOperation
 from raftchaos.scan.history.essential_writes import is_bookkeeping
-from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
 from raftchaos.scan.history.writes import confirmed_writes, is_job, resource_of, stored_writes, surely_writes, words_of
-from raftchaos.scan.planning.learning import Background, CallKey, RequestProfile, call_key
-from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.profiles import Background, CallKey, RequestProfile, call_key
+from raftchaos.scan.model.protocols import traits_of
 
 MIN_SERIAL_RUNS: Final = 2
 """The number of runs that must agree before the first trial. The control of each new weakness adds another."""

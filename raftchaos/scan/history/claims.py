@@ -6,10 +6,10 @@ from enum import Enum, auto
 from fnmatch import fnmatchcase
 from http import HTTPStatus
 
-from raftchaos.scan.history.outcomes import ClientFailure, OutcomeKind
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.planning.learning import RequestProfile
-from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.model.outcomes import ClientFailure, OutcomeKind
+from raftchaos.scan.model.profiles import RequestProfile
+from raftchaos.scan.model.settings import ScanSettings
 
 
 class Claim(Enum):

@@ -7,7 +7,7 @@ from enum import Enum, auto
 from http import HTTPStatus
 from typing import Final
 
-from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.model.outcomes import Outcome
 
 _BUSY_STATUSES: Final = (HTTPStatus.CONFLICT, HTTPStatus.LOCKED, HTTPStatus.TOO_EARLY, HTTPStatus.TOO_MANY_REQUESTS)
 

@@ -7,9 +7,9 @@ from http import HTTPStatus
 
 from raftchaos.common.records.record import Finite, Integer, Record, Text, Texts, pack
 from raftchaos.experiments.results.scan_report import Criticality
-from raftchaos.scan.cases import Gap, Site
-from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.verification import Verification
+from raftchaos.scan.model.cases import Gap, Site
+from raftchaos.scan.model.outcomes import Outcome
 
 
 class DeploymentEvent(StrEnum):

@@ -17,7 +17,7 @@ from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import Transaction, may_write, split_transactions
 from raftchaos.scan.history.writes import may_manage_queue, stored_writes, surely_writes, transactions
-from raftchaos.scan.planning.learning import (
+from raftchaos.scan.model.profiles import (
     WARM_SENDS,
     Background,
     CallKey,
@@ -27,7 +27,7 @@ from raftchaos.scan.planning.learning import (
     UsualWrite,
     call_key,
 )
-from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.model.protocols import traits_of
 
 
 def with_effect(profile: RequestProfile, samples: Sequence[Sample], background: Background) -> RequestProfile:

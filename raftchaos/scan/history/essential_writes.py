@@ -13,8 +13,8 @@ from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallProtocol
 from raftchaos.scan.history.writes import BOOKKEEPING_WORDS, surely_writes, words_of
-from raftchaos.scan.planning.learning import RequestProfile, UsualWrite
-from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.model.profiles import RequestProfile, UsualWrite
+from raftchaos.scan.model.protocols import traits_of
 
 _REDIS_STORING_COMMANDS: Final = frozenset({"HSET", "HMSET", "SADD", "ZADD"})
 """The commands that add to a collection. The others, such as SET, DEL and INCR, mostly serve caches and rate limits."""

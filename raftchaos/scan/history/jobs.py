@@ -11,7 +11,8 @@ from enum import StrEnum
 from typing import Final
 
 from raftchaos.common.records.record import Count, Finite, Integer, Record, Text, Texts, pack
-from raftchaos.scan.cases import Gap, Site
+from raftchaos.scan.model.cases import Gap, Site
+from raftchaos.scan.model.settings import WorkerSettings
 
 RESET_COUNT: Final = 23
 """A quorum queue of RabbitMQ 4 deletes a message after its 21st delivery. Two more make up for unlucky timing."""
@@ -89,6 +90,10 @@ class WorkerTrial(Record, frozen=True):
     def site(self) -> Site:
         """The site, which no other trial shares."""
         return Site(dependency=self.dependency, call=self.call, event=self.name)
+
+    def is_selected(self, settings: WorkerSettings) -> bool:
+        """Return whether the trial is to be run."""
+        return not settings.selection or any(map(self.matches, settings.selection))
 
     def matches(self, selector: str) -> bool:
         """Return whether a text, in any case, is the trial's kind of fault or its name. "at DEPENDENCY" may follow."""

@@ -6,13 +6,13 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 
 from raftchaos.proxy.results.calls import Call
-from raftchaos.scan.cases import Gap
 from raftchaos.scan.history.aftermath import IdleAftermath, RepeatedFailures, SkippedWork
-from raftchaos.scan.history.content import Content
 from raftchaos.scan.history.copies import Hold
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.verification import Verification
-from raftchaos.scan.planning.trials import Trial
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.content import Content
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.trials import Trial
 
 
 @dataclass(frozen=True)

@@ -16,7 +16,7 @@ from raftchaos.common.records.record import Record, Text
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, Change, ValueKind, WriteOperation
 from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.writes import is_script
-from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.model.protocols import traits_of
 
 _PLAIN_INSERT: Final = re.compile(r"INSERT INTO (?!.* (ON CONFLICT|SELECT) )", re.IGNORECASE)
 _ROW_SIGNS: Final = {WriteOperation.INSERT: 1, WriteOperation.DELETE: -1}

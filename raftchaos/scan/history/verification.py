@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.common.records.record import Record
-from raftchaos.scan.cases import NotApplicable, NotTested
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.cases import NotApplicable, NotTested
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 
 NO_INVARIANT: Final = NotApplicable("no_invariant", "the scan has no `--verify`")
 ALREADY_BROKEN: Final = NotTested(

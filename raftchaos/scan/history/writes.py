@@ -6,10 +6,10 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
-from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested
 from raftchaos.scan.history.transactions import may_write, split_transactions
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
-from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.model.cases import Exemption, Gap, NotApplicable, NotTested
+from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.model.protocols import traits_of
 
 BOOKKEEPING_WORDS: Final = frozenset(
     {

@@ -1,8 +1,9 @@
 """The knowledge of a scan, and the trials that follow from it. Nothing here performs I/O.
 
-- `learning` attributes calls to requests, and `knowledge` is everything that a check may look at.
+- `knowledge` is everything that a check may look at. `background` recognizes the calls between requests.
 - `irregular_calls` adds the calls that only some sends make, and `shared_calls` finds those that many requests make.
-- `trials` defines a trial, `faults` builds those that checks choose from, and `schedule` puts them in order.
+- `faults`, `interruptions` and `repetitions` build the trials that checks choose from.
+- `schedule` puts them in order, and `shards` divides them among several scans.
 - `matrix` determines which dependencies a request needs, by the search in `minimal_sets`.
-- `worker_trials` plans the trials of a worker.
+- `worker_trials` plans the trials of a worker, and `deployments` those of starts and stops.
 """

@@ -9,7 +9,7 @@ from itertools import pairwise
 from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
-from raftchaos.scan.planning.learning import CallKey, call_key
+from raftchaos.scan.model.profiles import CallKey, call_key
 
 _SUBSCRIPTION_BY_CANCELLATION: Final = {
     "UNSUBSCRIBE": "SUBSCRIBE",

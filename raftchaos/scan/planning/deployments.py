@@ -7,15 +7,16 @@ from http import HTTPStatus
 from typing import Final
 
 from raftchaos.experiments.results.scan_report import Criticality
-from raftchaos.scan.cases import Exemption, NotApplicable, NotTested, Site
 from raftchaos.scan.history.deployments import DeploymentEvent, DeploymentTrial
 from raftchaos.scan.history.writes import words_of
+from raftchaos.scan.model.cases import Exemption, NotApplicable, NotTested, Site
+from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trials import Procedure, Trial
 from raftchaos.scan.planning import matrix
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
-from raftchaos.scan.planning.shards import ShardAssignment, Subject
-from raftchaos.scan.planning.trials import Procedure, Trial
-from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.planning.shards import ShardAssignment
+from raftchaos.scan.results.scan_result import Subject
 
 SWEEP_FACTOR: Final = 6.0
 """The multiple of the recovery time that a reproduction waits in addition. By default, it spans a timer of a minute."""

@@ -9,10 +9,10 @@ from typing import Any, Final
 
 from raftchaos.proxy.results.calls import AMQP_PUBLISH_CALL, CallKind, CallProtocol
 from raftchaos.proxy.spec.trials import TrialFault
-from raftchaos.scan.cases import Gap
-from raftchaos.scan.planning.learning import DistinctCall, Occurrence, RequestProfile
-from raftchaos.scan.planning.trials import Preparation, Procedure, Stage, Trial
-from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfile
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trials import Preparation, Procedure, Stage, Trial
 
 _COMMAND_SAMPLE_SIZE: Final = 3
 MAX_CALLS_PER_NAME: Final = 5

@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from raftchaos.proxy.results.calls import CONNECT_CALL, Call, CallKind, CallProtocol
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.planning.learning import (
+from raftchaos.scan.model.profiles import (
     SETUP_KINDS,
     WARM_SENDS,
     Background,

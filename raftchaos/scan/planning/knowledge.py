@@ -10,13 +10,13 @@ from functools import cached_property
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.history.baseline import Baseline
 from raftchaos.scan.history.effects import left_behind
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.profiles import SETUP_KINDS, Background, CallKey, RequestProfile, call_key
+from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.model.trials import Procedure, Stage, Trial
 from raftchaos.scan.planning.background import BackgroundCall
 from raftchaos.scan.planning.irregular_calls import with_fallback_calls
-from raftchaos.scan.planning.learning import SETUP_KINDS, Background, CallKey, RequestProfile, call_key
-from raftchaos.scan.planning.trials import Procedure, Stage, Trial
-from raftchaos.scan.settings import ScanSettings
 
 
 @dataclass(frozen=True)

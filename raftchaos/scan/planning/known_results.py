@@ -14,8 +14,8 @@ from typing import Final
 from raftchaos.common.records.record import pack
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.planning.learning import call_key
-from raftchaos.scan.planning.trials import Preparation, Procedure, Trial
+from raftchaos.scan.model.profiles import call_key
+from raftchaos.scan.model.trials import Preparation, Procedure, Trial
 
 _MAX_CALLS: Final = 200_000
 """The number of calls in all histories that are kept, which take about 80 MB."""

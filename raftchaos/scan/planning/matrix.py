@@ -7,13 +7,13 @@ from typing import Final
 
 from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
-from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.model.outcomes import OutcomeKind
+from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfile
+from raftchaos.scan.model.trials import Stage, Trial
 from raftchaos.scan.planning.faults import outage
 from raftchaos.scan.planning.knowledge import Knowledge, PastTrial
-from raftchaos.scan.planning.learning import DistinctCall, Occurrence, RequestProfile
 from raftchaos.scan.planning.minimal_sets import FaultSet, SearchState, SetResult, search_minimal_sets
-from raftchaos.scan.planning.trials import Stage, Trial
-from raftchaos.scan.results import DependencyCriticality
+from raftchaos.scan.results.scan_result import DependencyCriticality
 
 _MAX_SIMULTANEOUS_OUTAGES: Final = 2
 """A fallback that has a fallback of its own is rare, and the number of sets grows quickly."""

@@ -7,19 +7,19 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, ValueKind
-from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested
 from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.essential_writes import is_live_notification
+from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.totals import TotalEffect
 from raftchaos.scan.history.transactions import Transaction, may_write, returns_data
 from raftchaos.scan.history.writes import NOT_A_WRITE, commit_points, is_job, may_manage_queue
+from raftchaos.scan.model.cases import Exemption, Gap, NotApplicable, NotTested
+from raftchaos.scan.model.profiles import CallKey, DistinctCall, RequestProfile, call_key
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trials import Procedure, Stage, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.interruptions import selector_of
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.later_work import LaterWork
-from raftchaos.scan.planning.learning import CallKey, DistinctCall, RequestProfile, call_key
-from raftchaos.scan.planning.trials import Procedure, Stage, Trial
-from raftchaos.scan.protocols import traits_of
 
 _HOLD_BEFORE_SERVER: Final = {"latencyMs": 60_000, "direction": "upstream"}
 """The parameters of a delay that keeps a call from its server until the procedure reverts it."""

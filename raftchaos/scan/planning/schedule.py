@@ -11,12 +11,12 @@ from typing import Final, NamedTuple
 from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.transactions import Transaction
+from raftchaos.scan.model.profiles import RequestKind, RequestProfile, call_key
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trials import Preparation, Procedure, Stage, Trial
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import RequestKind, RequestProfile, call_key
 from raftchaos.scan.planning.shared_calls import fails_housekeeping_call
-from raftchaos.scan.planning.trials import Preparation, Procedure, Stage, Trial
-from raftchaos.scan.protocols import traits_of
 
 _FIRST_COMMAND_TRIALS: Final = 4
 """The trials of a command for one dependency and stage that keep their turn, so that each stage gets some time."""

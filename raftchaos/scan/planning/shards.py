@@ -8,12 +8,11 @@ form groups of their own, so that only one shard pays for each.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from enum import StrEnum
 from typing import Final, NamedTuple
 
-from raftchaos.common.records.record import Record, Text
-from raftchaos.scan.cases import Site
 from raftchaos.scan.history.deployments import DeploymentEvent
+from raftchaos.scan.model.cases import Site
+from raftchaos.scan.results.scan_result import CaseGroup, Subject
 
 
 class Shard(NamedTuple):
@@ -25,27 +24,7 @@ class Shard(NamedTuple):
 
 
 WHOLE_SCAN: Final = Shard(1, 1)
-
-
-class Subject(StrEnum):
-    """The subject of a group of cases. The first two are the checks of those names."""
-
-    FAILOVER = "failover"
-    ISOLATION = "isolation"
-    DEPLOYMENT = "deployment"
-    BACKGROUND = "background"
-    REQUEST = "request"
-
-
 _DEPENDENCY_CHECKS: Final = (Subject.FAILOVER, Subject.ISOLATION)
-
-
-class CaseGroup(Record, frozen=True):
-    """The cases that run in the same shard."""
-
-    subject: Subject
-    name: Text | None = None
-    """The request or the dependency. None stands for all cases of the subject that have no other group."""
 
 
 class ShardAssignment:

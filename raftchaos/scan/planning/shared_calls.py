@@ -17,9 +17,9 @@ from typing import Final
 
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.history.transactions import may_write
+from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfile, call_key
+from raftchaos.scan.model.trials import Stage, Trial
 from raftchaos.scan.planning.knowledge import Knowledge, PastTrial
-from raftchaos.scan.planning.learning import DistinctCall, Occurrence, RequestProfile, call_key
-from raftchaos.scan.planning.trials import Stage, Trial
 
 _REPRESENTATIVES: Final = 2
 """The number of requests that get the trial. The second one tests the guess that the context decides the reaction."""

@@ -12,13 +12,13 @@ from typing import Any, Final, NamedTuple
 
 from raftchaos.proxy.results.calls import AMQP_DELIVER_CALL, Call, CallKind, CallProtocol
 from raftchaos.proxy.spec.trials import TrialFault
-from raftchaos.scan.cases import Gap, Site
 from raftchaos.scan.history.jobs import WorkerFault, WorkerTrial
 from raftchaos.scan.history.writes import resource_of, stored_writes
-from raftchaos.scan.planning.learning import SETUP_KINDS, CallKey, call_key
-from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.results import Dependency
-from raftchaos.scan.settings import WorkerSettings
+from raftchaos.scan.model.cases import Gap, Site
+from raftchaos.scan.model.profiles import SETUP_KINDS, CallKey, call_key
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.settings import WorkerSettings
+from raftchaos.scan.results.scan_result import Dependency
 
 PAUSE_SECONDS: Final = 8.0
 """It is longer than the usual timeouts of clients, such as the 5 s of redis-py."""
@@ -215,10 +215,10 @@ def plan_trials(
         failed_writes = [WorkerTrial(WorkerFault.FAILED_WRITE, *key) for key in use.job_writes if key[0] == name]
         trials += [*_trials_at(dependency, lost_replies), *failed_writes]
         for call_trials in (lost_replies, failed_writes):
-            left_out += list(filter(settings.selects, call_trials))[_MAX_CALLS_PER_FAULT:]
+            left_out += [trial for trial in call_trials if trial.is_selected(settings)][_MAX_CALLS_PER_FAULT:]
         demotion = WorkerTrial(WorkerFault.DEMOTION, name)
         traits = traits_of(dependency.protocol)
-        if settings.selects(demotion) and traits.unreadable is not None and not traits.is_http:
+        if demotion.is_selected(settings) and traits.unreadable is not None and not traits.is_http:
             impossible[demotion.site] = traits.unreadable
     trials = [
         trial for trial in trials if not (_needs_idle_connection(trial) and trial.dependency in use.unused_while_idle)
@@ -226,9 +226,9 @@ def plan_trials(
     trials += [WorkerTrial(WorkerFault.STOP), WorkerTrial(WorkerFault.KILL)]
     trials.sort(key=lambda trial: list(WorkerFault).index(trial.fault))
     return WorkerSchedule(
-        trials=tuple(trial for trial in trials if settings.selects(trial) and trial not in left_out),
+        trials=tuple(trial for trial in trials if trial.is_selected(settings) and trial not in left_out),
         impossible={trial.site: Gap.TOO_MANY_CALLS for trial in left_out} | impossible,
-        unselected=tuple(trial for trial in trials if not settings.selects(trial)),
+        unselected=tuple(trial for trial in trials if not trial.is_selected(settings)),
     )
 
 

@@ -12,7 +12,6 @@ from typing import Final, NamedTuple
 from raftchaos.probes.results.probe_failures import ResponseTimeout
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.proxy.spec.trials import TrialFault
-from raftchaos.scan import tracer as tracing
 from raftchaos.scan.history.jobs import (
     MIN_BUSY_BACKLOG,
     RESET_COUNT,
@@ -21,6 +20,7 @@ from raftchaos.scan.history.jobs import (
     WorkerTrial,
     WorkerTrialResult,
 )
+from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import worker_trials
 from raftchaos.scan.planning.worker_trials import (
     MAX_BACKLOG,
@@ -33,8 +33,8 @@ from raftchaos.scan.planning.worker_trials import (
 from raftchaos.scan.procedures.job_write import fail_write
 from raftchaos.scan.procedures.shutdown import finish_shutdown
 from raftchaos.scan.procedures.worker import Worker, now
-from raftchaos.scan.settings import ScanSettings
-from raftchaos.scan.tracer import Tracer
+from raftchaos.scan.proxies import tracer as tracing
+from raftchaos.scan.proxies.tracer import Tracer
 
 _BACKLOG_ATTEMPTS: Final = 4
 _WARM_UP_SHARE: Final = 1 / 8

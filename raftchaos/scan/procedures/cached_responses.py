@@ -6,13 +6,13 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
-from raftchaos.scan.history.content import StableContent
 from raftchaos.scan.history.requests import History, Response
+from raftchaos.scan.model.content import StableContent
+from raftchaos.scan.model.trials import Procedure, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.trials import Procedure, Trial
 from raftchaos.scan.procedures.in_flight import send_once
 from raftchaos.scan.procedures.request import ScanRequest
-from raftchaos.scan.tracer import Tracer, now
+from raftchaos.scan.proxies.tracer import Tracer, now
 
 _POLL_SECONDS: Final = 0.25
 _CONTROL_WRITES: Final = 2

@@ -10,23 +10,23 @@ from typing import Final
 
 from raftchaos.common.system.clock import Backoff
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
-from raftchaos.scan.cases import Gap, ScanStopped
 from raftchaos.scan.history.aftermath import SkippedWork
-from raftchaos.scan.history.content import Content
-from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import Recovery
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.history.writes import resource_of
+from raftchaos.scan.model.cases import Gap, ScanStopped
+from raftchaos.scan.model.content import Content
+from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.profiles import RequestKind, RequestProfile, call_key
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trials import Stage, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.later_work import LaterWork
-from raftchaos.scan.planning.learning import RequestKind, RequestProfile, call_key
-from raftchaos.scan.planning.trials import Stage, Trial
 from raftchaos.scan.procedures.in_flight import send_once
 from raftchaos.scan.procedures.request import ScanRequest
-from raftchaos.scan.progress import ScanEvent, ServiceRestarting
-from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.proxies.tracer import Tracer, now
+from raftchaos.scan.results.progress import ScanEvent, ServiceRestarting
 from raftchaos.scan.targets.base import ServiceTarget, Target
-from raftchaos.scan.tracer import Tracer, now
 
 _MAX_RESTARTS: Final = 100
 """A service that one fault ends needs a restart for each trial that reaches the same code."""

@@ -20,11 +20,11 @@ from typing import Final
 from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.trials import Trial
 from raftchaos.scan.procedures.in_flight import Send, Sends
 from raftchaos.scan.procedures.request import ScanRequest
-from raftchaos.scan.tracer import Tracer
+from raftchaos.scan.proxies.tracer import Tracer
 
 _REACTION_SECONDS: Final = 0.2
 _REACTION_FACTOR: Final = 3.0

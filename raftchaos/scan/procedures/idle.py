@@ -9,18 +9,18 @@ from typing import Final
 
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.history.aftermath import ChangedResponse, IdleAftermath
-from raftchaos.scan.history.content import WHOLE_BODY
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History, Recovery
+from raftchaos.scan.model.content import WHOLE_BODY
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.profiles import CallKey, RequestProfile, call_key
+from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning.background import BackgroundCall, may_poll, periodic_calls
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import CallKey, RequestProfile, call_key
-from raftchaos.scan.planning.trials import Trial
 from raftchaos.scan.procedures.health import CIRCUIT_BREAKER_FACTOR, Health
 from raftchaos.scan.procedures.in_flight import send_once, tear_down_flows
 from raftchaos.scan.procedures.learn import WarmUp
 from raftchaos.scan.procedures.request import ScanRequest
-from raftchaos.scan.tracer import Tracer, now
+from raftchaos.scan.proxies.tracer import Tracer, now
 
 _WATCH_SECONDS: Final = 3.0
 """How long the idle service is watched if it has made calls outside of requests."""

@@ -7,11 +7,11 @@ import math
 from collections.abc import Coroutine, Iterable
 from typing import Final, Self, TypeVar
 
-from raftchaos.scan.history.outcomes import ClientFailure, Outcome, OutcomeKind
 from raftchaos.scan.history.requests import Response
-from raftchaos.scan.planning.learning import RequestKind
+from raftchaos.scan.model.outcomes import ClientFailure, Outcome, OutcomeKind
+from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.procedures.request import FlowStep, HasFixtures, ResponseListener, ScanRequest, Sendable
-from raftchaos.scan.tracer import Tracer, now
+from raftchaos.scan.proxies.tracer import Tracer, now
 
 _Result = TypeVar("_Result")
 

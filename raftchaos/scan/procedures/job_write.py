@@ -12,10 +12,10 @@ from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.history.jobs import FailedWrite, WorkerTrial
 from raftchaos.scan.history.writes import stored_writes
+from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.planning import worker_trials
-from raftchaos.scan.planning.learning import call_key
 from raftchaos.scan.procedures.worker import Worker
-from raftchaos.scan.tracer import Tracer, now
+from raftchaos.scan.proxies.tracer import Tracer, now
 
 _SETTLE_SECONDS: Final = 0.3
 """The time in which a job that waits for nothing ends. It is shorter than the usual timeouts of clients."""

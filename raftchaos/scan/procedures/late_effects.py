@@ -9,16 +9,16 @@ from typing import Final
 from raftchaos.proxy.results.calls import CallKind, CallOutcome
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.history.effects import has_abandoned_transaction
+from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History, Response
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, stored_writes
+from raftchaos.scan.model.profiles import RequestKind, RequestProfile
+from raftchaos.scan.model.trials import Procedure, Stage, Trial
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS
-from raftchaos.scan.planning.later_work import LaterWork
-from raftchaos.scan.planning.learning import RequestKind, RequestProfile
-from raftchaos.scan.planning.trials import Procedure, Stage, Trial
 from raftchaos.scan.procedures.in_flight import send_once
 from raftchaos.scan.procedures.request import ScanRequest
-from raftchaos.scan.tracer import Tracer, now
+from raftchaos.scan.proxies.tracer import Tracer, now
 
 _LATE_REPLY_FACTOR: Final = 1.25
 """The further wait as a multiple of the request's. It outlasts a ROLLBACK that the request has not awaited."""

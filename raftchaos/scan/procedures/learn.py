@@ -14,11 +14,9 @@ from typing import Final, NamedTuple
 
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.history.effects import count_calls, with_effect, with_known_writes
+from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.writes import stored_writes
-from raftchaos.scan.planning.irregular_calls import with_cold_start, with_irregular_calls
-from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.later_work import LaterWork
-from raftchaos.scan.planning.learning import (
+from raftchaos.scan.model.profiles import (
     SETUP_KINDS,
     WARM_SENDS,
     Background,
@@ -32,12 +30,14 @@ from raftchaos.scan.planning.learning import (
     learn_profile,
     needs_another_send,
 )
+from raftchaos.scan.planning.irregular_calls import with_cold_start, with_irregular_calls
+from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.in_flight import tear_down_flows
 from raftchaos.scan.procedures.request import FlowStep, Repeatable, ScanRequest
 from raftchaos.scan.procedures.sampling import Sampler
-from raftchaos.scan.progress import LearningStarted, ScanEvent
-from raftchaos.scan.tracer import Tracer, now
+from raftchaos.scan.proxies.tracer import Tracer, now
+from raftchaos.scan.results.progress import LearningStarted, ScanEvent
 
 _IDLE_SECONDS: Final = 0.5
 """How long the idle service is watched. A poller with a longer period cannot follow every send of a quick request."""

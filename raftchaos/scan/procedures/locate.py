@@ -9,14 +9,14 @@ from typing import Final
 from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.scan.evidence.stacks import Snapshots, Stack, common_stacks, waiting_stacks
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfile, call_key
+from raftchaos.scan.model.trials import Stage, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import DistinctCall, Occurrence, RequestProfile, call_key
-from raftchaos.scan.planning.trials import Stage, Trial
 from raftchaos.scan.procedures.in_flight import Sends, set_up_fixtures, tear_down_flows
 from raftchaos.scan.procedures.request import ScanRequest
-from raftchaos.scan.targets.inspector import Inspector
-from raftchaos.scan.tracer import Tracer, now
+from raftchaos.scan.proxies.tracer import Tracer, now
+from raftchaos.scan.source_lines.inspector import Inspector
 
 _HOLD_MS: Final = 10_000
 """The call is released as soon as the snapshot is taken. Unlike a blackhole, a delay leaves its connection intact."""

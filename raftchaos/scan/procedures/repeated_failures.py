@@ -8,11 +8,11 @@ from typing import Final
 
 from raftchaos.scan.history.aftermath import RepeatedFailures
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.trials import Trial
 from raftchaos.scan.procedures.in_flight import Send, Sends
 from raftchaos.scan.procedures.request import ScanRequest
-from raftchaos.scan.tracer import Tracer, now
+from raftchaos.scan.proxies.tracer import Tracer, now
 
 _SENDS: Final = 136
 """It exceeds the common limits of 100 and 128 connections."""

@@ -12,18 +12,18 @@ from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.history.anomalies import Comparison
 from raftchaos.scan.history.copies import Hold, SecondCopy, is_accepted, is_temporary_failure
 from raftchaos.scan.history.effects import count_calls
-from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, is_job, stored_writes
+from raftchaos.scan.model.outcomes import OutcomeKind
+from raftchaos.scan.model.profiles import CallKey
+from raftchaos.scan.model.trials import Procedure, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.later_work import LaterWork
-from raftchaos.scan.planning.learning import CallKey
-from raftchaos.scan.planning.trials import Procedure, Trial
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.in_flight import Send, Sends
 from raftchaos.scan.procedures.late_effects import next_attempt_seconds
 from raftchaos.scan.procedures.request import Sendable
-from raftchaos.scan.tracer import Tracer, now
+from raftchaos.scan.proxies.tracer import Tracer, now
 
 _RETRY_PAUSES_SECONDS: Final = (0.0, 0.3, 1.5)
 """The pause before each retry. The last one outlasts a reconnection, and a lease of one second."""

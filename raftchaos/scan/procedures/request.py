@@ -6,9 +6,9 @@ from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
 
-from raftchaos.scan.history.outcomes import ClientFailure, Outcome
 from raftchaos.scan.history.requests import Response
-from raftchaos.scan.planning.learning import RequestKind
+from raftchaos.scan.model.outcomes import ClientFailure, Outcome
+from raftchaos.scan.model.profiles import RequestKind
 
 ResponseListener = Callable[[Response], None]
 

@@ -12,12 +12,12 @@ from typing import Final
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.history.effects import count_calls, seconds_after_response
 from raftchaos.scan.history.essential_writes import is_live_notification
+from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.writes import may_manage_queue, stored_writes
-from raftchaos.scan.planning.later_work import LaterWork
-from raftchaos.scan.planning.learning import CallKey, RequestKind, Sample, call_key
+from raftchaos.scan.model.profiles import CallKey, RequestKind, Sample, call_key
 from raftchaos.scan.procedures.in_flight import Sends, set_up_fixtures
 from raftchaos.scan.procedures.request import ScanRequest
-from raftchaos.scan.tracer import Tracer, now
+from raftchaos.scan.proxies.tracer import Tracer, now
 
 LINGER_SECONDS: Final = 0.06
 """How long after a response, or after its later work, further calls are awaited, such as one that saves the session."""

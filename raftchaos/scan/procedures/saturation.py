@@ -7,13 +7,13 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallKind
+from raftchaos.scan.model.profiles import RequestProfile
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import RequestProfile
-from raftchaos.scan.planning.trials import Trial
 from raftchaos.scan.procedures.in_flight import Send
-from raftchaos.scan.protocols import traits_of
-from raftchaos.scan.tracer import Tracer
+from raftchaos.scan.proxies.tracer import Tracer
 
 _MAX_REQUESTS: Final = 260
 """It exceeds Tomcat's 200 threads and Apache's 256 workers, and keeps the proxy below 1,024 file descriptors."""

@@ -12,15 +12,15 @@ from msgspec import structs
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.proxy.spec.trials import TrialFault
-from raftchaos.scan.cases import Gap, ScanStopped
 from raftchaos.scan.history.effects import Effects
-from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History, Recovery, Response
 from raftchaos.scan.history.transactions import may_write
+from raftchaos.scan.model.cases import Gap, ScanStopped
+from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.profiles import RequestKind, RequestProfile, call_key
+from raftchaos.scan.model.trials import Preparation, Procedure, Stage, Trial
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS, brief_delay, outage
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import RequestKind, RequestProfile, call_key
-from raftchaos.scan.planning.trials import Preparation, Procedure, Stage, Trial
 from raftchaos.scan.procedures import late_effects
 from raftchaos.scan.procedures.cached_responses import CachedResponses
 from raftchaos.scan.procedures.health import Health
@@ -32,7 +32,7 @@ from raftchaos.scan.procedures.repeated_failures import fail_repeatedly
 from raftchaos.scan.procedures.repetition import Repetition
 from raftchaos.scan.procedures.request import Repeatable, ScanRequest
 from raftchaos.scan.procedures.saturation import Saturation
-from raftchaos.scan.tracer import Tracer, now
+from raftchaos.scan.proxies.tracer import Tracer, now
 
 _LATE_CALL_SECONDS: Final = 0.1
 """How long a call that has not come by the time of the response is still awaited."""

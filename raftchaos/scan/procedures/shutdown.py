@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftchaos.scan.proxies.tracer import Tracer, now
 from raftchaos.scan.targets.base import Lifecycle
-from raftchaos.scan.tracer import Tracer, now
 
 _POLL_SECONDS: Final = 0.05
 

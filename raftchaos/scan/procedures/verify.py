@@ -10,10 +10,10 @@ import aiohttp
 
 from raftchaos.common.network.http_client import describe_request_error, http_session
 from raftchaos.probes.jobs.commands import RunningCommand, user_command
-from raftchaos.scan.cases import Gap, ScanStopped
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.verification import ALREADY_BROKEN, Verification
-from raftchaos.scan.tracer import now
+from raftchaos.scan.model.cases import Gap, ScanStopped
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.proxies.tracer import now
 
 _TIMEOUT_SECONDS: Final = 60.0
 _MAX_TIMEOUTS: Final = 2

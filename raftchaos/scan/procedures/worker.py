@@ -11,12 +11,12 @@ from raftchaos.probes.jobs.errors import JobLedgerError, JobsNotCounted
 from raftchaos.probes.jobs.tracker import JobTracker
 from raftchaos.probes.results.probe_failure_text import describe_failure
 from raftchaos.probes.results.probe_failures import CompletionsUnreadable
-from raftchaos.scan.cases import Gap, ScanStopped
-from raftchaos.scan.plan import ScanNotStarted, StartProblem
-from raftchaos.scan.planning.learning import CallKey
+from raftchaos.scan.inputs.plan import ScanNotStarted, StartProblem
+from raftchaos.scan.model.cases import Gap, ScanStopped
+from raftchaos.scan.model.profiles import CallKey
 from raftchaos.scan.planning.worker_trials import MIN_BACKLOG, QUIET_SECONDS, WorkerSpeed
+from raftchaos.scan.proxies.tracer import Tracer
 from raftchaos.scan.targets.base import WorkerTarget
-from raftchaos.scan.tracer import Tracer
 from raftchaos.scan.wording.sentences import describe_exit
 
 now: Final = JobTracker.now

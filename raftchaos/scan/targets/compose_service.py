@@ -18,7 +18,6 @@ from yarl import URL
 from raftchaos.cluster.client import Client
 from raftchaos.common.network.container_engine import COMPOSE_PROJECT_LABEL
 from raftchaos.proxy.spec.trials import Trace, TrialFault
-from raftchaos.scan.cases import Gap, ScanStopped
 from raftchaos.scan.compose.docker import DockerFailed
 from raftchaos.scan.compose.options import ComposeStep
 from raftchaos.scan.compose.project import Project
@@ -26,14 +25,15 @@ from raftchaos.scan.compose.replacement import DEFAULT_GRACE_SECONDS
 from raftchaos.scan.compose.session import ComposeCapture
 from raftchaos.scan.compose.supervision import SidecarFailed
 from raftchaos.scan.compose.volumes import VolumePolicy
-from raftchaos.scan.env_files import secrets_in_env_files
-from raftchaos.scan.evidence.redaction import secrets_in, secrets_in_command
-from raftchaos.scan.plan import ScanNotice, ScanNotStarted, ScanPlan
-from raftchaos.scan.results import LeftOutService
-from raftchaos.scan.session import ScanSession
-from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.inputs.plan import ScanNotice, ScanNotStarted, ScanPlan
+from raftchaos.scan.model.cases import Gap, ScanStopped
+from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.proxies.session import ScanSession
+from raftchaos.scan.results.scan_result import LeftOutService
+from raftchaos.scan.secrets.env_files import secrets_in_env_files
+from raftchaos.scan.secrets.redaction import secrets_in, secrets_in_command
+from raftchaos.scan.targets import ports
 from raftchaos.scan.targets.process import LoggedProgram, ScannedCommand
-from raftchaos.scan.workloads.http import readiness
 
 T = TypeVar("T")
 
@@ -212,7 +212,7 @@ class ComposeService(LoggedProgram):
     async def is_listening(self, origins: Sequence[str]) -> bool:
         with self._stopping_scan_on_failure():
             are_open = [await self.capture.is_listening(URL(origin).port or 0) for origin in origins]
-        return all(are_open) and await readiness.is_listening(origins)
+        return all(are_open) and await ports.is_listening(origins)
 
     async def wait_until_listening(self, origins: Sequence[str], deadline: float) -> str | None:
         for origin in origins:

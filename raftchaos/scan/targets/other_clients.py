@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 import psutil
 
 from raftchaos.common.network.address import UNIX_PREFIX, is_loopback, parse_service
-from raftchaos.scan.results import LeftOutService
+from raftchaos.scan.results.scan_result import LeftOutService
 
 log = logging.getLogger(__name__)
 

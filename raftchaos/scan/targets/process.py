@@ -17,12 +17,12 @@ import psutil
 from raftchaos.cluster.client import Client
 from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess, start_process
 from raftchaos.scan.capture.unavailable import CaptureUnavailable
-from raftchaos.scan.env_files import secrets_in_env_files
-from raftchaos.scan.evidence.redaction import Redactor, secrets_in, secrets_in_command
-from raftchaos.scan.plan import CaptureSkipped, ScanNotice, ScanPlan
+from raftchaos.scan.inputs.declared_requests import MAX_NAME_LENGTH
+from raftchaos.scan.inputs.plan import CaptureSkipped, ScanNotice, ScanPlan
+from raftchaos.scan.secrets.env_files import secrets_in_env_files
+from raftchaos.scan.secrets.redaction import Redactor, secrets_in, secrets_in_command
+from raftchaos.scan.targets import ports
 from raftchaos.scan.targets.process_tree import command_lines, is_alive, listening_ports, main_processes
-from raftchaos.scan.workloads.http import readiness
-from raftchaos.scan.workloads.http.sources import MAX_NAME_LENGTH
 
 if TYPE_CHECKING:
     from raftchaos.scan.capture.session import Capture
@@ -162,11 +162,11 @@ class LoggedProgram(ABC):
 
     async def is_listening(self, origins: Sequence[str]) -> bool:
         """Return whether the program accepts connections at all origins."""
-        return await readiness.is_listening(origins)
+        return await ports.is_listening(origins)
 
     async def wait_until_listening(self, origins: Sequence[str], deadline: float) -> str | None:
         """Wait for `is_listening`. Return an origin that is still closed at the deadline (monotonic), or None."""
-        return await readiness.wait_until_listening(origins, deadline)
+        return await ports.wait_until_listening(origins, deadline)
 
     async def start_and_wait_for(self, work: Callable[[], Awaitable[T]]) -> T | None:
         """Start the command, and return the result of `work`. If the command exits first, return None."""

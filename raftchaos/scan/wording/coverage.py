@@ -17,15 +17,15 @@ from raftchaos.experiments.results.scan_report import (
     MatrixCell,
     MatrixRow,
 )
-from raftchaos.scan.capture.untouched import (
+from raftchaos.scan.model.cases import Case, Gap
+from raftchaos.scan.model.outcomes import OutcomeKind
+from raftchaos.scan.model.untouched import (
     OVERRIDABLE_REASONS,
     UntouchedDestination,
     UntouchedReason,
     describe_untouched,
 )
-from raftchaos.scan.cases import Case, Gap
-from raftchaos.scan.history.outcomes import OutcomeKind
-from raftchaos.scan.results import DependencyCriticality, Leftover, ScannedRequest, ScanResult
+from raftchaos.scan.results.scan_result import DependencyCriticality, Leftover, ScannedRequest, ScanResult
 from raftchaos.scan.wording.gap_order import Importance, importance_of
 from raftchaos.scan.wording.sentences import (
     describe_failure_without_faults,

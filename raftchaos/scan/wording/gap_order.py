@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import IntEnum, auto
 from typing import Final
 
-from raftchaos.scan.cases import Gap
+from raftchaos.scan.model.cases import Gap
 
 
 class Importance(IntEnum):

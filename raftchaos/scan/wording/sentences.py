@@ -6,9 +6,9 @@ import re
 from typing import Final, assert_never
 
 from raftchaos.experiments.report.text import format_duration, format_latency
-from raftchaos.scan.cases import Site
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import Recovery
+from raftchaos.scan.model.cases import Site
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 
 _METHOD_AND_PATH: Final = re.compile("[A-Z]+ /")
 

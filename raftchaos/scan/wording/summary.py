@@ -20,11 +20,11 @@ from raftchaos.experiments.results.scan_report import (
     Severity,
 )
 from raftchaos.experiments.state.statuses import Verdict
-from raftchaos.scan.capture.untouched import OVERRIDABLE_REASONS
-from raftchaos.scan.cases import Gap
-from raftchaos.scan.merge import merge_results
-from raftchaos.scan.results import Finding, ReportWithResult, ScanResult
-from raftchaos.scan.settings import MIN_COVERAGE_PERCENT
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
+from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS
+from raftchaos.scan.results.merge import merge_results
+from raftchaos.scan.results.scan_result import Finding, ReportWithResult, ScanResult
 from raftchaos.scan.wording.coverage import (
     call_rows,
     check_outcomes,

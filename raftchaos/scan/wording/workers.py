@@ -8,7 +8,7 @@ from typing import Final
 from raftchaos.experiments.report.text import count_of, format_count
 from raftchaos.experiments.results.scan_report import TrialTable
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
-from raftchaos.scan.results import Dependency, Description, Finding, ScanResult
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, ScanResult
 from raftchaos.scan.wording.sentences import paragraph, site_label, without_backticks
 
 _EVENTS: Final = {

@@ -8,12 +8,12 @@ from typing import Generic, Protocol, TypeVar
 
 from raftchaos.experiments.results.finding_details import TimelineEvent
 from raftchaos.proxy.results.calls import Call
-from raftchaos.scan.cases import AnyTrial, Exemption, Gap, Site
-from raftchaos.scan.check import BaseCheck, Judgment, Weakness
+from raftchaos.scan.checks.framework.check import BaseCheck, Judgment, Weakness
 from raftchaos.scan.evidence.stacks import Stack
-from raftchaos.scan.results import Dependency, ScanResult
-from raftchaos.scan.targets.inspector import Inspector
-from raftchaos.scan.tracer import Tracer
+from raftchaos.scan.model.cases import AnyTrial, Exemption, Gap, Site
+from raftchaos.scan.proxies.tracer import Tracer
+from raftchaos.scan.results.scan_result import Dependency, ScanResult
+from raftchaos.scan.source_lines.inspector import Inspector
 
 
 class AnyHistory(Protocol):

@@ -8,8 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.experiments.results.finding_details import TimelineEvent
-from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested, ScanStopped, Site
-from raftchaos.scan.check import DeploymentCheck, Judgment
+from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment
 from raftchaos.scan.evidence.timeline import normal_timeline
 from raftchaos.scan.history.deployments import (
     DeploymentEvent,
@@ -19,6 +18,7 @@ from raftchaos.scan.history.deployments import (
     StopHistory,
 )
 from raftchaos.scan.history.verification import NO_INVARIANT, Verification
+from raftchaos.scan.model.cases import Exemption, Gap, NotApplicable, NotTested, ScanStopped, Site
 from raftchaos.scan.planning.deployments import plan_trials
 from raftchaos.scan.planning.shards import ShardAssignment
 from raftchaos.scan.procedures.deployment.readiness import ask_during_outage

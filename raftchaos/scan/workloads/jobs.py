@@ -21,8 +21,7 @@ from raftchaos.experiments.results.finding_details import TimelineEvent
 from raftchaos.probes.jobs.errors import JobLedgerError
 from raftchaos.probes.jobs.tracker import JobTracker
 from raftchaos.proxy.results.calls import Call, CallOutcome
-from raftchaos.scan.cases import Gap, ScanStopped, Site
-from raftchaos.scan.check import JobCheck, Judgment
+from raftchaos.scan.checks.framework.check import JobCheck, Judgment
 from raftchaos.scan.history.jobs import (
     ScannedWorker,
     WorkerFault,
@@ -31,8 +30,9 @@ from raftchaos.scan.history.jobs import (
     WorkerTrialResult,
     inconclusive_reason,
 )
-from raftchaos.scan.plan import ScanPlan
-from raftchaos.scan.planning.learning import call_key
+from raftchaos.scan.inputs.plan import ScanPlan
+from raftchaos.scan.model.cases import Gap, ScanStopped, Site
+from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.planning.worker_trials import (
     QUIET_SECONDS,
     DependencyUse,
@@ -43,11 +43,11 @@ from raftchaos.scan.planning.worker_trials import (
 )
 from raftchaos.scan.procedures.backlog import WorkerTrialRunner
 from raftchaos.scan.procedures.worker import JobsRefused, Worker, now
-from raftchaos.scan.progress import ScanEvent, WorkerMeasured
-from raftchaos.scan.results import ScanResult
-from raftchaos.scan.session import ScanSession
+from raftchaos.scan.proxies.session import ScanSession
+from raftchaos.scan.proxies.tracer import Tracer
+from raftchaos.scan.results.progress import ScanEvent, WorkerMeasured
+from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.targets.base import WorkerTarget
-from raftchaos.scan.tracer import Tracer
 from raftchaos.scan.wording.sentences import site_label
 from raftchaos.scan.workloads.base import Workload
 

@@ -16,7 +16,7 @@ from raftchaos.probes.jobs.producer import CommandProducer
 from raftchaos.probes.jobs.tracker import JobTracker, new_ledger_id
 from raftchaos.probes.results.job_ledger import JobLedger
 from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess, start_process
-from raftchaos.scan.plan import WorkerPlan
+from raftchaos.scan.inputs.plan import WorkerPlan
 
 if TYPE_CHECKING:
     from raftchaos.scan.targets.process import ScannedCommand

@@ -8,18 +8,18 @@ from typing import Final
 
 from raftchaos.common.records.record import pack
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.scan.cases import Gap
 from raftchaos.scan.history.anomalies import Comparison
 from raftchaos.scan.history.baseline import MIN_SERIAL_RUNS, Baseline, SerialRun
 from raftchaos.scan.history.copies import SecondCopy, is_accepted
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import stored_writes
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.trials import Procedure, Trial
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.trials import Procedure, Trial
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.send import TrialRunner
-from raftchaos.scan.tracer import now
+from raftchaos.scan.proxies.tracer import now
 
 _CRASH_BUDGET_SHARE: Final = 0.05
 """The share of the scan's time after which the service is not killed again."""

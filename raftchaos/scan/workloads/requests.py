@@ -14,22 +14,23 @@ import msgspec
 from raftchaos.common.errors import FaultRefused, UsageError
 from raftchaos.experiments.results.finding_details import TimelineEvent
 from raftchaos.proxy.results.calls import Call, CallKind
-from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested, ScanStopped, Site
-from raftchaos.scan.check import Check, Judgment, Plan, Weakness
+from raftchaos.scan.checks.framework.check import Check, Judgment, Plan, Weakness
 from raftchaos.scan.evidence.copies_timeline import copies_timeline
 from raftchaos.scan.evidence.stacks import Stack
 from raftchaos.scan.evidence.timeline import normal_timeline, trial_timeline
 from raftchaos.scan.history.effects import Effects, with_known_writes
-from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.history.requests import History, Recovery
+from raftchaos.scan.model.cases import Exemption, Gap, NotApplicable, NotTested, ScanStopped, Site
+from raftchaos.scan.model.outcomes import OutcomeKind
+from raftchaos.scan.model.profiles import Occurrence, RequestProfile
+from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.model.trials import Preparation, Procedure, Stage, Trial
 from raftchaos.scan.planning import deployments, faults, interruptions, matrix
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.known_results import KnownResults
-from raftchaos.scan.planning.learning import Occurrence, RequestProfile
 from raftchaos.scan.planning.schedule import Schedule
-from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard, ShardAssignment, Subject
+from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard, ShardAssignment
 from raftchaos.scan.planning.shared_calls import is_represented, is_setup_represented
-from raftchaos.scan.planning.trials import Preparation, Procedure, Stage, Trial
 from raftchaos.scan.procedures.deployment.service import DeployedService
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.learn import WarmUp, learn, learn_cold_start
@@ -37,8 +38,10 @@ from raftchaos.scan.procedures.locate import Locator, locating_trial
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.procedures.send import TrialRunner
 from raftchaos.scan.procedures.verify import Verifier
-from raftchaos.scan.progress import LearningFinished, ScanEvent
-from raftchaos.scan.results import (
+from raftchaos.scan.proxies.session import ScanSession
+from raftchaos.scan.proxies.tracer import Tracer, now
+from raftchaos.scan.results.progress import LearningFinished, ScanEvent
+from raftchaos.scan.results.scan_result import (
     Dependency,
     LearnedCall,
     LearnedWrite,
@@ -46,12 +49,10 @@ from raftchaos.scan.results import (
     ScannedRequest,
     ScanResult,
     SkippedRequest,
+    Subject,
 )
-from raftchaos.scan.session import ScanSession
-from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.source_lines.inspector import Inspector
 from raftchaos.scan.targets.base import Target
-from raftchaos.scan.targets.inspector import Inspector
-from raftchaos.scan.tracer import Tracer, now
 from raftchaos.scan.workloads.base import Workload
 from raftchaos.scan.workloads.deployment import DeploymentWorkload
 from raftchaos.scan.workloads.repetitions import RepetitionTrials

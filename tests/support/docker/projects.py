@@ -19,7 +19,7 @@ import psutil
 
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
-from raftchaos.scan.results import ReportWithResult
+from raftchaos.scan.results.scan_result import ReportWithResult
 from tests.support.processes.cluster_driver import wait_until
 
 RAFTCHAOS = str(Path(sys.executable).with_name("raftchaos"))

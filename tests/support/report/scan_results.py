@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from raftchaos.experiments.results.scan_report import CaseStatus, Criticality, Severity
 from raftchaos.proxy.results.calls import CallKind
-from raftchaos.scan import results
-from raftchaos.scan.capture.untouched import UntouchedDestination
-from raftchaos.scan.cases import Case, Gap, Site
-from raftchaos.scan.check import Check, Evidence, Weakness
 from raftchaos.scan.checks.duplicate_write import WriteRepeated
+from raftchaos.scan.checks.framework.check import Check, Evidence, Weakness
+from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.checks.isolation import OtherRequestsBlocked
 from raftchaos.scan.checks.latency_amplification import SequentialCalls
 from raftchaos.scan.checks.recovery import LaterRequestsFailed, NeverRecovered, ServiceExited
@@ -16,10 +14,12 @@ from raftchaos.scan.checks.retry_storm import RapidRetries, RetryAfterIgnored
 from raftchaos.scan.checks.swallowed_error import FailedWriteConfirmed
 from raftchaos.scan.checks.timeout import StillWaiting
 from raftchaos.scan.checks.wrong_status import MisleadingStatus
-from raftchaos.scan.coverage import Coverage
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.planning.trials import Stage, Trial
-from raftchaos.scan.registry import select_checks
+from raftchaos.scan.engine.coverage import Coverage
+from raftchaos.scan.model.cases import Case, Gap, Site
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.trials import Stage, Trial
+from raftchaos.scan.model.untouched import UntouchedDestination
+from raftchaos.scan.results import scan_result as results
 
 OK = Outcome(OutcomeKind.GOOD, 200)
 UNAVAILABLE = Outcome(OutcomeKind.BAD_STATUS, 503)

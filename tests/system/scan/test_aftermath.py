@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.scan.checks.failover import OLD_CONNECTION_OPEN
-from raftchaos.scan.results import ScanResult
+from raftchaos.scan.results.scan_result import ScanResult
 from tests.support.requirements import require_programs
 from tests.support.services.sample_shops.deployment import SOURCES, running_dependencies, shop_command
 from tests.support.services.sample_shops.scans import run_scan, running_peer

@@ -24,7 +24,7 @@ from raftchaos.common.identity.unix_socket import remove_stale_socket
 from raftchaos.common.network.address import parse_address
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
-from raftchaos.scan.plan import StartProblem
+from raftchaos.scan.inputs.plan import StartProblem
 from tests.support.processes.cluster_driver import PeerProcess, wait_until
 from tests.support.processes.http_traffic import Upstream, probe
 from tests.support.services import account_service, token_service

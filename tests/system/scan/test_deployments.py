@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.scan.results import ScanResult
+from raftchaos.scan.results.scan_result import ScanResult
 from tests.applications.experiments import document
 from tests.support.services import deployed_service
 from tests.support.services.real_servers import redis

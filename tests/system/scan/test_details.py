@@ -12,7 +12,7 @@ import jsonschema
 import pytest
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.scan.results import ScanResult
+from raftchaos.scan.results.scan_result import ScanResult
 from tests.applications.installation import install_from_npm, install_from_pypi
 from tests.support.services import located
 from tests.support.services.sample_shops.catalog import PAYMENTS, POSTGRESQL, REDIS

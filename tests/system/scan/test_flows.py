@@ -14,10 +14,10 @@ import psycopg
 import pytest
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.scan.cases import Gap
 from raftchaos.scan.checks.swallowed_error import WorkAbandoned
-from raftchaos.scan.plan import StartProblem
-from raftchaos.scan.results import LearnedWrite, ScanResult
+from raftchaos.scan.inputs.plan import StartProblem
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.results.scan_result import LearnedWrite, ScanResult
 from tests.applications.installation import install_from_pypi
 from tests.support.processes.cluster_driver import PeerProcess
 from tests.support.requirements import require_programs

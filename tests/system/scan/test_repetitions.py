@@ -10,9 +10,9 @@ import psycopg
 import pytest
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.scan.cases import Gap
 from raftchaos.scan.history.anomalies import AnomalyKind
-from raftchaos.scan.results import ScanResult
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.results.scan_result import ScanResult
 from tests.support.processes.cluster_driver import PeerProcess
 from tests.support.requirements import require_programs
 from tests.support.services import bank_service

@@ -12,7 +12,7 @@ import pytest
 
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.experiments.results.scan_report import Criticality
-from raftchaos.scan.results import ScanResult
+from raftchaos.scan.results.scan_result import ScanResult
 from tests.support.requirements import require, require_programs
 from tests.support.services.real_servers import running_server
 from tests.support.services.sample_shops.catalog import (

@@ -19,8 +19,8 @@ from raftchaos.experiments.state.statuses import TaskStatus, Verdict
 from raftchaos.peer.local_peer import PeerProcess
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER, TRIAL_FAULTS_COUNTER
 from raftchaos.proxy.spec.trials import TrialFault
-from raftchaos.scan.cases import Case
-from raftchaos.scan.results import ScanResult
+from raftchaos.scan.model.cases import Case
+from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.report.scan_results import RESULT, TIMEOUT
 from tests.support.services.ok_service import get_status, ok_service

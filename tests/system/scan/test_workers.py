@@ -15,9 +15,9 @@ import msgspec
 import psutil
 import pytest
 
-from raftchaos.scan.cases import Gap
 from raftchaos.scan.history.jobs import WorkerState, WorkerTrialResult
-from raftchaos.scan.results import ReportWithResult
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.results.scan_result import ReportWithResult
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.services import sample_worker
 from tests.support.services.real_servers import redis

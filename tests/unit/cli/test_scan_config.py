@@ -13,7 +13,7 @@ from raftchaos.cli.onboarding.credentials import command_has_credential
 from raftchaos.cli.scan_config import DEFAULT_CONFIG
 from raftchaos.common.errors import UsageError
 from raftchaos.common.subprocesses.spawn import is_replaceable_by_others
-from raftchaos.scan.plan import ScanPlan
+from raftchaos.scan.inputs.plan import ScanPlan
 
 SAVED = """
 command: [uvicorn, "shop:app", --port, 8000]

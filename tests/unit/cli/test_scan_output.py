@@ -18,9 +18,9 @@ from raftchaos.experiments.report import render_reports
 from raftchaos.experiments.report.scan.excerpts import excerpt
 from raftchaos.experiments.results.finding_details import EventKind, FindingDetails, SourceLine, TimelineEvent
 from raftchaos.experiments.results.scan_report import CaseStatus
-from raftchaos.scan import progress
-from raftchaos.scan.cases import Case, Gap, Site
-from raftchaos.scan.results import LeftOutService, ScanResult
+from raftchaos.scan.model.cases import Case, Gap, Site
+from raftchaos.scan.results import progress
+from raftchaos.scan.results.scan_result import LeftOutService, ScanResult
 from raftchaos.scan.wording import gap_order
 from raftchaos.scan.wording.summary import build_scan_report, with_result
 from tests.support.report.scan_results import DUPLICATE_WRITE, RESULT, TIMEOUT, untested

@@ -12,8 +12,8 @@ import pytest
 from raftchaos.cli.files import experiments_of, read_documents
 from raftchaos.experiments.results.finding_details import FindingDetails, SourceLine
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.scan.cases import Site
-from raftchaos.scan.results import Finding
+from raftchaos.scan.model.cases import Site
+from raftchaos.scan.results.scan_result import Finding
 from tests.applications import client
 from tests.applications.application import Application, application_document
 from tests.applications.catalog import APPLICATIONS, SCANNED_APPLICATIONS, djstripe, oscar

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from raftchaos.experiments.results.scan_report import Criticality
-from raftchaos.scan.cases import Gap
 from raftchaos.scan.evidence.timeline import response_text
 from raftchaos.scan.history.deployments import DeploymentHistory, DeploymentTrial, ReadinessHistory, reports_ready
+from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.planning import faults
 from raftchaos.scan.procedures.deployment.service import RESEND_PAUSE_SECONDS, DeployedService
-from raftchaos.scan.tracer import now
+from raftchaos.scan.proxies.tracer import now
 
 
 async def ask_during_outage(service: DeployedService, trial: DeploymentTrial) -> DeploymentHistory:

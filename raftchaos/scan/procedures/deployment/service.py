@@ -6,14 +6,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.in_flight import send_once, set_up_fixtures
 from raftchaos.scan.procedures.learn import WarmUp
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.procedures.verify import Verifier
-from raftchaos.scan.tracer import Tracer
+from raftchaos.scan.proxies.tracer import Tracer
 
 RESEND_PAUSE_SECONDS: Final = 0.25
 """The pause before a request is sent again, which keeps the scan from being a load."""

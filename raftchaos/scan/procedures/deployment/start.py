@@ -15,17 +15,17 @@ from msgspec.structs import replace
 
 from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.proxy.spec.trials import TrialFault
-from raftchaos.scan.cases import Gap
 from raftchaos.scan.evidence.timeline import response_text
-from raftchaos.scan.history.content import Content, StableContent
 from raftchaos.scan.history.deployments import DeploymentTrial, StartHistory, WrongResponse
-from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.content import Content, StableContent
+from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.planning.deployments import is_health_check
 from raftchaos.scan.procedures.deployment.service import RESEND_PAUSE_SECONDS, DeployedService
 from raftchaos.scan.procedures.in_flight import tear_down_flows
-from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.targets.base import ServiceTarget
-from raftchaos.scan.tracer import now
 
 _START_FACTOR: Final = 2.0
 """The multiple of its first start's time that a service may take on a busy machine."""

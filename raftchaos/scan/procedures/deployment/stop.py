@@ -7,19 +7,19 @@ from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.proxy.results.calls import Call
-from raftchaos.scan.cases import Gap
 from raftchaos.scan.evidence.timeline import response_text
 from raftchaos.scan.history.deployments import DeploymentHistory, DeploymentTrial, RestartHistory, StopHistory
 from raftchaos.scan.history.requests import Response
 from raftchaos.scan.history.writes import may_be_essential, resource_of, stored_writes
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.profiles import SETUP_KINDS, CallKey, call_key
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.deployments import call_to_hold
-from raftchaos.scan.planning.learning import SETUP_KINDS, CallKey, call_key
 from raftchaos.scan.procedures.deployment.service import DeployedService
 from raftchaos.scan.procedures.in_flight import Send, Sends
 from raftchaos.scan.procedures.shutdown import finish_shutdown
+from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.targets.base import ServiceTarget
-from raftchaos.scan.tracer import now
 
 _MAX_WORK_SECONDS: Final = 5.0
 """How long the writes that follow a response are watched."""

@@ -8,14 +8,14 @@ from collections.abc import Collection, Sequence
 from http import HTTPStatus
 from typing import Final
 
-from raftchaos.scan.history.outcomes import OutcomeKind
-from raftchaos.scan.plan import ScanNotStarted, StartProblem
+from raftchaos.scan.inputs.declared_requests import SAFE_METHODS, has_delivery_id, looks_like_webhook, unique_name
+from raftchaos.scan.inputs.plan import ScanNotStarted, StartProblem
+from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.wording.sentences import describe_outcome
 from raftchaos.scan.workloads.flows.patterns import RequestPattern, StepCounter, StepKey, common_patterns, display_name
 from raftchaos.scan.workloads.flows.program import ProgramFlow, ProgramRequest, StepBaseline
 from raftchaos.scan.workloads.flows.runner import StepDescription
 from raftchaos.scan.workloads.http.readiness import GATEWAY_STATUSES
-from raftchaos.scan.workloads.http.sources import SAFE_METHODS, has_delivery_id, looks_like_webhook, unique_name
 
 _RETRY_SECONDS: Final = 0.5
 _STARTING_SECONDS: Final = 5.0

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.probes.spec.http_requests import SequenceRequest
 from raftchaos.proxy.protocols.http_calls import http_call_name
-from raftchaos.scan.workloads.http.sources import graphql_operation, public_query
+from raftchaos.scan.inputs.declared_requests import graphql_operation, public_query
 
 _ANY_VALUE: Final = "*"
 

@@ -26,20 +26,20 @@ from raftchaos.scan.capture.listeners import ListenerTable, is_local_host
 from raftchaos.scan.capture.messages import Route
 from raftchaos.scan.capture.notifications import check_support
 from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess
-from raftchaos.scan.capture.untouched import UntouchedReason
-from raftchaos.scan.evidence.redaction import Redactor, assigned_secrets, secrets_in
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.inputs.declared_requests import body_fields, named_texts
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.untouched import UntouchedReason
 from raftchaos.scan.procedures.learn import Period
-from raftchaos.scan.secrets import secrets_in_data
+from raftchaos.scan.proxies.tracer import now
+from raftchaos.scan.secrets.known_secrets import secrets_in_data
+from raftchaos.scan.secrets.redaction import Redactor, assigned_secrets, secrets_in
 from raftchaos.scan.targets.process import LoggedCommand, public_name
-from raftchaos.scan.tracer import now
 from raftchaos.scan.wording.sentences import describe_exit, describe_outcome
 from raftchaos.scan.workloads.flows.patterns import RequestPattern, StepCounter, StepKey
 from raftchaos.scan.workloads.flows.relay import Relay, RelayedRequest, RelayedResponse, send_request
 from raftchaos.scan.workloads.flows.runner import StepDescription
 from raftchaos.scan.workloads.http.content import UsualContent
 from raftchaos.scan.workloads.http.requests import failure_outcome
-from raftchaos.scan.workloads.http.sources import body_fields, named_texts
 
 _MAX_PAUSE_SECONDS: Final = 120.0
 """How long a program may neither send a request nor end. Playwright and Cypress give up on a page much sooner."""

@@ -13,12 +13,12 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from raftchaos.scan.history.outcomes import ClientFailure, Outcome, OutcomeKind
 from raftchaos.scan.history.requests import Response
-from raftchaos.scan.planning.learning import RequestKind
+from raftchaos.scan.model.outcomes import ClientFailure, Outcome, OutcomeKind
+from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.procedures.learn import Period
 from raftchaos.scan.procedures.request import IdenticalCopies, ResponseListener
-from raftchaos.scan.tracer import now
+from raftchaos.scan.proxies.tracer import now
 
 
 class PendingRequest(Protocol):

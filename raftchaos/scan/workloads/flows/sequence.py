@@ -6,16 +6,16 @@ from collections.abc import Collection
 
 from raftchaos.probes.http.session import Iteration
 from raftchaos.probes.spec.http_requests import PLACEHOLDER, SequenceRequest
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.workloads.flows.runner import StepDescription
-from raftchaos.scan.workloads.http.requests import HttpScanRequest
-from raftchaos.scan.workloads.http.sources import (
+from raftchaos.scan.inputs.declared_requests import (
     SAFE_METHODS,
     DeclaredRequest,
     has_delivery_id,
     mask_tokens,
     with_unique_names,
 )
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.workloads.flows.runner import StepDescription
+from raftchaos.scan.workloads.http.requests import HttpScanRequest
 
 
 class SequenceFlow:

@@ -11,9 +11,9 @@ from typing import Final
 
 from yarl import URL
 
-from raftchaos.scan.cases import Gap, ScanStopped
-from raftchaos.scan.results import SkippedRequest
-from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.model.cases import Gap, ScanStopped
+from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.results.scan_result import SkippedRequest
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.targets.compose_service import ScannedProgram
 from raftchaos.scan.workloads.flows.discovery import discover_steps

@@ -8,9 +8,9 @@ from dataclasses import replace
 from typing import Final
 
 from raftchaos.probes.http.response import HttpResponse
-from raftchaos.scan.history.content import WHOLE_BODY, Content
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.planning.learning import WARM_SENDS
+from raftchaos.scan.model.content import WHOLE_BODY, Content
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.profiles import WARM_SENDS
 
 _MIN_LENGTH_SHARE: Final = 0.8
 """The share of its usual length that a body other than JSON must have. Tokens and times vary by less."""

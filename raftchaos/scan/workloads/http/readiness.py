@@ -10,21 +10,20 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
 from typing import Final
 
 import aiohttp
-from yarl import URL
 
 from raftchaos.common.errors import UsageError
 from raftchaos.common.network.http_client import describe_request_error, http_session
 from raftchaos.probes.spec.http_requests import SequenceRequest
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.inputs.declared_requests import DeclaredRequest
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.targets.ports import wait_until_listening
 from raftchaos.scan.workloads.http.requests import HttpScanRequest, create_http_requests
-from raftchaos.scan.workloads.http.sources import DeclaredRequest
 
-_CONNECT_INTERVAL_SECONDS: Final = 0.02
 _RETRY_INTERVAL_SECONDS: Final = 0.25
 _LATE_ROUTE_SECONDS: Final = 2.0
 """How long requests may still fail once another one has shown that the service is up."""
@@ -66,27 +65,6 @@ async def wait_until_running(origin: str, deadline: float) -> bool:
     return True
 
 
-async def wait_until_listening(origins: Iterable[str], deadline: float) -> str | None:
-    """Wait until all origins accept connections. Return one that does not by the deadline (monotonic), or None."""
-    for origin in origins:
-        try:
-            async with asyncio.timeout(deadline - time.monotonic()):
-                while not await _accepts_connection(URL(origin)):  # noqa: ASYNC110 - A port gives no notice.
-                    await asyncio.sleep(_CONNECT_INTERVAL_SECONDS)
-        except TimeoutError:
-            return origin
-    return None
-
-
-async def is_listening(origins: Iterable[str]) -> bool:
-    """Return whether all origins accept connections."""
-    try:
-        async with asyncio.timeout(_RUNNING_CHECK_SECONDS):
-            return all([await _accepts_connection(URL(origin)) for origin in origins])
-    except TimeoutError:
-        return False
-
-
 async def server_header(origin: str) -> str | None:
     """Return the header `Server` of a service, or None if it sends none or does not respond."""
     try:
@@ -98,17 +76,6 @@ async def server_header(origin: str) -> str | None:
             return response.headers.get("Server")
     except (aiohttp.ClientError, TimeoutError):
         return None
-
-
-async def _accepts_connection(origin: URL) -> bool:
-    assert origin.host is not None, "an origin has a host"
-    assert origin.port is not None, "HTTP and HTTPS have default ports"
-    try:
-        transport, _ = await asyncio.get_running_loop().create_connection(asyncio.Protocol, origin.host, origin.port)
-    except OSError:
-        return False
-    transport.close()
-    return True
 
 
 async def warm_up(

@@ -47,14 +47,14 @@ from raftchaos.probes.results.probe_failures import (
 from raftchaos.probes.runtime.access import DirectAccess
 from raftchaos.probes.runtime.secret_files import read_secrets_for_url
 from raftchaos.probes.spec.http_requests import PLACEHOLDER, RequestPlan, SequenceRequest
-from raftchaos.scan.history.outcomes import ClientFailure, Outcome, OutcomeKind
-from raftchaos.scan.planning.learning import RequestKind
+from raftchaos.scan.inputs.declared_requests import DeclaredRequest, has_delivery_id
+from raftchaos.scan.inputs.path_values import EarlierResponse
+from raftchaos.scan.model.outcomes import ClientFailure, Outcome, OutcomeKind
+from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.procedures.learn import Period
 from raftchaos.scan.procedures.request import IdenticalCopies, ResponseListener
-from raftchaos.scan.tracer import now
+from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.workloads.http.content import UsualContent
-from raftchaos.scan.workloads.http.path_values import EarlierResponse
-from raftchaos.scan.workloads.http.sources import DeclaredRequest, has_delivery_id
 
 _SECRETS_TIMEOUT_SECONDS: Final = 10.0
 _ACCESS: Final = DirectAccess(ProbePolicy())

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.planning.learning import RequestKind
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.targets.process import ScannedCommand
 from raftchaos.scan.wording.sentences import describe_exit
 from raftchaos.scan.workloads.requests import Service

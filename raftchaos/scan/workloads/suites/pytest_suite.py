@@ -8,18 +8,18 @@ import re
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from raftchaos.scan.cases import Gap
-from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.plan import ScanNotice, TeardownFailed
-from raftchaos.scan.planning.learning import RequestKind
+from raftchaos.scan.inputs.declared_requests import MAX_NAME_LENGTH, mask_tokens
+from raftchaos.scan.inputs.plan import ScanNotice, TeardownFailed
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.procedures.learn import Period, WarmUp
 from raftchaos.scan.procedures.request import ResponseListener
-from raftchaos.scan.replay import Replay
-from raftchaos.scan.results import SkippedRequest
+from raftchaos.scan.proxies.tracer import now
+from raftchaos.scan.results.replay_id import Replay
+from raftchaos.scan.results.scan_result import SkippedRequest
 from raftchaos.scan.targets.process import LoggedCommand
-from raftchaos.scan.tracer import now
 from raftchaos.scan.wording.sentences import describe_outcome
-from raftchaos.scan.workloads.http.sources import MAX_NAME_LENGTH, mask_tokens
 from raftchaos.scan.workloads.requests import Service
 from raftchaos.scan.workloads.suites.command import SuiteFailed
 from raftchaos.scan.workloads.suites.pytest_process import PhaseResult, PytestProcess

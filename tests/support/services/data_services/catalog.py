@@ -20,7 +20,7 @@ import pymysql
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.advice.catalog import CATALOG
-from raftchaos.scan.results import Problem
+from raftchaos.scan.results.scan_result import Problem
 from tests.applications.installation import install_from_npm, install_from_pypi, install_server
 from tests.support.requirements import find_program
 from tests.support.services.real_servers import mariadb, mongodb

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import msgspec
 
-from raftchaos.scan.cases import Gap
-from raftchaos.scan.results import Finding, ReportWithResult, ScanResult
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.results.scan_result import Finding, ReportWithResult, ScanResult
 from tests.support.processes.cluster_driver import Cluster, PeerProcess
 from tests.support.services.sample_shops.catalog import PAYMENTS, SCAN_TIMEOUT_SECONDS, SampleShop, Weakness
 from tests.support.services.sample_shops.deployment import running_dependencies, shop_command

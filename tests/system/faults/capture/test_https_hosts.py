@@ -27,7 +27,7 @@ from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from raftchaos.scan.capture.hosts import HostPattern
 from raftchaos.scan.capture.process import ProcessOptions
 from raftchaos.scan.capture.session import Capture
-from raftchaos.scan.capture.untouched import UntouchedReason
+from raftchaos.scan.model.untouched import UntouchedReason
 from raftchaos.testing.chaos import Chaos
 from raftchaos.testing.shared_peer import join_shared_peer
 from tests.support.requirements import require

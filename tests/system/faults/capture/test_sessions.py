@@ -20,7 +20,7 @@ from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.peer.local_peer import PeerProcess
 from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess
 from raftchaos.scan.capture.session import Capture
-from raftchaos.scan.capture.untouched import UntouchedReason
+from raftchaos.scan.model.untouched import UntouchedReason
 from raftchaos.testing.chaos import Chaos
 from tests.support.processes.capture_driver import PROGRAM, GreetingServer, ProgramDriver, has_exited
 from tests.support.waiting import until

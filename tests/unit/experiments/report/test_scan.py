@@ -15,13 +15,13 @@ from raftchaos.cli.views.scan_text import TEXT_WIDTH
 from raftchaos.experiments.report import render_reports
 from raftchaos.experiments.results.scan_report import AcceptedFinding, CaseStatus, ScanReport
 from raftchaos.experiments.state.statuses import Verdict
-from raftchaos.scan import results
-from raftchaos.scan.capture.untouched import UntouchedDestination
-from raftchaos.scan.cases import Case, Gap, Site
 from raftchaos.scan.checks.duplicate_write import WriteRepeated
 from raftchaos.scan.checks.timeout import StillWaiting
 from raftchaos.scan.checks.wrong_status import MisleadingStatus
-from raftchaos.scan.results import Dependency, ScanResult
+from raftchaos.scan.model.cases import Case, Gap, Site
+from raftchaos.scan.model.untouched import UntouchedDestination
+from raftchaos.scan.results import scan_result as results
+from raftchaos.scan.results.scan_result import Dependency, ScanResult
 from raftchaos.scan.wording.summary import build_scan_report, with_result
 from tests.support.report.scan_results import DUPLICATE_WRITE, FINDINGS, RESULT, TIMEOUT, finding, untested
 

@@ -18,7 +18,7 @@ from raftchaos.cluster.state_machine import commands
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.results.observed_faults import TOXIPROXY_RUN_PREFIX, ObservedFault
 from raftchaos.peer.api.routes import PREFIX, ROUTES
-from raftchaos.scan.results import ScanResult
+from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver

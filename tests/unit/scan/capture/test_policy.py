@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from raftchaos.scan.capture.policy import ContainerPort, Destination, Program, ProxyDecision, decide
-from raftchaos.scan.capture.untouched import UntouchedReason, describe_untouched
+from raftchaos.scan.model.untouched import UntouchedReason, describe_untouched
 
 
 def program(command_line: str) -> Program:

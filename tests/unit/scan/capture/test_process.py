@@ -14,7 +14,7 @@ import pytest
 from raftchaos.common.errors import UsageError
 from raftchaos.scan.capture.messages import Route
 from raftchaos.scan.capture.process import ProcessOptions, SupervisedProcess, start_process
-from raftchaos.scan.capture.untouched import UntouchedReason
+from raftchaos.scan.model.untouched import UntouchedReason
 from tests.support.processes.capture_driver import PROGRAM, GreetingServer, ProgramDriver, has_exited
 from tests.support.waiting import until
 

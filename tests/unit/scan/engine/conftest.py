@@ -10,8 +10,9 @@ import pytest
 from raftchaos.common.network.http_client import http_session
 from raftchaos.proxy.runtime import data_plane, timers
 from raftchaos.proxy.runtime.data_plane import DataPlane
-from raftchaos.scan import engine, tracer
+from raftchaos.scan.engine import loop as engine
 from raftchaos.scan.procedures import health, idle, in_flight, learn, repeated_failures, sampling, send
+from raftchaos.scan.proxies import tracer
 from raftchaos.scan.workloads import requests
 from tests.support.scanned_services import (
     Dependencies,

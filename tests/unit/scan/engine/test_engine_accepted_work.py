@@ -9,10 +9,10 @@ from signal import Signals
 import pytest
 
 from raftchaos.scan.checks import accepted_work
-from raftchaos.scan.phases import ServicePhases
+from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.procedures import shutdown
 from raftchaos.scan.procedures.deployment import stop
-from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.workflow.phases import ServicePhases
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from tests.support.scanned_services import Dependencies, Endpoint
 from tests.support.virtual_time import VirtualClock

@@ -9,13 +9,13 @@ import itertools
 import pytest
 
 from raftchaos.experiments.state.statuses import Verdict
-from raftchaos.scan.cases import Gap
-from raftchaos.scan.check import Check
+from raftchaos.scan.checks.framework.check import Check
+from raftchaos.scan.checks.framework.registry import select_checks
+from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.procedures import learn
 from raftchaos.scan.procedures.learn import WarmUp
-from raftchaos.scan.registry import select_checks
-from raftchaos.scan.tracer import Tracer
+from raftchaos.scan.proxies.tracer import Tracer
 from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.scanned_services import (
     SETTINGS,

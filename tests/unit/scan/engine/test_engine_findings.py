@@ -12,17 +12,17 @@ import pytest
 
 from raftchaos.experiments.results.scan_report import Criticality, Severity
 from raftchaos.proxy.spec.trials import TrialFault
-from raftchaos.scan import tracer
-from raftchaos.scan.cases import Gap
-from raftchaos.scan.check import Check
 from raftchaos.scan.checks import isolation
-from raftchaos.scan.engine import Engine
+from raftchaos.scan.checks.framework.check import Check
+from raftchaos.scan.checks.framework.registry import load_check_file, select_checks
+from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS
 from raftchaos.scan.procedures.learn import Period, WarmUp
-from raftchaos.scan.registry import load_check_file, select_checks
-from raftchaos.scan.secrets import MaskingSession
-from raftchaos.scan.settings import ScanSettings
-from raftchaos.scan.tracer import Tracer
+from raftchaos.scan.proxies import tracer
+from raftchaos.scan.proxies.tracer import Tracer
+from raftchaos.scan.secrets.known_secrets import MaskingSession
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from tests.support.scanned_services import (
     CLIENT_TIMEOUT_SECONDS,

@@ -11,12 +11,12 @@ import pytest
 from raftchaos.experiments.results.scan_report import CaseStatus, Criticality, Severity
 from raftchaos.experiments.state.statuses import Verdict
 from raftchaos.proxy.spec.trials import Trace, TrialFault
-from raftchaos.scan.cases import Gap, Site
-from raftchaos.scan.check import Check, Evidence, Weakness
-from raftchaos.scan.engine import Engine
+from raftchaos.scan.checks.framework.check import Check, Evidence, Weakness
+from raftchaos.scan.checks.framework.registry import select_checks
+from raftchaos.scan.engine.loop import Engine
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.progress import TrialStarted
-from raftchaos.scan.registry import select_checks
+from raftchaos.scan.model.cases import Gap, Site
+from raftchaos.scan.results.progress import TrialStarted
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.wording.summary import build_scan_report
 from raftchaos.scan.workloads.requests import RequestWorkload, Service

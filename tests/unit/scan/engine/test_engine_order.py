@@ -7,11 +7,11 @@ from dataclasses import replace
 
 import pytest
 
-from raftchaos.scan.cases import Gap
-from raftchaos.scan.check import Check
 from raftchaos.scan.checks import wrong_status
-from raftchaos.scan.progress import FindingConfirmed, ScanEvent
-from raftchaos.scan.registry import select_checks
+from raftchaos.scan.checks.framework.check import Check
+from raftchaos.scan.checks.framework.registry import select_checks
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.results.progress import FindingConfirmed, ScanEvent
 from tests.support.scanned_services import SETTINGS, BreakableService, Dependencies, Endpoint, engine_for, fingerprints
 from tests.support.virtual_time import VirtualClock
 

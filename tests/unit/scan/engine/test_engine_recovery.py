@@ -11,15 +11,15 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from raftchaos.scan.cases import Gap, ScanStopped
-from raftchaos.scan.check import Check
-from raftchaos.scan.engine import Engine
+from raftchaos.scan.checks.framework.check import Check
+from raftchaos.scan.checks.framework.registry import select_checks
+from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.model.cases import Gap, ScanStopped
+from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.procedures.verify import Verifier
-from raftchaos.scan.progress import ScanEvent, ServiceRestarting
-from raftchaos.scan.registry import select_checks
-from raftchaos.scan.replay import Replay
-from raftchaos.scan.results import ScanResult
-from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.results.progress import ScanEvent, ServiceRestarting
+from raftchaos.scan.results.replay_id import Replay
+from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.wording.sentences import describe_damage
 from raftchaos.scan.workloads.requests import RequestWorkload, Service

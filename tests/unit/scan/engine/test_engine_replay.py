@@ -11,13 +11,13 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.experiments.state.statuses import Verdict
-from raftchaos.scan.cases import Gap
-from raftchaos.scan.check import Check
 from raftchaos.scan.checks import leak
+from raftchaos.scan.checks.framework.check import Check
+from raftchaos.scan.checks.framework.registry import select_checks
+from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.planning.faults import hang, outage
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.registry import select_checks
-from raftchaos.scan.replay import Replay
+from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.scan_traces import call, profile
 from tests.support.scanned_services import (

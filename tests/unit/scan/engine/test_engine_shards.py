@@ -11,18 +11,18 @@ from msgspec.structs import replace
 from raftchaos.common.errors import UsageError
 from raftchaos.experiments.results.scan_report import AcceptedFinding, CaseStatus, Severity
 from raftchaos.experiments.state.statuses import Verdict
-from raftchaos.scan.cases import Case, Gap, Site
-from raftchaos.scan.check import Check
-from raftchaos.scan.engine import Engine
+from raftchaos.scan.checks.framework.check import Check
+from raftchaos.scan.checks.framework.registry import select_checks
+from raftchaos.scan.engine.loop import Engine
 from raftchaos.scan.history.deployments import DeploymentEvent
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.merge import merge_results
+from raftchaos.scan.model.cases import Case, Gap, Site
+from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.deployments import outages_of_other_shards
-from raftchaos.scan.planning.shards import WHOLE_SCAN, CaseGroup, Shard, ShardAssignment, Subject
-from raftchaos.scan.registry import select_checks
-from raftchaos.scan.results import ScannedShard, ScanResult
-from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard, ShardAssignment
+from raftchaos.scan.results.merge import merge_results
+from raftchaos.scan.results.scan_result import CaseGroup, ScannedShard, ScanResult, Subject
 from raftchaos.scan.wording.summary import build_scan_report, merge_reports, with_result
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from tests.support.scan_traces import bad, call, good, knowledge_of, profile

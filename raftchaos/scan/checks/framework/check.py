@@ -1,0 +1,150 @@
+"""The interface of a check, which is a kind of weakness: how to provoke it, to recognize it, and to describe it.
+
+A check consists of pure functions. The engine runs its trials, reproduces its weaknesses, and accounts for its cases.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Any, Final, TypeVar
+
+from raftchaos.common.records.record import Record
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import Call
+from raftchaos.scan.history.deployments import DeploymentEvent
+from raftchaos.scan.history.jobs import WorkerTrialResult
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.cases import Exemption, NotApplicable, NotTested
+from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
+from raftchaos.scan.model.settings import ScanSettings, WorkerSettings
+from raftchaos.scan.model.trials import Trial
+from raftchaos.scan.planning.background import BackgroundCall
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding
+
+log = logging.getLogger(__name__)
+
+_Result = TypeVar("_Result")
+_Fallback = TypeVar("_Fallback")
+
+
+class Evidence(Record, frozen=True, tag_field="code", tag=True):
+    """The base of the records in which checks state what they have measured. They must contain no secrets."""
+
+
+@dataclass(frozen=True)
+class Weakness:
+    """A flaw that a check sees in the history of one trial. It becomes a finding once it is confirmed."""
+
+    severity: Severity
+    evidence: Record
+    cause: str = ""
+    """What tells this weakness from others of the same check and dependency. It must be the same in every scan."""
+    grace_seconds: float = 0.0
+    """How long the reproduction leaves the service alone after the faults. If that is all it needed, it has passed."""
+    is_reproduced: bool = False
+    """Whether the history itself shows the weakness twice, so that only the control remains to be run."""
+    call: Call | None = None
+    """The call of the history or of the profile whose line the report shows, if that is not the one with the fault."""
+    read: Call | None = None
+    """The read on which that call has relied, whose line the report shows too."""
+    symptom_of: tuple[str, ...] = ()
+    """The checks whose finding for the same request and dependency has the same root cause, and absorbs it."""
+
+
+Plan = Iterable[Trial | Exemption]
+"""The trials that decide a case, or the reason why there are none. An empty plan counts as not tested."""
+Judgment = Weakness | Exemption | None
+"""What a check concludes from a history. None means that the trial has passed."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class BaseCheck:
+    """The part of a check that does not depend on the workload."""
+
+    name: str
+    """An identifier in lower case. It begins each fingerprint, and selects the check in `--check`."""
+    summary: str
+    """One sentence that says what the check demands."""
+    describe: Callable[[Finding, Dependency], Description]
+    needs_reproduction: bool = True
+    """Whether a weakness counts only after a control has gone well, and a repetition has shown it again."""
+    judges_aftermath: bool = False
+    """Whether the check also judges trials whose faults missed their call, and damage that is noticed later."""
+    judges_verification: bool = False
+    """Whether the check judges the result of the user's own verification, which follows every kind of trial."""
+    required_option: str | None = None
+    """The option of the scan without which the check applies to nothing, so that a replay would always pass."""
+    explains: tuple[str, ...] = ()
+    """The checks whose findings are only symptoms of this one's, if all of their trials show this one too."""
+    compares_requests: bool = False
+    """Whether the check looks at other requests than that of its trial, so that a replay must learn them too."""
+    compares_trials: bool = False
+    """Whether the check looks at its earlier trials of the same call, so that a replay must run them too."""
+    spans_dependencies: bool = False
+    """Whether weaknesses with the same cause are one finding, whichever dependency has had the fault."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Check(BaseCheck):
+    """A check of a service that answers requests, or of a test command."""
+
+    plan: Callable[[RequestProfile, DistinctCall, Knowledge], Plan]
+    """Is called for every call of every request, and again when all trials have run. No trial runs twice."""
+    judge: Callable[[History, RequestProfile, Knowledge], Judgment]
+    """Judges every trial whose faults took effect. In a trial of another check, only a `Weakness` counts."""
+    plan_background: Callable[[BackgroundCall, Knowledge], Plan] | None = None
+    """Is called for every subscription and periodic call of the idle service, if the check applies to those."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class JobCheck(BaseCheck):
+    """A check of a worker. It judges every trial, and does so again whenever the counts of its jobs change."""
+
+    judge: Callable[[WorkerTrialResult, WorkerSettings], Judgment]
+    needs_reproduction: bool = False
+    judges_aftermath: bool = True
+
+
+@dataclass(frozen=True, kw_only=True)
+class DeploymentCheck(BaseCheck):
+    """A check of the way in which an HTTP service starts, stops, or reports that it is ready."""
+
+    event: DeploymentEvent | None = None
+    """The event that the check tests, or None if it tests all of them."""
+    judge: Callable[[Any, ScanSettings], Judgment]
+    """Judges the trials of the event, each of which has that event's kind of `DeploymentHistory`."""
+    compares_requests: bool = True
+
+
+def on_development_server(name: str) -> NotTested:
+    """Return the note that replaces a finding about the shutdown of a development server."""
+    explanation = f"the shutdown was not graceful, but `{name}` is a development server. Scan the one that you deploy"
+    return NotTested("development_server", explanation)
+
+
+class CheckErrors:
+    """Keeps the exceptions of checks, which may be the user's own, from ending a scan and losing its findings."""
+
+    def __init__(self) -> None:
+        self.failed_checks: set[str] = set()
+
+    def call(self, check: BaseCheck, function: Callable[[], _Result], fallback: _Fallback) -> _Result | _Fallback:
+        """Run code of a check, and return `fallback` if it raises. The first exception of each check is logged."""
+        try:
+            return function()
+        except Exception:  # A user's check can raise anything. The scan then ends as incomplete.
+            if check.name not in self.failed_checks:
+                log.exception("The check %s raised an exception.", check.name)
+            self.failed_checks.add(check.name)
+            return fallback
+
+
+WHOLE_DEPENDENCY: Final = NotApplicable("whole_dependency", "the check tests the whole dependency, at its first call")
+"""The plan for the other calls, if a check has one trial for each request and dependency."""
+NOT_A_SERVICE: Final = NotApplicable(
+    "not_a_service", "a command has no response, and serves no later or other requests"
+)
+SERVICE_EXITED: Final = NotTested("service_exited", "the service exited during the trial. Fix that first")

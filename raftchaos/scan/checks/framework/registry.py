@@ -1,0 +1,93 @@
+"""Finds the checks: the modules of `raftchaos.scan.checks`, those of installed packages, and files of the user."""
+
+from __future__ import annotations
+
+import importlib
+import importlib.util
+import pkgutil
+import re
+import sys
+from collections.abc import Callable, Collection, Sequence
+from importlib.metadata import entry_points
+from pathlib import Path
+from types import ModuleType
+from typing import Final, NamedTuple
+
+from raftchaos.common.errors import UsageError
+from raftchaos.scan import checks as built_in_package
+from raftchaos.scan.checks.framework.check import BaseCheck, Check, JobCheck
+
+ENTRY_POINT_GROUP: Final = "raftchaos.checks"
+_CHECK_NAME: Final = re.compile("[a-z][a-z0-9_]*")
+
+
+class CheckSelection(NamedTuple):
+    """The checks that a scan runs, and the names of those that would apply but are left out."""
+
+    checks: tuple[BaseCheck, ...]
+    skipped: tuple[str, ...] = ()
+
+
+def built_in_checks() -> list[BaseCheck]:
+    """Return the checks that come with raftchaos, in the order of their names."""
+    modules = pkgutil.iter_modules(built_in_package.__path__, f"{built_in_package.__name__}.")
+    return [importlib.import_module(module.name).CHECK for module in modules if not module.ispkg]
+
+
+def select_checks(
+    kind: type[BaseCheck] | tuple[type[BaseCheck], ...],
+    extra: Sequence[BaseCheck] = (),
+    only: Collection[str] = (),
+    skip: Collection[str] = (),
+) -> CheckSelection:
+    """Select among the built-in, the installed and the `extra` checks of some kinds.
+
+    Raises:
+        UsageError: A check cannot be loaded, a name is invalid, unknown or taken, or no check remains.
+    """
+    installed = entry_points(group=ENTRY_POINT_GROUP)
+    skipped = {entry.name for entry in installed if entry.name in skip}
+    plugins = [_load(f"the plug-in {entry.name}", entry.load) for entry in installed if entry.name not in skipped]
+    checks: dict[str, BaseCheck] = {}
+    for check in (*built_in_checks(), *plugins, *extra):
+        # A rule that holds for requests and for jobs has a check of the same name for each.
+        if not _CHECK_NAME.fullmatch(check.name) or (check.name in checks and isinstance(check, kind)):
+            raise UsageError(f"found a check named {check.name!r}, expected a unique name such as slow_failure")
+        if isinstance(check, kind):
+            checks[check.name] = check
+    for name in (*only, *skip):
+        if name not in checks and name not in skipped:
+            listing = "".join(f"\n  {check.name}: {check.summary}" for check in checks.values())
+            raise UsageError(f"this scan has no check {name!r}", hint=f"its checks are:{listing}")
+    skipped.update(name for name in checks if name in skip or (only and name not in only))
+    selected = tuple(check for check in checks.values() if check.name not in skipped)
+    if not selected:
+        raise UsageError("all checks are left out", hint="name fewer with --skip-check")
+    return CheckSelection(selected, tuple(sorted(skipped)))
+
+
+def load_check_file(file: Path) -> BaseCheck:
+    """Run a Python file, and return its `CHECK`. Raise `UsageError` if that fails."""
+
+    def import_file() -> ModuleType:
+        spec = importlib.util.spec_from_file_location(f"raftchaos_check_{file.stem}", file)
+        if spec is None or spec.loader is None:
+            raise ImportError("its name does not end with .py")
+        module = importlib.util.module_from_spec(spec)
+        sys.modules[spec.name] = module  # Dataclasses and records look up their annotations there.
+        spec.loader.exec_module(module)
+        return module
+
+    return _load(str(file), import_file)
+
+
+def _load(source: str, import_module: Callable[[], object]) -> BaseCheck:
+    try:
+        check = getattr(import_module(), "CHECK", None)
+    except Exception as error:
+        raise UsageError(
+            f"{source} cannot be loaded: {type(error).__name__}: {error}", hint="correct the check, or leave it out"
+        ) from error
+    if not isinstance(check, Check | JobCheck):
+        raise UsageError(f"{source} defines no check", hint="add `CHECK = Check(...)` to the module")
+    return check

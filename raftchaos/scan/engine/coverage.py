@@ -1,0 +1,207 @@
+"""The accounts of a scan: what each check has planned at each site, and what it has concluded from each trial.
+
+The status of a case is never set, but computed from these two. It is *passed* only if at least one trial was planned
+for it, and every planned trial has been judged as passed. Whatever is forgotten therefore ends as *not tested*.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from raftchaos.experiments.results.finding_details import FindingDetails
+from raftchaos.experiments.results.scan_report import CaseStatus, Severity
+from raftchaos.scan.advice.catalog import with_advice
+from raftchaos.scan.checks.framework.check import BaseCheck, CheckErrors, Judgment, Weakness
+from raftchaos.scan.model.cases import AnyTrial, Case, Exemption, Gap, NotApplicable, Site
+from raftchaos.scan.results.replay_id import Replay
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, severity_rank
+
+
+def fingerprint(check: BaseCheck, trial: AnyTrial, weakness: Weakness) -> str:
+    """Return the identifier that all weaknesses with one root cause share."""
+    dependency = None if check.spans_dependencies else trial.site.dependency
+    return ":".join(filter(None, (check.name, dependency, weakness.cause)))
+
+
+@dataclass
+class _CasePlan:
+    trials: dict[bytes, AnyTrial] = field(default_factory=dict)
+    exemptions: list[Exemption] = field(default_factory=list)
+
+
+class _Sighting(NamedTuple):
+    check: BaseCheck
+    trial: AnyTrial
+    weakness: Weakness
+
+
+class Coverage:
+    """Collects plans and judgments, and derives the cases and the findings from them."""
+
+    def __init__(self) -> None:
+        self.errors = CheckErrors()
+        self._plans: defaultdict[tuple[str, Site], _CasePlan] = defaultdict(_CasePlan)
+        self._judgments: dict[tuple[str, bytes], Exemption | None] = {}
+        self._sightings: defaultdict[tuple[str, bytes], dict[str, _Sighting]] = defaultdict(dict)
+        """The confirmed weaknesses of each check and trial, by their fingerprints."""
+
+    def plan(self, check: str, site: Site, items: Sequence[AnyTrial | Exemption]) -> None:
+        """Record the plan of a case. The trials of its earlier plans stay, but not their exemptions."""
+        plan = self._plans[check, site]
+        plan.exemptions = [item for item in items if isinstance(item, Exemption)]
+        plan.trials.update((item.key, item) for item in items if not isinstance(item, Exemption))
+
+    def forget_unplanned(self) -> None:
+        """Drop the cases that have no trial. The next round of planning adds those again whose sites still exist."""
+        for key in [key for key, plan in self._plans.items() if not plan.trials]:
+            del self._plans[key]
+
+    def conclude(self, check: BaseCheck, trial: AnyTrial, judgment: Judgment) -> None:
+        """Record the judgment of a trial. A weakness must have been confirmed."""
+        key = (check.name, trial.key)
+        if not check.needs_reproduction:  # Nothing but the history supports such a weakness, so the latest one counts.
+            self._sightings.pop(key, None)
+        if isinstance(judgment, Weakness):
+            self._sightings[key][fingerprint(check, trial, judgment)] = _Sighting(check, trial, judgment)
+        else:
+            self._judgments[key] = judgment
+        if isinstance(judgment, Weakness) or judgment is Gap.NOT_REPRODUCED:
+            self._charge_to_cases(check.name, trial)
+
+    def _charge_to_cases(self, check: str, trial: AnyTrial) -> None:
+        """Keep the cases at a trial's site from passing, if none of them has planned the trial."""
+        if (check, trial.site) in self._plans and trial.key in self._plans[check, trial.site].trials:
+            return
+        plans = [plan for (name, site), plan in self._plans.items() if name == check and trial.site.includes(site)]
+        if not any(trial.key in plan.trials for plan in plans):
+            for plan in plans or [self._plans[check, trial.site]]:
+                plan.trials[trial.key] = trial
+
+    def is_known(self, fingerprint: str, severity: Severity = Severity.LOW) -> bool:
+        """Return whether a finding has this fingerprint, and at least this severity."""
+        matches = (sightings[fingerprint] for sightings in self._sightings.values() if fingerprint in sightings)
+        return any(severity_rank(sighting.weakness.severity) <= severity_rank(severity) for sighting in matches)
+
+    def has_finding(self, check: str, dependency: str) -> bool:
+        """Return whether a check has any finding for a dependency."""
+        return any(
+            sighting.check.name == check and sighting.trial.site.dependency == dependency
+            for sightings in self._sightings.values()
+            for sighting in sightings.values()
+        )
+
+    def findings(
+        self, dependencies: Sequence[Dependency], details: Mapping[str, FindingDetails] | None = None
+    ) -> tuple[Finding, ...]:
+        """Return one finding for each root cause, the most severe first. `details` is keyed by fingerprint."""
+        findings = {
+            key: _finding(sightings, dependencies, (details or {}).get(key, FindingDetails()), self.errors)
+            for key, sightings in self._by_fingerprint().items()
+        }
+        for symptom_key, cause_key in self._causes().items():
+            findings[cause_key] = _with_symptom(findings[cause_key], findings.pop(symptom_key))
+        advised = with_advice(list(findings.values()), dependencies)
+        return tuple(sorted(advised, key=lambda finding: severity_rank(finding.severity)))
+
+    def _by_fingerprint(self) -> dict[str, list[_Sighting]]:
+        by_fingerprint: defaultdict[str, list[_Sighting]] = defaultdict(list)
+        for sightings in self._sightings.values():
+            for key, sighting in sightings.items():
+                by_fingerprint[key].append(sighting)
+        for same_cause in by_fingerprint.values():  # A finding shows its first trial, which must have its severity.
+            same_cause.sort(key=lambda sighting: severity_rank(sighting.weakness.severity))
+        return by_fingerprint
+
+    def _causes(self) -> dict[str, str]:
+        """Return the fingerprint of the root cause for that of each symptom. A symptom never counts as a cause."""
+        pairs = itertools.permutations(self._by_fingerprint().items(), 2)
+        causes = {
+            symptom_key: cause_key for (symptom_key, symptom), (cause_key, cause) in pairs if _explains(cause, symptom)
+        }
+        return {symptom_key: cause_key for symptom_key, cause_key in causes.items() if cause_key not in causes}
+
+    def cases(self, unfinished: Gap = Gap.CANCELLED) -> tuple[Case, ...]:
+        """Return all cases. `unfinished` is the reason for the trials that have not been judged."""
+        causes = self._causes()
+        cases = (self._case(check, site, plan, unfinished) for (check, site), plan in self._plans.items())
+        return tuple(
+            replace(case, fingerprints=tuple(causes.get(key, key) for key in case.fingerprints)) for case in cases
+        )
+
+    def _case(self, check: str, site: Site, plan: _CasePlan, unfinished: Gap) -> Case:
+        failed_trials = [trial for key, trial in plan.trials.items() if (check, key) in self._sightings]
+        if failed_trials:
+            fingerprints = dict.fromkeys(name for trial in failed_trials for name in self._sightings[check, trial.key])
+            return Case(
+                check=check,
+                site=site,
+                status=CaseStatus.FINDING,
+                trials=tuple(trial.name for trial in failed_trials),
+                fingerprints=tuple(fingerprints),
+            )
+        judgments = {key: self._judgments.get((check, key), unfinished) for key in plan.trials}
+        passed_trials = tuple(plan.trials[key].name for key, judgment in judgments.items() if judgment is None)
+        exemptions = [*plan.exemptions, *(judgment for judgment in judgments.values() if judgment is not None)]
+        gaps = [exemption for exemption in exemptions if not isinstance(exemption, NotApplicable)]
+        if passed_trials and not gaps:
+            return Case(check, site, CaseStatus.PASSED, passed_trials)
+        # A case that was only skipped after similar trials is no obstacle to a pass, so any other gap comes first.
+        gaps.sort(key=lambda gap: gap in (Gap.SHARED_CALL, Gap.SIMILAR_FINDING))
+        reason = next(iter(gaps or exemptions), Gap.NOT_PLANNED)
+        if reason is Gap.CANCELLED:  # A workload does not know why its learning was cut short.
+            reason = unfinished
+        if isinstance(reason, Gap):
+            return Case(check, site, CaseStatus.NOT_TESTED, reason=reason)
+        status = CaseStatus.NOT_TESTED if gaps else CaseStatus.NOT_APPLICABLE
+        return Case(check, site, status, reason=reason.code, explanation=reason.explanation)
+
+
+def _explains(cause: Sequence[_Sighting], symptom: Sequence[_Sighting]) -> bool:
+    if all(cause[0].check.name in sighting.weakness.symptom_of for sighting in symptom):
+        return _blamed_site(symptom[0]) in map(_blamed_site, cause)
+    if symptom[0].check.name not in cause[0].check.explains:
+        return False
+    return {sighting.trial.key for sighting in symptom} <= {sighting.trial.key for sighting in cause}
+
+
+def _blamed_site(sighting: _Sighting) -> Site:
+    site = sighting.trial.site
+    call = sighting.weakness.call
+    return Site(site.request, site.dependency if call is None else call.proxy)
+
+
+def _with_symptom(cause: Finding, symptom: Finding) -> Finding:
+    severity = min(cause.severity, symptom.severity, key=severity_rank)
+    return replace(
+        cause,
+        severity=severity,
+        symptoms=(*cause.symptoms, symptom.description),
+        symptom_fingerprints=(*cause.symptom_fingerprints, symptom.fingerprint),
+    )
+
+
+def _finding(
+    sightings: Sequence[_Sighting], dependencies: Sequence[Dependency], details: FindingDetails, errors: CheckErrors
+) -> Finding:
+    check, trial, weakness = sightings[0]
+    finding = Finding(
+        fingerprint=fingerprint(check, trial, weakness),
+        check=check.name,
+        cause=weakness.cause,
+        severity=weakness.severity,
+        sites=tuple(sighting.trial.site for sighting in sightings),
+        evidence=weakness.evidence,
+        further_evidence=tuple(sighting.weakness.evidence for sighting in sightings[1:]),
+        replay=str(Replay.of(check.name, trial, weakness.cause)),
+        details=details,
+    )
+    by_name = {dependency.name: dependency for dependency in dependencies}
+    dependency = by_name.get(finding.dependency, Dependency(finding.dependency, protocol=""))
+    fallback = Description(finding.fingerprint, check.summary, "Correct the check's `describe`, which has failed.")
+    return replace(finding, description=errors.call(check, lambda: check.describe(finding, dependency), fallback))

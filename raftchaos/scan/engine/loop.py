@@ -1,0 +1,361 @@
+"""The main loop of every scan: learn, plan, run, judge, confirm, conclude.
+
+The engine names no check and no kind of workload. It knows them only through `BaseCheck` and `Workload`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections import Counter
+from collections.abc import Callable, Coroutine, Iterable, Sequence
+from enum import Enum, auto
+from typing import Any, Final
+
+from raftchaos.common.errors import FaultRefused, ScanEnded, UsageError
+from raftchaos.experiments.results.scan_report import CaseStatus, Severity
+from raftchaos.scan.checks.framework.check import BaseCheck, Judgment, Weakness
+from raftchaos.scan.engine.agenda import Agenda, ReplayAgenda
+from raftchaos.scan.engine.coverage import Coverage, fingerprint
+from raftchaos.scan.engine.finding_details import DetailCollector
+from raftchaos.scan.model.cases import AnyTrial, Case, Gap, ScanStopped
+from raftchaos.scan.proxies.tracer import now
+from raftchaos.scan.results.progress import FindingConfirmed, ScanEvent, TrialStarted
+from raftchaos.scan.results.replay_id import Replay
+from raftchaos.scan.results.scan_result import ScanResult
+from raftchaos.scan.workloads.base import AnyHistory, Workload
+
+log = logging.getLogger(__name__)
+
+_QUICK_TRIAL_SECONDS: Final = 0.5
+"""A reproduction that takes less than this is made twice, which rules out most coincidences at little cost."""
+_MAX_FAILED_REPRODUCTIONS: Final = 2
+"""How often a weakness that does not reproduce is tried in one kind of trial of a request, before it is given up."""
+_REPLAY_REPRODUCTIONS: Final = 6
+_REPLAY_REPRODUCTION_SECONDS: Final = 20.0
+"""A scan has many trials in which to confirm a weakness. A replay has one, so it tries again within these limits."""
+_LOCATING_SECONDS: Final = 30.0
+"""The time for all source locations, in addition to the budget. Each takes about half a second."""
+
+
+class _Reproduction(Enum):
+    """The result of an attempt to reproduce a weakness."""
+
+    CONFIRMED = auto()
+    REFUTED = auto()
+    """The faults took effect again, and the check saw no weakness."""
+    INCONCLUSIVE = auto()
+    """The control failed, the faults did not take effect, or the check saw another weakness."""
+
+
+class Engine:
+    """Runs the trials that checks plan for a workload.
+
+    Args:
+        checks: Checks of the kind that the workload takes.
+        budget_seconds: The time after which the remaining cases are not tested.
+        on_event: Receives the progress.
+        replay: The only trial to run. Its check must be among `checks`.
+        collector: Gathers the logs and the source locations of findings.
+    """
+
+    def __init__(
+        self,
+        workload: Workload[Any, Any, Any],
+        checks: Sequence[BaseCheck],
+        budget_seconds: float,
+        on_event: Callable[[ScanEvent], None] = lambda event: None,
+        replay: Replay | None = None,
+        collector: DetailCollector | None = None,
+    ) -> None:
+        self._collector = collector or DetailCollector(workload)
+        self._workload = workload
+        self._aftermath_checks = {
+            check.name for check in checks if check.judges_aftermath and (replay is None or replay.check == check.name)
+        }
+        self.remaining_seconds = budget_seconds
+        """The part of the budget that the trials have not used, once `run` has ended."""
+        self._on_event = on_event
+        self._coverage = Coverage()
+        if replay is None:
+            self._agenda = Agenda(workload, checks, self._coverage)
+        else:
+            self._agenda = ReplayAgenda(workload, checks, self._coverage, replay)
+        self._max_reproductions = 1 if replay is None else _REPLAY_REPRODUCTIONS
+        self._cancelled = asyncio.Event()
+        self._attempts: Counter[bytes] = Counter()
+        self._disturbed_dependencies: set[str] = set()
+        self._failed_reproductions: Counter[tuple[str, str, object]] = Counter()
+        self._unannounced: dict[str, AnyTrial] = {}
+        """The trial of each finding that has no event yet, by its fingerprint."""
+
+    def cancel(self) -> None:
+        """Make `run` stop, and return what it has found so far."""
+        self._cancelled.set()
+
+    async def run(self) -> ScanResult:
+        """Scan, revert all faults, and return the result. It is partial after a cancellation, a halt or a timeout."""
+        started_at = now()
+        stopped_by = await self._run_within(self.remaining_seconds, self._scan())
+        try:
+            await self._workload.tracer.verify()
+            self._judge_last_revisions()
+        except ScanStopped as stop:
+            stopped_by = stop.reason
+        self._announce_findings()
+        if stopped_by is not None:  # The trials that would have followed must count as not tested.
+            await self._agenda.plan()
+        cases = self._coverage.cases(stopped_by or Gap.CANCELLED)
+        dependencies = self._workload.dependencies()
+        findings = self._coverage.findings(dependencies)
+        if stopped_by is None and self._coverage.errors.failed_checks:
+            stopped_by = Gap.CHECK_FAILED
+        if stopped_by is None and self._has_unexplained_damage(cases):
+            stopped_by = Gap.UNEXPLAINED_DAMAGE
+        self.remaining_seconds = max(0.0, self.remaining_seconds - (now() - started_at))
+        if findings and stopped_by not in (Gap.CANCELLED, Gap.SIDECAR_FAILED):
+            await self._run_within(_LOCATING_SECONDS, self._locate([each.fingerprint for each in findings]))
+        result = ScanResult(
+            dependencies=dependencies,
+            findings=self._coverage.findings(dependencies, self._collector.details()),
+            cases=cases,
+            disturbed_dependencies=tuple(sorted(self._disturbed_dependencies)),
+            undisturbed_dependencies=tuple(sorted(_dependencies_in_use(cases) - self._disturbed_dependencies)),
+            trials=len(self._attempts),
+            duration_seconds=now() - started_at,
+            stopped_by=stopped_by,
+        )
+        return self._workload.complete(self._agenda.complete(result))
+
+    def _has_unexplained_damage(self, cases: Sequence[Case]) -> bool:
+        is_explained = any(case.fingerprints for case in cases if case.check in self._aftermath_checks)
+        return bool(self._aftermath_checks) and self._workload.has_seen_damage() and not is_explained
+
+    async def _run_within(self, seconds: float, work: Coroutine[None, None, Gap | None]) -> Gap | None:
+        scanning = asyncio.create_task(work)
+        cancellation = asyncio.create_task(self._cancelled.wait())
+        try:
+            await asyncio.wait([scanning, cancellation], timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            scanning.cancel()
+            cancellation.cancel()
+            await asyncio.wait([scanning, cancellation])
+            with contextlib.suppress(ScanEnded):  # The peer has reverted the faults in that case.
+                await self._workload.tracer.revert_all()
+        if not scanning.cancelled():
+            return scanning.result()
+        return Gap.CANCELLED if self._cancelled.is_set() else Gap.OUT_OF_TIME
+
+    async def _scan(self) -> Gap | None:
+        """Run all trials, and return None, or the reason why that is impossible."""
+        try:
+            await self._workload.learn()
+            self._collector.note_normal_output()
+            while batch := await self._next_batch():
+                batch = [trial for trial in batch if not self._conclude_if_known(trial)]
+                if batch := [trial for trial in batch if not self._skip_if_pointless(trial)]:
+                    await self._judge_late_damage(batch)
+                    await self._run_batch(batch)
+                    await self._locate_new_findings()
+                    self._announce_findings()
+            if not self._agenda.is_decided():
+                await self._judge_late_damage(())
+        except ScanStopped as stop:
+            return stop.reason
+        except ScanEnded:
+            return Gap.CANCELLED
+        return None
+
+    # ---- Showing findings
+
+    async def _locate_new_findings(self) -> None:
+        """Look for the source locations that are cheap. The others have to wait until all cases are decided."""
+        for key, trial in list(self._unannounced.items()):
+            if not (self._collector.can_locate and self._workload.can_locate_between_trials(trial)):
+                continue
+            await self._judge_late_damage([trial])  # Locating would repair such damage without blaming a trial.
+            if self._workload.can_locate_between_trials(trial):
+                await self._locate([key])
+                await self._workload.tracer.revert_all()
+
+    def _announce_findings(self) -> None:
+        if not self._unannounced:
+            return
+        for finding in self._coverage.findings(self._workload.dependencies(), self._collector.details()):
+            if finding.fingerprint in self._unannounced:  # A symptom of another finding is not among them.
+                self._on_event(FindingConfirmed(finding))
+        self._unannounced.clear()
+
+    async def _locate(self, fingerprints: Sequence[str]) -> None:
+        try:
+            await self._collector.locate(fingerprints)
+        except Exception as error:  # noqa: BLE001 - No failure here is worth the loss of the findings.
+            log.warning("Some findings have no source location: %r", error)
+
+    # ---- Running
+
+    async def _next_batch(self) -> Sequence[AnyTrial]:
+        await asyncio.sleep(0)  # Thousands of trials in a row may need no run, and the lease must still be renewed.
+        if not self._agenda.pending:
+            await self._agenda.plan()
+        return self._workload.next_batch(self._agenda.pending) if self._agenda.pending else ()
+
+    def _conclude_if_known(self, trial: AnyTrial) -> bool:
+        """Judge a trial without running it, if its history is known and shows no weakness. Return whether it was."""
+        history = self._workload.known_history(trial)
+        if history is None:
+            return False
+        judgments = [(check, self._judge(check, history)) for check in self._agenda.judges_of(trial)]
+        if any(isinstance(judgment, Weakness) for _, judgment in judgments):
+            return False
+        for check, judgment in judgments:
+            self._record(check, history, judgment)
+        self._agenda.finish(trial)
+        return True
+
+    def _skip_if_pointless(self, trial: AnyTrial) -> bool:
+        planners = self._agenda.planners_of(trial)
+        have_findings = all(self._coverage.has_finding(check, trial.site.dependency) for check in planners)
+        reason = self._workload.reason_to_skip(trial, has_similar_finding=bool(planners) and have_findings)
+        if reason is not None:
+            self._skip(trial, reason)
+        return reason is not None
+
+    def _skip(self, trial: AnyTrial, reason: Gap) -> None:
+        for check in self._agenda.judges_of(trial):
+            self._coverage.conclude(check, trial, reason)
+        self._agenda.finish(trial)
+
+    async def _run_batch(self, batch: Sequence[AnyTrial]) -> None:
+        first = batch[0]
+        finished_count = len(self._attempts)
+        planned_count = finished_count + len(self._agenda.pending)
+        self._on_event(TrialStarted(first.site, self._agenda.planners_of(first), finished_count, planned_count))
+        try:
+            await self._workload.prepare_batch(batch)
+            self._collector.note_output(())
+            histories = await self._workload.run(batch)
+            await self._workload.tracer.verify()
+            self._collector.note_output(batch)
+            for history in histories:
+                await self._conclude(history)
+        except (UsageError, FaultRefused) as error:
+            await self._workload.tracer.revert_all()
+            for trial in batch:
+                if trial.key in self._agenda.pending:
+                    log.warning("The trial %s was skipped: %s", trial.name, error.message)
+                    self._skip(trial, Gap.FAULT_REFUSED)
+
+    # ---- Judging
+
+    async def _conclude(self, history: AnyHistory) -> None:
+        """Let the checks judge a history. Its trial stays pending if it must run again."""
+        trial = history.trial
+        self._attempts[trial.key] += 1
+        if history.took_effect:
+            self._disturbed_dependencies.add(trial.site.dependency)
+        is_final = history.took_effect
+        for check in self._agenda.judges_of(trial):
+            judgment = None
+            if history.took_effect or check.judges_aftermath:
+                judgment = await self._confirmed_judgment(check, history)
+            self._record(check, history, judgment)
+            if isinstance(judgment, Weakness) and not check.needs_reproduction:
+                is_final = True  # Another attempt would replace the only history that shows the weakness.
+        if is_final or self._attempts[trial.key] >= self._workload.attempts_allowed(trial):
+            self._agenda.finish(trial)
+
+    async def _judge_late_damage(self, upcoming: Sequence[AnyTrial]) -> None:
+        await self._workload.look_for_late_damage(upcoming)
+        await self._workload.tracer.verify()
+        for check, history in self._revisions():
+            self._revise(check, history, await self._confirmed_judgment(check, history))
+
+    def _judge_last_revisions(self) -> None:
+        """Judge what can no longer be reproduced, such as the fault that has left the target down for good."""
+        for check, history in self._revisions():
+            self._revise(check, history, self._judge(check, history))
+
+    def _revisions(self) -> list[tuple[BaseCheck, AnyHistory]]:
+        return [
+            (check, history)
+            for history in self._workload.take_revisions()
+            for check in self._agenda.judges_of(history.trial)
+            if check.judges_aftermath
+        ]
+
+    def _revise(self, check: BaseCheck, history: AnyHistory, judgment: Judgment) -> None:
+        """Record a later judgment. Without a reproduction, it cannot turn the result of one into a pass."""
+        if judgment is not None or not check.needs_reproduction:
+            self._record(check, history, judgment)
+
+    def _judge(self, check: BaseCheck, history: AnyHistory) -> Judgment:
+        return self._coverage.errors.call(check, lambda: self._workload.judge(check, history), Gap.CHECK_FAILED)
+
+    def _record(self, check: BaseCheck, history: AnyHistory, judgment: Judgment) -> None:
+        if not isinstance(judgment, Weakness):
+            self._coverage.conclude(check, history.trial, judgment or history.gap)
+            return
+        key = fingerprint(check, history.trial, judgment)
+        is_new = not self._coverage.is_known(key, judgment.severity)
+        self._coverage.conclude(check, history.trial, judgment)
+        self._workload.note_finding(check, history, judgment)
+        if is_new:
+            self._collector.note_finding(key, history, judgment)
+            self._unannounced[key] = history.trial
+
+    # ---- Confirming
+
+    async def _confirmed_judgment(self, check: BaseCheck, history: AnyHistory) -> Judgment:
+        """Return a check's judgment, but a new weakness only if it can be reproduced."""
+        judgment = self._judge(check, history)
+        if not isinstance(judgment, Weakness) or not check.needs_reproduction:
+            return judgment
+        key = fingerprint(check, history.trial, judgment)
+        if self._coverage.is_known(key, judgment.severity):
+            return judgment
+        # Requests may have pools and backoffs of their own, so a failed reproduction in one says nothing of another.
+        similar_trials = (key, history.trial.site.request, self._workload.kind_of(history.trial))
+        if self._failed_reproductions[similar_trials] >= _MAX_FAILED_REPRODUCTIONS:
+            return Gap.NOT_REPRODUCED
+        deadline = now() + _REPLAY_REPRODUCTION_SECONDS
+        for _ in range(self._max_reproductions):
+            reproduction = await self._reproduce(check, history, judgment)
+            await self._workload.tracer.verify()
+            if reproduction is _Reproduction.CONFIRMED:
+                return judgment
+            if now() >= deadline:
+                break
+        self._failed_reproductions[similar_trials] += 1
+        # A weakness that disappears when the service is given more time was only a delay.
+        if judgment.grace_seconds and reproduction is _Reproduction.REFUTED:
+            return None
+        return Gap.NOT_REPRODUCED
+
+    async def _reproduce(self, check: BaseCheck, history: AnyHistory, weakness: Weakness) -> _Reproduction:
+        """Confirm a weakness if a control without the faults goes well, and the same weakness then shows again."""
+        if not await self._workload.passes_control(history):
+            return _Reproduction.INCONCLUSIVE
+        if weakness.is_reproduced:
+            return _Reproduction.CONFIRMED
+        for _ in range(2):
+            started_at = now()
+            repetition = await self._workload.repeat(history, weakness.grace_seconds)
+            self._collector.note_output([history.trial])
+            judgment = self._judge(check, repetition)
+            if judgment is None and repetition.gap is None:
+                return _Reproduction.REFUTED
+            if not isinstance(judgment, Weakness) or judgment.cause != weakness.cause:
+                return _Reproduction.INCONCLUSIVE
+            if weakness.severity is Severity.HIGH and judgment.severity is not Severity.HIGH:
+                return _Reproduction.INCONCLUSIVE
+            if now() - started_at >= _QUICK_TRIAL_SECONDS:
+                break
+        return _Reproduction.CONFIRMED
+
+
+def _dependencies_in_use(cases: Iterable[Case]) -> set[str]:
+    """Return the dependencies that have a call or an event to which a check applies."""
+    sites = (case.site for case in cases if case.status is not CaseStatus.NOT_APPLICABLE)
+    return {site.dependency for site in sites if site.dependency and (site.call or site.event)}

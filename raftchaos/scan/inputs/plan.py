@@ -1,0 +1,237 @@
+"""The input of a scan, the notices during its preparation, and the error that keeps it from starting."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from pathlib import Path
+from typing import Final
+
+from raftchaos.common.errors import ErrorSpec, RaftchaosError
+from raftchaos.experiments.results.scan_report import AcceptedFinding, Severity
+from raftchaos.experiments.spec.application import ApplicationSpec
+from raftchaos.scan.checks.framework.check import BaseCheck
+from raftchaos.scan.compose.options import ComposeOptions, ComposeStep
+from raftchaos.scan.inputs.declared_requests import DeclaredRequest
+from raftchaos.scan.inputs.openapi import OperationOptions
+from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT, ScanSettings, WorkerSettings
+from raftchaos.scan.planning.shards import Shard
+
+START_TIMEOUT_SECONDS: Final = 60.0
+"""The default time for a command to start its service. It suffices for a JVM that also migrates its database."""
+RUNNING_SERVICE_TIMEOUT_SECONDS: Final = 3.0
+"""The default time for a service that the user has started. It is short, so that a mistyped URL is reported soon."""
+_START_ERROR_SECONDS: Final = 30.0
+"""How long a starting service may answer with errors by default. It covers the first three attempts of a login."""
+
+
+@dataclass(frozen=True)
+class ApplicationFile:
+    """An Application document and its location."""
+
+    spec: ApplicationSpec
+    file: Path
+    is_default: bool = False
+    """Whether it was merely found in the project. The command may then be a test command that is unrelated to it."""
+
+
+@dataclass(frozen=True)
+class WorkerPlan:
+    """How to give jobs to a worker, and how to learn which of them are done."""
+
+    enqueue: tuple[str, ...]
+    """The producer: a command that speaks the protocol of `raftchaos.probes.jobs.producer`."""
+    done: Path | str | tuple[str, ...]
+    """The file, the URL or the command that lists the IDs of the jobs that are done."""
+    faults_producer: bool = False
+    """Whether the producer's connections get the faults too."""
+    settings: WorkerSettings = field(default_factory=WorkerSettings)
+
+
+@dataclass(frozen=True)
+class ScanPlan:
+    """The requests, the command and the limits of a scan."""
+
+    requests: tuple[DeclaredRequest, ...] = ()
+    flows: tuple[str, ...] = ()
+    """The shell commands of programs that send requests to the service."""
+    application: ApplicationFile | None = None
+    openapi: Path | str | None = None
+    """The file or the URL of an OpenAPI document."""
+    openapi_headers: Mapping[str, str] = field(default_factory=dict)
+    """The headers of all requests that are derived from that document."""
+    operations: OperationOptions = field(default_factory=OperationOptions)
+    allow_writes: bool = False
+    """Whether operations of that document are sent even if they may change data."""
+    secret_dir: Path | None = None
+    """The directory with the secrets that requests refer to, organized like that of a peer."""
+    worker: WorkerPlan | None = None
+    """The jobs of the command, if that is a worker. The plan then has no requests."""
+    command: tuple[str, ...] = ()
+    """The command that starts the service or the worker. If the plan has neither requests nor jobs, it runs tests."""
+    compose: ComposeOptions | None = None
+    """The Compose service that takes the place of a command."""
+    has_stop_signal: bool = False
+    has_stop_grace_period: bool = False
+    """Whether the user has chosen these settings. Otherwise a Compose service keeps its own."""
+    hosts: tuple[str, ...] = ()
+    """The destinations on other machines that may get faults."""
+    ca_files: tuple[Path, ...] = ()
+    """The CA bundles that the command uses for the HTTPS calls to those destinations."""
+    proxies: tuple[str, ...] = ()
+    """The configured proxies that may get faults. If there are none, all may."""
+    settings: ScanSettings = field(default_factory=ScanSettings)
+    start_timeout_seconds: float | None = None
+    verify: str | tuple[str, ...] | None = None
+    """The URL or the command with which the user checks their data after each trial of a request."""
+    extra_checks: tuple[BaseCheck, ...] = ()
+    """Checks in addition to the built-in and the installed ones."""
+    only_checks: tuple[str, ...] = ()
+    """The names of the checks to run. If there are none, all run."""
+    skipped_checks: tuple[str, ...] = ()
+    replay: str = ""
+    """The `replay` of a finding, whose trial is then the only one."""
+    shard: Shard | None = None
+    """The part of the trials to run. It does not apply to a worker or a replay."""
+    accepted: Sequence[AcceptedFinding] = ()
+    """The known findings, which do not fail the scan."""
+    accepts_all: bool = False
+    """Whether all other findings are accepted too."""
+    fail_on: Severity = Severity.LOW
+    """The lowest severity of a new finding that fails the scan."""
+    min_coverage: int = MIN_COVERAGE_PERCENT
+    """The percentage of its applicable cases that a scan must test to pass."""
+    finds_source_lines: bool = True
+    """Whether findings get source locations, for which Python and Node.js load a small file of raftchaos."""
+    is_dry_run: bool = False
+    """Whether the scan ends once it knows its targets. It then starts no task, and sends no request that writes."""
+
+    @property
+    def has_requests(self) -> bool:
+        """Whether the plan has any source of HTTP requests."""
+        return bool(self.requests or self.flows or self.application or self.openapi)
+
+    def lacks_option(self, option: str | None) -> bool:
+        """Return whether the user has left out an option that turns a check on."""
+        if option == "--exactly-once":
+            return self.worker is None or not self.worker.settings.forbids_duplicates
+        return option == "--verify" and self.verify is None
+
+    @property
+    def starts_program(self) -> bool:
+        """Whether the scan starts its subject, and so sees its connections."""
+        return bool(self.command or self.compose)
+
+    @property
+    def start_timeout(self) -> float:
+        """The seconds for which the scan waits for the service to respond."""
+        if self.start_timeout_seconds is not None:
+            return self.start_timeout_seconds
+        return START_TIMEOUT_SECONDS if self.starts_program else RUNNING_SERVICE_TIMEOUT_SECONDS
+
+    @property
+    def start_error_seconds(self) -> float:
+        """The seconds for which the service may answer with errors such as 404, which a mistyped URL also causes."""
+        if self.start_timeout_seconds is not None:
+            return self.start_timeout_seconds
+        return min(self.start_timeout, _START_ERROR_SECONDS)
+
+
+@dataclass(frozen=True)
+class CaptureSkipped:
+    """The command runs without capture, so only configured proxies get faults."""
+
+    explanation: str
+
+
+@dataclass(frozen=True)
+class StillWaitingForService:
+    """The service has not responded for a while."""
+
+    origins: tuple[str, ...]
+    timeout_seconds: float
+
+
+@dataclass(frozen=True)
+class RequestStillFails:
+    """The service answers only with errors. Either it is still starting, or the requests are wrong."""
+
+    request: str
+    detail: str
+    timeout_seconds: float
+
+
+@dataclass(frozen=True)
+class RequestLeftOut:
+    """A request of the user fails without faults, so only the others are scanned."""
+
+    request: str
+    outcome: Outcome
+
+
+@dataclass(frozen=True)
+class FlowNotRun:
+    """A dry run leaves a flow out, because it would write."""
+
+    flow: str
+
+
+@dataclass(frozen=True)
+class ApplicationIgnored:
+    """The command does not start the project's application, and is scanned as a test command."""
+
+    file: Path
+
+
+@dataclass(frozen=True)
+class PluginNotLoaded:
+    """The command names pytest, but has not run the scan's plug-in. It is scanned as a whole."""
+
+
+@dataclass(frozen=True)
+class TeardownFailed:
+    """The fixtures of a test could not clean up, for example because a fault had broken their connection."""
+
+    test: str
+
+
+ScanNotice = (
+    CaptureSkipped
+    | StillWaitingForService
+    | RequestStillFails
+    | RequestLeftOut
+    | FlowNotRun
+    | ApplicationIgnored
+    | PluginNotLoaded
+    | TeardownFailed
+    | ComposeStep
+)
+"""Something that the user should know about the command or the service of a scan."""
+
+
+class StartProblem(StrEnum):
+    """The reason why a scan ended before its first fault."""
+
+    ALREADY_RUNNING = "alreadyRunning"
+    COMMAND_EXITED = "commandExited"
+    NO_RESPONSE = "noResponse"
+    NO_WORKING_REQUEST = "noWorkingRequest"
+    FLOW_FAILS = "flowFails"
+    FLOW_NOT_REPEATABLE = "flowNotRepeatable"
+    TESTS_FAIL = "testsFail"
+    JOBS_NOT_DONE = "jobsNotDone"
+    JOBS_REPEATED = "jobsRepeated"
+    NO_DEPENDENCY = "noDependency"
+
+
+class ScanNotStarted(RaftchaosError):
+    """The service or the test command cannot be scanned. No fault was injected, and there is no verdict."""
+
+    spec = ErrorSpec("scan-not-started", 409, 4, True, "")
+
+    @classmethod
+    def because(cls, problem: StartProblem, message: str, *, hint: str) -> ScanNotStarted:
+        """Return the error for a problem, which becomes `details["problem"]`."""
+        return cls(message, hint=hint, details={"problem": problem.value})

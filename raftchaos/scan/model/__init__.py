@@ -1,0 +1,8 @@
+"""The terms that all other parts of the scan use. Nothing here performs I/O.
+
+- `trials` defines a trial of a request, and `cases` the unit of coverage, with the reasons for leaving one untested.
+- `profiles` attributes calls to requests, which gives the profile of each.
+- `outcomes` has the ways in which a request ends, and `content` compares responses.
+- `protocols` lists the properties of each protocol, and `untouched` the reasons why a destination gets no proxy.
+- `settings` has the time limits.
+"""

@@ -1,0 +1,451 @@
+"""Attribution of calls to requests, without any header that the service would have to pass on.
+
+Requests are sent one at a time, so the calls that follow a request are its own, apart from *background traffic* such as
+polling. Two measurements keep that apart. The service is watched while it is idle. And each request is sent several
+times: a call is *regular* if it follows every one of the last sends, more often than the background rate explains.
+"""
+
+from __future__ import annotations
+
+import math
+import statistics
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from enum import Enum, auto
+from functools import cached_property
+from http import HTTPStatus
+from typing import Final, NamedTuple
+
+from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
+from raftchaos.scan.model.content import StableContent
+from raftchaos.scan.model.outcomes import Outcome
+
+CallKey = tuple[str, str]
+"""The dependency and the name of a call."""
+_CallContent = tuple[CallKey, str]
+"""The key of a call, and the digest of what it sent."""
+
+WARM_SENDS: Final = 3
+"""The number of sends that must agree on a call. One more precedes them, which opens connections and fills caches."""
+MAX_SENDS: Final = 8
+"""The number of sends after which learning stops waiting for agreement. It warms a server with four workers."""
+MAX_SENDS_AMONG_TRAFFIC: Final = 16
+"""The most sends of a request whose calls the background traffic contains, too; see `needs_another_send`."""
+COMMAND_SENDS: Final = 2
+"""The number of runs of a command. It takes seconds, and brings its own pools and caches, so no run is warmer."""
+_RATE_MARGIN: Final = 2.0
+"""The factor by which calls must exceed the background rate. A periodic poller never exceeds it in every send."""
+_MAX_COINCIDENCE: Final = 0.001
+"""The probability below which it is no coincidence that a background call occurred during every send."""
+_RESPONSE_TIMEOUT_BASE_SECONDS: Final = 1.5
+_RESPONSE_TIMEOUT_FACTOR: Final = 3.0
+"""A request may take this long, plus this multiple of its normal time, to reconnect and to retry a few times."""
+_MAX_TRAILING_SECONDS: Final = 0.12
+"""Twice the time for which learning watches the calls after a response or its last write."""
+SETUP_KINDS: Final = frozenset({CallKind.CONNECT, CallKind.HANDSHAKE})
+
+
+def call_key(call: Call) -> CallKey:
+    return (call.proxy, call.name)
+
+
+@dataclass(frozen=True)
+class Sample:
+    """A send without faults, and the calls from then until shortly after its response and its later work."""
+
+    outcome: Outcome
+    sent_at: float
+    responded_at: float
+    watched_until: float
+    calls: tuple[Call, ...]
+
+    def until(self, end: float) -> Sample:
+        """Return the sample without the time after `end`, whose calls can only be background traffic."""
+        calls = tuple(call for call in self.calls if call.started_at <= end)
+        return replace(self, watched_until=min(end, self.watched_until), calls=calls)
+
+
+@dataclass(frozen=True)
+class Background:
+    """The calls that a service made during `seconds` in which no request was in progress."""
+
+    calls: tuple[Call, ...] = ()
+    seconds: float = 1.0
+
+    @cached_property
+    def keys(self) -> frozenset[CallKey]:
+        return frozenset(call_key(call) for call in self.calls if call.kind not in SETUP_KINDS)
+
+    def uses(self, dependency: str) -> bool:
+        return any(call.proxy == dependency for call in self.calls)
+
+
+class Occurrence(Enum):
+    """When a request makes a call, which determines how a trial can reach it."""
+
+    ALWAYS = auto()
+    ON_NEW_CONNECTION = auto()
+    """The call sets up a connection that later sends use again."""
+    AS_FALLBACK = auto()
+    """The request makes the call while another dependency, such as a cache, is down."""
+    AFTER_START = auto()
+    """The first send after each start of the service makes the call."""
+    SOMETIMES = auto()
+    """Some sends made the call, and the scan knows no way to bring it about."""
+    UNCERTAIN = auto()
+    """The call accompanied every send, but so does background traffic."""
+
+
+@dataclass(frozen=True)
+class DistinctCall:
+    """All calls of one request that have the same dependency and name."""
+
+    example: Call
+    """The first of the calls, in the last send."""
+    count: int = 1
+    """The number of these calls in one send. If that varies, it is the smallest number."""
+    max_count: int = 1
+    max_repetitions: int = 1
+    """The largest number of calls in one send that have the same content."""
+    stable_digests: frozenset[str] = frozenset()
+    """The digests of the contents that every send has."""
+    occurrence: Occurrence = Occurrence.ALWAYS
+    fallback_for: str | None = None
+    """The dependency during whose outage the request makes the call."""
+
+    @property
+    def key(self) -> CallKey:
+        return call_key(self.example)
+
+    @property
+    def is_setup(self) -> bool:
+        """Whether the call opens a connection, or is a part of its handshake."""
+        return self.kind in SETUP_KINDS
+
+    @property
+    def is_regular(self) -> bool:
+        """Whether every send makes the call, and not merely to set up a connection."""
+        return self.occurrence is Occurrence.ALWAYS and not self.is_setup
+
+    @property
+    def dependency(self) -> str:
+        return self.example.proxy
+
+    @property
+    def name(self) -> str:
+        return self.example.name
+
+    @property
+    def kind(self) -> CallKind:
+        return self.example.kind
+
+    @property
+    def protocol(self) -> CallProtocol:
+        return self.example.protocol
+
+
+@dataclass(frozen=True, kw_only=True)
+class UsualWrite:
+    """The writes of one name that every normal send of a request makes permanent."""
+
+    example: Call
+    count: int
+    rows: int | None
+    """The number of rows that they change, or None if that varies or the server does not report it."""
+    has_request_data: bool
+    """Whether they contain a value that is unique to the request."""
+    seconds_after_response: float | None
+    """The longest time from the response until they were permanent, or None if they always were by then."""
+
+    @property
+    def key(self) -> CallKey:
+        return call_key(self.example)
+
+
+class KnownWrite(NamedTuple):
+    """A write that was made without faults."""
+
+    key: CallKey
+    statement: str
+    has_changed_data: bool
+
+
+class RequestKind(Enum):
+    """The way in which a request is sent."""
+
+    STANDALONE = auto()
+    """An HTTP request that can be sent at any time, and many times at once."""
+    STEP = auto()
+    """An HTTP request that needs a run of its flow for each send."""
+    COMMAND = auto()
+    """A test or a whole command, which only succeeds or fails."""
+
+
+@dataclass(frozen=True)
+class RequestTraits:
+    """The properties that a request declares; see `raftchaos.scan.procedures.request.ScanRequest`."""
+
+    name: str
+    writes: bool
+    kind: RequestKind
+    is_webhook: bool = field(default=False, kw_only=True)
+    has_delivery_id: bool = field(default=False, kw_only=True)
+
+    @property
+    def is_concurrent(self) -> bool:
+        """Whether the request can be sent many times at once, and again while a fault is active."""
+        return self.kind is RequestKind.STANDALONE
+
+    @property
+    def is_command(self) -> bool:
+        """Whether the request is a test or a command, rather than an HTTP request."""
+        return self.kind is RequestKind.COMMAND
+
+
+@dataclass(frozen=True)
+class RequestProfile(RequestTraits):
+    """How a request behaves without faults."""
+
+    outcome: Outcome
+    """The outcome of the last send, which is the first bad one if there was any."""
+    seconds: float
+    calls: tuple[DistinctCall, ...] = ()
+    """The regular calls, in the order in which they first occur."""
+    occasional_calls: frozenset[CallKey] = frozenset()
+    """The calls that only some sends made, such as the query that fills a cache."""
+    linger_seconds: float = 0.0
+    """How long after the response the last regular call ends."""
+    last_calls: tuple[Call, ...] = ()
+    """All calls of the last send that have the name of a regular call, in order."""
+    last_sent_at: float = 0.0
+    last_responded_at: float = 0.0
+    other_calls: tuple[DistinctCall, ...] = ()
+    """The calls that are not regular; see `raftchaos.scan.planning.irregular_calls`."""
+    connections: frozenset[tuple[str, int]] = frozenset()
+    """The dependency and the number of each connection that has carried a regular call."""
+    content: StableContent = field(default_factory=StableContent)
+    """What the responses had in common. Compare it with `Outcome.content`."""
+    effect: tuple[UsualWrite, ...] = ()
+    """What every send makes permanent, in order; see `raftchaos.scan.history.effects`."""
+    known_writes: frozenset[KnownWrite] = frozenset()
+    """The writes that were made without faults, in any send or by the idle service."""
+
+    @cached_property
+    def all_calls(self) -> Mapping[CallKey, DistinctCall]:
+        """The regular calls, and then the others. Every check is asked about each of them."""
+        return {call.key: call for call in (*self.calls, *self.other_calls)}
+
+    def is_first_call(self, call: DistinctCall) -> bool:
+        """Return whether a call is the first of `all_calls` that goes to its dependency."""
+        return call == next(other for other in self.all_calls.values() if other.dependency == call.dependency)
+
+    @property
+    def dependencies(self) -> tuple[str, ...]:
+        """The dependencies of the regular calls, in the order of their first use."""
+        return tuple(dict.fromkeys(call.dependency for call in self.calls))
+
+    @property
+    def response_timeout_seconds(self) -> float:
+        """The time within which the request ends unless something holds it up, even on a busy machine."""
+        return _RESPONSE_TIMEOUT_BASE_SECONDS + _RESPONSE_TIMEOUT_FACTOR * self.seconds
+
+    @property
+    def is_refused(self) -> bool:
+        """Whether the request is meant to get an error status, as when a flow tries what is not allowed."""
+        return (self.outcome.status or 0) >= HTTPStatus.BAD_REQUEST
+
+    @property
+    def trailing_seconds(self) -> float:
+        """How long calls may follow the response, apart from the later work for which the tracer waits."""
+        return min(2 * self.linger_seconds, _MAX_TRAILING_SECONDS)
+
+    def may_use(self, dependency: str) -> bool:
+        """Return whether a send to the warm service may call a dependency."""
+        usual = (Occurrence.ALWAYS, Occurrence.UNCERTAIN)
+        usual_keys = (key for key, call in self.all_calls.items() if call.occurrence in usual)
+        return any(proxy == dependency for proxy, _ in (*usual_keys, *self.occasional_calls))
+
+    def calls_to(self, dependency: str) -> list[DistinctCall]:
+        return [call for call in self.calls if call.dependency == dependency]
+
+    def distinct_call(self, call: Call) -> DistinctCall | None:
+        """Return the regular call that has the dependency and the name of `call`."""
+        distinct = self.all_calls.get(call_key(call))
+        return distinct if distinct is not None and distinct.is_regular else None
+
+    def own_calls(self, calls: Iterable[Call], background: Background) -> tuple[Call, ...]:
+        """Return the calls of a trial that background traffic does not explain."""
+        background_keys = background.keys
+        background_digests = {call.digest for call in background.calls}
+
+        def is_own(call: Call) -> bool:
+            if call_key(call) not in background_keys:
+                return True
+            distinct = self.distinct_call(call)
+            if distinct is None:
+                return False
+            if distinct.stable_digests:
+                return call.digest in distinct.stable_digests
+            return call.digest not in background_digests
+
+        return tuple(filter(is_own, calls))
+
+
+def has_enough_samples(traits: RequestTraits, samples: Sequence[Sample]) -> bool:
+    """Return whether further sends would teach nothing new: one has failed, or the last ones made the same calls."""
+    if samples and not samples[-1].outcome.is_good:
+        return True
+    if traits.is_command:
+        return len(samples) >= COMMAND_SENDS
+    if len(samples) <= WARM_SENDS:
+        return False
+    key_sets = {frozenset(map(call_key, calls_in_flight(sample))) for sample in samples[-WARM_SENDS:]}
+    return len(key_sets) == 1 or len(samples) >= MAX_SENDS
+
+
+def needs_another_send(traits: RequestTraits, samples: Sequence[Sample], background: Background) -> bool:
+    """Return whether further sends could show that a call is the request's own, although it is background traffic too.
+
+    That happens when other clients send the same request. Each send that contains the call makes a coincidence less
+    likely, so a slower request or more traffic takes more sends. None are asked for if `MAX_SENDS_AMONG_TRAFFIC` sends
+    would not suffice.
+    """
+    if traits.is_command or not samples[-1].outcome.is_good or len(samples) >= MAX_SENDS_AMONG_TRAFFIC:
+        return False
+    return any(
+        coincidence ** (MAX_SENDS_AMONG_TRAFFIC / len(samples)) < _MAX_COINCIDENCE <= coincidence
+        for coincidence in _coincidence_by_content(samples, background).values()
+    )
+
+
+def learn_profile(traits: RequestTraits, samples: Sequence[Sample], background: Background) -> RequestProfile:
+    """Return the profile of a request from the samples of its sends, of which there is at least one."""
+    warm_samples = samples[-WARM_SENDS:]
+    last = samples[-1]
+    seconds = statistics.median(sample.responded_at - sample.sent_at for sample in warm_samples)
+    if not last.outcome.is_good:
+        return RequestProfile(
+            name=traits.name,
+            writes=traits.writes,
+            kind=traits.kind,
+            outcome=last.outcome,
+            seconds=seconds,
+        )
+
+    calls_by_key = [_group_by_key(sample.calls) for sample in warm_samples]
+    idle_calls_by_key = _group_by_key(_unrelated_idle_calls(samples, background))
+    window = max(sample.watched_until - sample.sent_at for sample in warm_samples)
+    regular: dict[CallKey, DistinctCall] = {}
+    for key in calls_by_key[-1]:
+        calls_per_send = [calls.get(key, []) for calls in calls_by_key]
+        distinct = _regular_call(calls_per_send, idle_calls_by_key.get(key, []), window / background.seconds)
+        if distinct is not None:
+            regular[key] = distinct
+
+    # A call that does not follow every send, yet starts between two sends, is background traffic with a long period.
+    keys_between_sends = {
+        call_key(call) for sample in samples[1:] for call in sample.calls if call.started_at > sample.responded_at
+    }
+    keys_in_flight = {call_key(call) for sample in samples for call in calls_in_flight(sample)}
+    background_keys = background.keys
+    last_calls = tuple(call for call in last.calls if call_key(call) in regular)
+    ends = [call.ended_at or last.watched_until for call in last_calls if call_key(call) not in background_keys]
+    return RequestProfile(
+        name=traits.name,
+        writes=traits.writes,
+        kind=traits.kind,
+        is_webhook=traits.is_webhook,
+        has_delivery_id=traits.has_delivery_id,
+        outcome=last.outcome,
+        seconds=seconds,
+        calls=tuple(sorted(regular.values(), key=lambda distinct: distinct.example.started_at)),
+        occasional_calls=frozenset(keys_in_flight - regular.keys() - background_keys - keys_between_sends),
+        linger_seconds=max([last.responded_at, *ends]) - last.responded_at,
+        last_calls=last_calls,
+        last_sent_at=last.sent_at,
+        last_responded_at=last.responded_at,
+        connections=frozenset(
+            (call.proxy, call.connection) for sample in samples for call in sample.calls if call_key(call) in regular
+        ),
+        content=StableContent.of(sample.outcome.content for sample in samples),
+    )
+
+
+def _unrelated_idle_calls(samples: Sequence[Sample], background: Background) -> list[Call]:
+    """Return the background calls without those that the request makes, too, as when other clients send it.
+
+    Such a call starts between each send and its response, although that time is too short for chance to explain it.
+    """
+    coincidence_by_content = _coincidence_by_content(samples, background)
+    return [call for call in background.calls if coincidence_by_content.get(_content(call), 1.0) >= _MAX_COINCIDENCE]
+
+
+def _coincidence_by_content(samples: Sequence[Sample], background: Background) -> dict[_CallContent, float]:
+    """Return, for each call that preceded every response, the probability that background traffic alone does that."""
+    contents_in_flight = [set(map(_content, calls_in_flight(sample))) for sample in samples]
+    idle_counts = Counter(map(_content, background.calls))
+    coincidence_by_content = {}
+    for content in set.intersection(*contents_in_flight):
+        rate = idle_counts[content] / background.seconds
+        coincidence_by_content[content] = math.prod(
+            min(1.0, rate * (sample.responded_at - sample.sent_at)) for sample in samples
+        )
+    return coincidence_by_content
+
+
+def _content(call: Call) -> _CallContent:
+    return (call_key(call), call.digest)
+
+
+def _regular_call(
+    calls_per_send: Sequence[Sequence[Call]], idle_calls: Sequence[Call], window_share: float
+) -> DistinctCall | None:
+    """Return the regular call that calls of one name amount to, or None if chance or background traffic explains them.
+
+    Args:
+        calls_per_send: The calls that followed each send.
+        idle_calls: The calls while the service was idle.
+        window_share: The time for which one send was watched, divided by the time for which the service was idle.
+    """
+
+    def exceeds_background(counts: Iterable[int], idle_count: int) -> bool:
+        return min(counts) > int(_RATE_MARGIN * idle_count * window_share)
+
+    # Most pollers repeat the same content, which tells their calls from the request's calls of the same name.
+    digest_counts = [Counter(call.digest for call in calls) for calls in calls_per_send]
+    idle_digest_counts = Counter(call.digest for call in idle_calls)
+    background_digests = {
+        digest
+        for digest, idle_count in idle_digest_counts.items()
+        if not exceeds_background((counts[digest] for counts in digest_counts), idle_count)
+    }
+    candidates = [[call for call in calls if call.digest not in background_digests] for calls in calls_per_send]
+    stable_digests = frozenset.intersection(*(frozenset(call.digest for call in calls) for calls in candidates))
+
+    # The other pollers, such as those that send the current time, can only be told apart by their rate.
+    varying_idle_count = sum(not any(counts[call.digest] for counts in digest_counts) for call in idle_calls)
+    if varying_idle_count and stable_digests:
+        candidates = [[call for call in calls if call.digest in stable_digests] for calls in candidates]
+    elif not exceeds_background(map(len, candidates), varying_idle_count):
+        return None
+    return DistinctCall(
+        example=candidates[-1][0],
+        count=min(map(len, candidates)),
+        max_count=max(map(len, candidates)),
+        max_repetitions=max(max(Counter(call.digest for call in calls).values()) for calls in candidates),
+        stable_digests=stable_digests,
+    )
+
+
+def _group_by_key(calls: Iterable[Call]) -> dict[CallKey, list[Call]]:
+    calls_by_key: dict[CallKey, list[Call]] = defaultdict(list)
+    for call in calls:
+        if call.kind not in SETUP_KINDS:
+            calls_by_key[call_key(call)].append(call)
+    return calls_by_key
+
+
+def calls_in_flight(sample: Sample) -> list[Call]:
+    """Return the calls that started before the response, without those that set up connections."""
+    return [call for call in sample.calls if call.started_at <= sample.responded_at and call.kind not in SETUP_KINDS]

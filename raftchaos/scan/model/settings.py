@@ -1,0 +1,42 @@
+"""The settings of a scan."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from signal import Signals
+from typing import Final
+
+MIN_COVERAGE_PERCENT: Final = 50
+"""A scan that has left out most of what applies says too little to pass."""
+
+
+@dataclass(frozen=True)
+class ScanSettings:
+    """The time limits of a scan, and the way in which it stops its target."""
+
+    timeout_seconds: float = 10.0
+    """How long a request may wait for a dependency. A longer wait is a finding of the timeout check."""
+    recovery_seconds: float = 10.0
+    """How long a service may keep failing after a single failed call. A longer time is a finding, too."""
+    startup_seconds: float = 60.0
+    """How long a restarted service may take until it responds well."""
+    budget_seconds: float = 600.0
+    """The time after which the scan stops, and lists the remaining trials as not tested."""
+    webhooks: tuple[str, ...] = ()
+    """Patterns for the names of further requests whose senders read only the status of the response."""
+    stop_signal: Signals = Signals.SIGTERM
+    """The signal with which a deployment asks the service or the worker to stop."""
+    stop_grace_seconds: float = 30.0
+    """The time from that signal until SIGKILL. The default is that of Kubernetes."""
+
+
+@dataclass(frozen=True)
+class WorkerSettings:
+    """The trials that the scan of a worker runs, and its demands on the worker."""
+
+    recovery_seconds: float = 30.0
+    """How long jobs may stay open after a fault while the worker finishes no job at all."""
+    forbids_duplicates: bool = False
+    """Whether a job that is done twice is a finding. It is counted in any case."""
+    selection: tuple[str, ...] = ()
+    """The kinds of fault, or the names of single trials, to run. If it is empty, all trials run."""

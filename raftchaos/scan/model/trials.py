@@ -1,0 +1,161 @@
+"""The trials of requests, which checks plan and procedures carry out."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from enum import Enum, IntEnum, auto
+from functools import cached_property
+from typing import Final
+
+import msgspec
+
+from raftchaos.common.records.record import pack
+from raftchaos.proxy.spec.trials import TrialFault
+from raftchaos.scan.model.cases import Site
+
+
+class Stage(IntEnum):
+    """The weight of a fault. Among trials of equal value, those run first that are quick and do the least damage."""
+
+    SINGLE_FAILURE = auto()
+    """One call fails once."""
+    HELD_CALL = auto()
+    """One call gets no reply."""
+    OUTAGE = auto()
+    """A whole dependency is down."""
+    LASTING_FAILURE = auto()
+    """One call fails however often it is tried."""
+    SLOW = auto()
+    """The trial takes seconds, and cannot overlap with others."""
+
+
+class Procedure(Enum):
+    """The way in which a trial is carried out."""
+
+    SEND = auto()
+    """Send the request once, and wait for it to end."""
+    REPLY_LATE = auto()
+    """Send the request once, and deliver a held reply well after the request has ended."""
+    AWAIT_RELAY = auto()
+    """Send the request once, and keep the faults until the background work that it causes has met them."""
+    READ_BACK = auto()
+    """Send the request once, and compare the responses to the trial's bystanders before and after it."""
+    REFILL = auto()
+    """Send the request while the trial's context makes it miss a cache, and compare its later responses."""
+    HOLD = auto()
+    """Send the request, and wait while its call is held. Trials of this kind overlap with each other."""
+    KEEP_SENDING = auto()
+    """Send the request again and again, until it succeeds or the time for recovery has passed."""
+    SATURATE = auto()
+    """Send the request many times at once, and then send the trial's bystanders."""
+    FAIL_REPEATEDLY = auto()
+    """Send the request until its call has failed more often than a large pool has slots."""
+    IDLE = auto()
+    """Send no request during the faults, which are meant for the background work. The site names no request."""
+    RACE = auto()
+    """Send a second copy of the request while a call of the first one is held."""
+    RETRY = auto()
+    """Send the request, and send it again without the faults if it has failed."""
+    CRASH = auto()
+    """Kill the service while a reply is held, restart it, and send the request again."""
+    REDELIVER = auto()
+    """Send the request twice in sequence."""
+    COMMIT_LATE = auto()
+    """Hold a commit for as long as the workers need for the request's jobs."""
+    CONFLICT = auto()
+    """Do the same as `RETRY`, with a fault that invites the service to repeat its transaction by itself."""
+
+
+_REPEATING_PROCEDURES: Final = frozenset(
+    {Procedure.RACE, Procedure.RETRY, Procedure.CRASH, Procedure.REDELIVER, Procedure.COMMIT_LATE, Procedure.CONFLICT}
+)
+
+
+class Preparation(Enum):
+    """The step that brings about a call that the request does not make every time."""
+
+    NONE = auto()
+    RECONNECT = auto()
+    """Reset the open connections, and send the request until it needs a new one."""
+    RESTART = auto()
+    """Restart the service, which empties the caches in its memory."""
+
+
+@dataclass(frozen=True)
+class Trial:
+    """A request with a chosen set of faults."""
+
+    request: str
+    dependency: str
+    """The dependency that a finding would name."""
+    faults: tuple[TrialFault, ...]
+    stage: Stage
+    call: str = ""
+    """The name of the call that the faults select, or an empty string if they affect the whole dependency."""
+    procedure: Procedure = Procedure.SEND
+    needs_outcome: bool = True
+    """Whether the faults stay until the request has ended. Otherwise its first second or two tell enough."""
+    bystanders: tuple[str, ...] = ()
+    """Other requests, which show whether the faults affect them too."""
+    preparation: Preparation = Preparation.NONE
+    context: tuple[TrialFault, ...] = ()
+    """Faults that only make the request reach the call, such as an outage of a cache. The control has them too."""
+    only_for: str | None = None
+    """The only check that judges the trial, because others would misread it. An exit or late damage still counts."""
+
+    @cached_property
+    def site(self) -> Site:
+        """The place of the faults."""
+        return Site("" if self.procedure is Procedure.IDLE else self.request, self.dependency, self.call)
+
+    @property
+    def name(self) -> str:
+        """The procedure, the request and the faults, such as "hold GET /cart: blackhole at redis (name=GET)"."""
+        faults = " + ".join(map(_fault_name, (*self.context, *self.faults)))
+        action = f"{self.procedure.name.lower()} {self.site.request}".rstrip()
+        return f"{action}: {faults}" if faults else action
+
+    @cached_property
+    def key(self) -> bytes:
+        """A value that is equal for trials that do the same, so that checks can share them."""
+        return pack((self.request, self.faults, self.procedure.name, self.preparation.name, self.context))
+
+    @property
+    def replay_key(self) -> bytes:
+        """Like `key`, but without the position of the faults among the calls, which a fix may change."""
+        return replace(self, faults=tuple(map(_without_position, self.faults))).key
+
+    @property
+    def dependencies(self) -> tuple[str, ...]:
+        """The dependencies that have a fault."""
+        return tuple(fault.proxy for fault in (*self.context, *self.faults))
+
+    @property
+    def requests(self) -> tuple[str, ...]:
+        """All requests that the trial sends."""
+        return (self.request, *self.bystanders)
+
+    @property
+    def sends_once(self) -> bool:
+        """Whether the calls in the trial's history are those of a single send to the warm service."""
+        return self.procedure in (Procedure.SEND, Procedure.REPLY_LATE) and self.preparation is Preparation.NONE
+
+    @property
+    def is_repetition(self) -> bool:
+        """Whether the trial's total effect is compared with that of serial runs."""
+        return self.procedure in _REPEATING_PROCEDURES
+
+    def has_fault(self, *fault_types: str) -> bool:
+        return any(fault.type in fault_types for fault in self.faults)
+
+
+def _without_position(fault: TrialFault) -> TrialFault:
+    if "call" not in fault.parameters:
+        return fault
+    selector = {"count": fault.parameters["call"].get("count")}
+    return msgspec.structs.replace(fault, parameters={**fault.parameters, "call": selector})
+
+
+def _fault_name(fault: TrialFault) -> str:
+    selector = ", ".join(f"{key}={value}" for key, value in fault.parameters.get("call", {}).items())
+    return f"{fault.type} at {fault.proxy} ({selector})" if selector else f"{fault.type} at {fault.proxy}"

@@ -1,0 +1,5 @@
+"""The scan's connection to the proxies of a peer.
+
+- `session` is the interface of a scan's task on the peer.
+- `tracer` uses it to switch faults, and to collect the calls that the proxies have seen.
+"""

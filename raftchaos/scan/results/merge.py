@@ -1,0 +1,134 @@
+"""Merges the results of shards into that of a whole scan, which can pass only if all shards are there and agree."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from raftchaos.common.errors import UsageError
+from raftchaos.experiments.results.scan_report import CaseStatus
+from raftchaos.scan.model.cases import Case, Gap
+from raftchaos.scan.results.scan_result import Finding, ScannedShard, ScanResult, severity_rank
+
+_Item = TypeVar("_Item")
+
+
+def merge_results(results: Sequence[ScanResult]) -> ScanResult:
+    """Return the joint result of one or more shards. Its duration is that of the slowest.
+
+    Raises:
+        UsageError: A shard occurs twice, or the shards have had different options.
+    """
+    results = sorted(results, key=lambda result: _shard_of(result).number)
+    _validate(results)
+    shards = list(map(_shard_of, results))
+    missing_shards = sorted(set(range(1, shards[0].total + 1)) - {shard.number for shard in shards})
+    stopped_by = next((result.stopped_by for result in results if result.stopped_by is not None), None)
+    if stopped_by is None and any(shard.groups != shards[0].groups for shard in shards):
+        stopped_by = Gap.SHARDS_DIFFER
+    cases = _merge_cases(results)
+    disturbed = {name for result in results for name in result.disturbed_dependencies}
+    undisturbed = {name for result in results for name in result.undisturbed_dependencies} - disturbed
+    return ScanResult(
+        dependencies=_distinct((result.dependencies for result in results), lambda dependency: dependency.name),
+        requests=_distinct((result.requests for result in results), lambda request: request.name),
+        findings=_merge_findings(finding for result in results for finding in result.findings),
+        cases=cases,
+        skipped_checks=results[0].skipped_checks,
+        disturbed_dependencies=tuple(sorted(disturbed)),
+        undisturbed_dependencies=tuple(sorted(undisturbed)),
+        untouched_destinations=_distinct(
+            (result.untouched_destinations for result in results), lambda each: (each.address, each.reason)
+        ),
+        left_out_services=_distinct((result.left_out_services for result in results), lambda service: service.name),
+        trials=sum(result.trials for result in results),
+        duration_seconds=max(result.duration_seconds for result in results),
+        stopped_by=stopped_by,
+        missing_shards=tuple(missing_shards),
+    )
+
+
+def _shard_of(result: ScanResult) -> ScannedShard:
+    assert result.shard is not None, "the result is that of a shard"
+    return result.shard
+
+
+def _validate(results: Sequence[ScanResult]) -> None:
+    first, *others = map(_shard_of, results)
+    expected = _options_of(first)
+    for shard in others:
+        if differing := [name for name, value in _options_of(shard).items() if value != expected[name]]:
+            raise UsageError(
+                f"the shards {first.number}/{first.total} and {shard.number}/{shard.total} differ in {differing[0]}",
+                hint="merge the reports of one scan, whose shards all have the same options",
+            )
+    ((number, count),) = Counter(shard.number for shard in (first, *others)).most_common(1)
+    if count > 1:
+        raise UsageError(
+            f"found {count} reports of shard {number}/{first.total}, expected one",
+            hint="leave out the reports of earlier scans",
+        )
+
+
+def _options_of(shard: ScannedShard) -> dict[str, object]:
+    return {
+        "the number of shards": shard.total,
+        "their checks": shard.checks,
+        "--accepted": {entry.fingerprint for entry in shard.accepted},
+        "--fail-on": shard.fail_on,
+        "--min-coverage": shard.min_coverage,
+        "--timeout": shard.settings.timeout_seconds,
+        "--verify": shard.has_verification,
+        # A shard that has run out of time may be repeated with more.
+        "their options for recovery, webhooks or stopping": dataclasses.replace(
+            shard.settings, budget_seconds=0.0, startup_seconds=0.0
+        ),
+    }
+
+
+def _merge_cases(results: Sequence[ScanResult]) -> tuple[Case, ...]:
+    """Return each case with its worst status. A check may also have seen a weakness in the trial of another shard."""
+    cases = [case for result in results for case in result.cases]
+    # Only the shard of a request sees the dependency that it falls back on.
+    called = {case.site.dependency for case in cases if case.site.call}
+    cases = [case for case in cases if case.reason != Gap.NO_CALLS or case.site.dependency not in called]
+    # An outage that a shard has repeated for a deployment needs no second case.
+    counted = {(case.check, case.status, trial) for case in cases if case.site.call for trial in case.trials}
+    cases = [case for case in cases if case.site.call or (case.check, case.status, *case.trials) not in counted]
+    cases.sort(key=lambda case: list(CaseStatus).index(case.status))
+    # The shard to which a case was left may not have seen its call.
+    delegated = [
+        Case(check, site, CaseStatus.NOT_TESTED, reason=Gap.LEFT_TO_OTHER_SHARD)
+        for result in results
+        for check, site in result.delegated_cases
+    ]
+    return _distinct([cases, delegated], lambda case: (case.check, case.site))
+
+
+def _merge_findings(findings: Iterable[Finding]) -> tuple[Finding, ...]:
+    """Return the most severe finding of each fingerprint, with the sites of all."""
+    merged: dict[str, Finding] = {}
+    for finding in sorted(findings, key=lambda finding: severity_rank(finding.severity)):
+        first = merged.setdefault(finding.fingerprint, finding)
+        if first is not finding:
+            merged[finding.fingerprint] = replace(
+                first,
+                sites=(*first.sites, *finding.sites),
+                further_evidence=(*first.further_evidence, finding.evidence, *finding.further_evidence),
+                symptoms=_distinct([first.symptoms, finding.symptoms], lambda symptom: symptom.title),
+                symptom_fingerprints=_distinct([first.symptom_fingerprints, finding.symptom_fingerprints], str),
+            )
+    return tuple(merged.values())
+
+
+def _distinct(sequences: Iterable[Sequence[_Item]], key: Callable[[_Item], Hashable]) -> tuple[_Item, ...]:
+    """Return the first item with each key."""
+    firsts: dict[Hashable, _Item] = {}
+    for items in sequences:
+        for item in items:
+            firsts.setdefault(key(item), item)
+    return tuple(firsts.values())

@@ -1,0 +1,65 @@
+"""The events by which a running scan reports its progress."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from raftchaos.scan.history.requests import Recovery
+from raftchaos.scan.model.cases import Site
+from raftchaos.scan.results.scan_result import Dependency, Finding, ScannedRequest
+
+
+@dataclass(frozen=True)
+class LearningStarted:
+    """The scan is about to send a request without faults, to learn its calls."""
+
+    request: str
+
+
+@dataclass(frozen=True)
+class LearningFinished:
+    """The calls of all requests are known. No fault has been injected yet."""
+
+    dependencies: tuple[Dependency, ...]
+    requests: tuple[ScannedRequest, ...]
+
+
+@dataclass(frozen=True)
+class TrialStarted:
+    """The scan is about to inject faults."""
+
+    site: Site
+    checks: tuple[str, ...]
+    """The checks that have planned the trial. There are none if it only fills the matrix."""
+    finished_trials: int
+    planned_trials: int
+    """The number of trials in all, as far as it is known. It can change during the scan."""
+
+
+@dataclass(frozen=True)
+class FindingConfirmed:
+    """A new weakness was reproduced. Later trials may add requests and calls to the finding."""
+
+    finding: Finding
+
+
+@dataclass(frozen=True)
+class ServiceRestarting:
+    """The service has exited or has not recovered, and the scan restarts it."""
+
+    request: str
+    recovery: Recovery
+    """How that request fared, which is the reason for the restart."""
+
+
+@dataclass(frozen=True)
+class WorkerMeasured:
+    """The throughput and the dependencies of a worker are known. No fault has been injected yet."""
+
+    dependencies: tuple[Dependency, ...]
+    jobs_per_second: float
+    backlog: int
+    """The number of jobs that are enqueued before a fault."""
+
+
+ScanEvent = LearningStarted | LearningFinished | TrialStarted | FindingConfirmed | ServiceRestarting | WorkerMeasured

@@ -1,0 +1,325 @@
+"""The result of a scan as data: what it learned, what it found, and how each case ended. No peer stores it."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Any
+
+from raftchaos.common.records.record import Count, Finite, Record, Text, Texts
+from raftchaos.experiments.results.finding_details import FindingDetails
+from raftchaos.experiments.results.scan_report import AcceptedFinding, CaseStatus, Criticality, ScanReport, Severity
+from raftchaos.proxy.results.calls import CallKind
+from raftchaos.scan.history.jobs import ScannedWorker
+from raftchaos.scan.model.cases import Case, Gap, Site
+from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.model.untouched import CAPTURE_FAILURES, UntouchedDestination
+
+
+class Problem(StrEnum):
+    """A kind of finding for which the catalog in `advice` may have code. One check can report several kinds."""
+
+    TIMEOUT = "timeout"
+    FAILOVER = "failover"
+    UNHANDLED_ERROR_EVENT = "unhandled_error_event"
+    LEAKED_TRANSACTION = "leaked_transaction"
+    PARTIAL_WRITE = "partial_write"
+    DUPLICATE_WRITE = "duplicate_write"
+    DUPLICATE_TRANSACTION = "duplicate_transaction"
+    LATE_WRITE = "late_write"
+    LOST_GUARD = "lost_guard"
+    IGNORED_WRITE_ERROR = "ignored_write_error"
+    IGNORED_COMMIT_ERROR = "ignored_commit_error"
+    EFFECT_AFTER_FAILED_COMMIT = "effect_after_failed_commit"
+    STALE_CACHE = "stale_cache"
+    ROW_LOCK = "row_lock"
+    UNIQUE_CONSTRAINT = "unique_constraint"
+    ATOMIC_UPDATE = "atomic_update"
+    IDEMPOTENCY_KEY = "idempotency_key"
+    REDELIVERY = "redelivery"
+    SINGLE_TRANSACTION = "single_transaction"
+    EFFECT_AFTER_COMMIT = "effect_after_commit"
+    TRANSACTION_RETRY = "transaction_retry"
+
+
+class Description(Record, frozen=True):
+    """The wording of a finding."""
+
+    title: str
+    """A few words that no other finding shares, such as "Retry storm against redis"."""
+    text: str
+    """What was measured, in full sentences. Likely causes belong in the fix."""
+    fix: str
+    """What to change, in full sentences. Code is enclosed in backticks."""
+    problem: Problem | None = None
+    """The key by which advice for the client library is added to the fix. A check itself names no library."""
+    advised_dependency: str | None = None
+    """The dependency whose library that advice is for, if it is not the one with the fault."""
+
+
+class Finding(Record, frozen=True, kw_only=True):
+    """A confirmed weakness. It stands for all trials that show the same root cause."""
+
+    fingerprint: Text
+    """A readable identifier that is the same in every scan, such as `timeout:redis`."""
+    check: Text
+    cause: Text
+    severity: Severity
+    sites: tuple[Site, ...]
+    """The site of each trial. They have the same dependency, unless the check spans several."""
+    evidence: Any
+    """What the check measured in the first trial. The check defines the type."""
+    further_evidence: tuple[Any, ...] = ()
+    """The same for the other trials."""
+    replay: Text
+    """The ID that selects the first trial in another scan."""
+    description: Description = Description("", "", "")
+    """The result of the check's `describe`."""
+    symptoms: tuple[Description, ...] = ()
+    """The weaknesses that other checks saw in the same trials, and that this one explains."""
+    symptom_fingerprints: Texts = ()
+    """The fingerprints that those had as findings of their own."""
+    details: FindingDetails = FindingDetails()
+
+    @property
+    def site(self) -> Site:
+        """The site of the first trial."""
+        return self.sites[0]
+
+    @property
+    def dependency(self) -> str:
+        """The name of the dependency that had the faults."""
+        return self.site.dependency
+
+    @property
+    def requests(self) -> tuple[str, ...]:
+        """The names of the affected requests."""
+        return tuple(dict.fromkeys(site.request for site in self.sites if site.request))
+
+    @property
+    def calls(self) -> tuple[str, ...]:
+        """The names of the affected calls. There are none if the faults affected the whole dependency."""
+        return tuple(dict.fromkeys(site.call for site in self.sites if site.call))
+
+
+def severity_rank(severity: Severity) -> int:
+    """Return the position of a severity, which is 0 for the highest."""
+    return list(Severity).index(severity)
+
+
+class Dependency(Record, frozen=True):
+    """A server that the service called through a proxy."""
+
+    name: Text
+    protocol: Text
+    client_library: Text = ""
+    """The client library as the handshake revealed it, or an empty string."""
+    background_call_names: Texts = ()
+    """The names of the calls that the service made while no request was in progress."""
+
+
+class LearnedCall(Record, frozen=True):
+    """A distinct call that a request makes when no fault is active."""
+
+    dependency: Text
+    name: Text
+    kind: CallKind
+    count: Count
+    """How often one request makes the call."""
+
+
+class LearnedWrite(Record, frozen=True):
+    """A part of a request's effect: the writes of one name that it makes permanent when no fault is active."""
+
+    dependency: Text
+    name: Text
+    count: Count
+    rows: Count | None
+    """The number of rows that they change, or None if that varies or the server does not report it."""
+    follows_response: bool
+
+
+class DependencyCriticality(Record, frozen=True):
+    """Whether a request needs a dependency."""
+
+    dependency: Text
+    criticality: Criticality
+    outcome: Outcome | None = None
+    """The outcome of the request while the dependency was down, if that was tried."""
+    seconds: Finite = 0.0
+    """How long the request then took or, without a response, how long it was awaited."""
+
+
+class Leftover(Record, frozen=True):
+    """The writes that a request has made permanent before it failed halfway. They may or may not be damage."""
+
+    failure: Site
+    writes: tuple[tuple[Text, Text], ...]
+    """The dependency and the name of each write."""
+    is_reply_lost: bool = False
+    """Whether the dependency has carried out the call, and only its reply did not arrive."""
+
+
+class ScannedRequest(Record, frozen=True):
+    """A request, its calls, and its row of the matrix."""
+
+    name: Text
+    writes: bool
+    normal_outcome: Outcome
+    """The outcome without faults. If it is not good, the request was not scanned."""
+    normal_seconds: Finite
+    calls: tuple[LearnedCall, ...] = ()
+    dependencies: tuple[DependencyCriticality, ...] = ()
+    """One entry for each dependency of the scan, in the same order."""
+    failing_combinations: tuple[Texts, ...] = ()
+    """The sets of optional dependencies that make the request fail when they are down together."""
+    leftover: Leftover | None = None
+    """The most that the request has left behind in any trial."""
+    effect: tuple[LearnedWrite, ...] = ()
+
+
+class SkippedRequest(Record, frozen=True):
+    """A request that was left out before the first trial."""
+
+    reason: Gap
+    request: Text
+
+
+class LeftOutService(Record, frozen=True):
+    """A running program that uses dependencies of the scanned one, but was not captured."""
+
+    name: Text
+    dependencies: Texts
+    is_container: bool
+    """Whether the name is that of a Compose service, as opposed to a process of this machine."""
+
+
+class Subject(StrEnum):
+    """The subject of a group of cases. The first two are the checks of those names."""
+
+    FAILOVER = "failover"
+    ISOLATION = "isolation"
+    DEPLOYMENT = "deployment"
+    BACKGROUND = "background"
+    REQUEST = "request"
+
+
+class CaseGroup(Record, frozen=True):
+    """The cases that run in the same shard."""
+
+    subject: Subject
+    name: Text | None = None
+    """The request or the dependency. None stands for all cases of the subject that have no other group."""
+
+
+class ScannedShard(Record, frozen=True, kw_only=True):
+    """A shard, with all that is needed to merge its result with those of the others."""
+
+    number: Count
+    total: Count
+    groups: tuple[CaseGroup, ...]
+    """The groups of cases of all shards, as this one has listed them."""
+    checks: Texts
+    accepted: tuple[AcceptedFinding, ...]
+    fail_on: Severity
+    min_coverage: Count
+    settings: ScanSettings
+    has_verification: bool
+
+    def __post_init__(self) -> None:
+        if not 1 <= self.number <= self.total:
+            raise ValueError(f"found shard {self.number} of {self.total}, expected a number from 1 to the total")
+
+
+class ScanResult(Record, frozen=True):
+    """Everything that a scan learned and found."""
+
+    dependencies: tuple[Dependency, ...] = ()
+    requests: tuple[ScannedRequest, ...] = ()
+    findings: tuple[Finding, ...] = ()
+    """The findings, most severe first."""
+    cases: tuple[Case, ...] = ()
+    """One entry for each combination of a check and a site."""
+    skipped_checks: Texts = ()
+    """The checks that the user has left out."""
+    selected_trials: Texts = ()
+    """The trials of a worker to which the user has limited the scan, if any."""
+    is_replay: bool = False
+    has_replayed_finding: bool = False
+    """Whether the finding that a replay has asked for is among `findings`."""
+    disturbed_dependencies: Texts = ()
+    """The dependencies at which a fault took effect."""
+    undisturbed_dependencies: Texts = ()
+    """The dependencies in use at which no fault took effect."""
+    untouched_destinations: tuple[UntouchedDestination, ...] = ()
+    left_out_services: tuple[LeftOutService, ...] = ()
+    trials: Count = 0
+    duration_seconds: Finite = 0.0
+    stopped_by: Gap | None = None
+    """Why the scan ended early or had to leave out a request that the user named, or None."""
+    worker: ScannedWorker | None = None
+    """The worker and its trials, if the scan was one of a worker. It then has no `requests`."""
+    shard: ScannedShard | None = None
+    """The shard, if the result covers only one."""
+    delegated_cases: tuple[tuple[Text, Site], ...] = ()
+    """The check and the site of each case that a shard has left to the others."""
+    missing_shards: tuple[Count, ...] = ()
+    """The numbers of the shards that a merged result lacks."""
+
+    @property
+    def passed(self) -> tuple[Case, ...]:
+        """The cases whose trials all took effect, and revealed no weakness."""
+        return tuple(case for case in self.cases if case.status is CaseStatus.PASSED)
+
+    @property
+    def not_tested(self) -> tuple[Case, ...]:
+        """The cases that apply, but have no result."""
+        return tuple(case for case in self.cases if case.status is CaseStatus.NOT_TESTED)
+
+    @property
+    def tested(self) -> tuple[Case, ...]:
+        """The cases that have passed or have a finding."""
+        return tuple(case for case in self.cases if case.status in (CaseStatus.PASSED, CaseStatus.FINDING))
+
+    @property
+    def coverage_percent(self) -> int:
+        """The share of the applicable cases that were tested. It is rounded down, so that 100 means all."""
+        return 100 * len(self.tested) // max(1, len(self.tested) + len(self.not_tested))
+
+    @property
+    def similar_cases(self) -> tuple[Case, ...]:
+        """The cases that were not tested only because a similar trial already had a result."""
+        tested_calls = {(case.check, case.site.dependency, case.site.call) for case in self.tested}
+        return tuple(
+            case
+            for case in self.not_tested
+            if case.reason == Gap.SIMILAR_FINDING
+            or (case.reason == Gap.SHARED_CALL and (case.check, case.site.dependency, case.site.call) in tested_calls)
+        )
+
+    @property
+    def distinct_coverage_percent(self) -> int:
+        """Like `coverage_percent`, but without the `similar_cases`. This share decides whether a scan can pass.
+
+        Those cases multiply with the size of an API, and neither more time nor shards would get them tested.
+        """
+        return 100 * len(self.tested) // max(1, len(self.tested) + len(self.not_tested) - len(self.similar_cases))
+
+    @property
+    def missed_dependencies(self) -> tuple[str, ...]:
+        """The names or addresses of the dependencies that were due for faults, but got none or refused one."""
+        without_proxy = [entry.address for entry in self.untouched_destinations if entry.reason in CAPTURE_FAILURES]
+        refused = [case.site.dependency for case in self.cases if case.reason == Gap.FAULT_REFUSED]
+        undisturbed = self.undisturbed_dependencies if self.shard is None else ()  # Another shard may reach them.
+        return tuple(dict.fromkeys([*without_proxy, *refused, *undisturbed]))
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the scan has tried all that its requests allow. Only such a scan can pass."""
+        return self.stopped_by is None and not self.missed_dependencies and not self.missing_shards
+
+
+class ReportWithResult(ScanReport, frozen=True, kw_only=True):
+    """The JSON output of `raftchaos scan`: the report, and the data from which it was made."""
+
+    result: ScanResult

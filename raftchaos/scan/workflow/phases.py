@@ -1,0 +1,92 @@
+"""The scan of an HTTP service in two runs of the engine: its requests, and then its deployment.
+
+A start erases whatever damage earlier trials have left, and its trials are planned from the finished matrix.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.scan.checks.framework.check import BaseCheck, DeploymentCheck
+from raftchaos.scan.engine.finding_details import DetailCollector
+from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.results.progress import ScanEvent
+from raftchaos.scan.results.replay_id import Replay
+from raftchaos.scan.results.scan_result import ScanResult
+from raftchaos.scan.workloads.requests import RequestWorkload
+
+_ALLOWS_FURTHER_TRIALS: Final = (Gap.CHECK_FAILED, Gap.UNEXPLAINED_DAMAGE)
+
+
+class ServicePhases:
+    """Has the interface and the arguments of `Engine`."""
+
+    def __init__(
+        self,
+        workload: RequestWorkload,
+        checks: Sequence[BaseCheck],
+        budget_seconds: float,
+        on_event: Callable[[ScanEvent], None] = lambda event: None,
+        replay: Replay | None = None,
+        collector: DetailCollector | None = None,
+    ) -> None:
+        self._workload = workload
+        self._collector = collector or DetailCollector(workload)
+        self._on_event = on_event
+        self._replay = replay
+        self._deployment_checks = [
+            check
+            for check in checks
+            if isinstance(check, DeploymentCheck) and (replay is None or replay.check == check.name)
+        ]
+        if replay is not None and self._deployment_checks:  # Without checks, the engine only fills the matrix.
+            self._engine = Engine(workload, (), budget_seconds, on_event, collector=collector)
+        else:
+            request_checks = [check for check in checks if not isinstance(check, DeploymentCheck)]
+            self._engine = Engine(workload, request_checks, budget_seconds, on_event, replay, collector)
+        self._is_cancelled = False
+
+    def cancel(self) -> None:
+        """Make `run` stop, and return what it has found so far."""
+        self._is_cancelled = True
+        self._engine.cancel()
+
+    async def run(self) -> ScanResult:
+        """Run both phases, and return their joint result."""
+        first = await self._engine.run()
+        if not self._deployment_checks:
+            return first
+        stopped_by = None if first.stopped_by in _ALLOWS_FURTHER_TRIALS else first.stopped_by
+        workload = self._workload.deployment(Gap.CANCELLED if self._is_cancelled else stopped_by)
+        remaining_seconds = self._engine.remaining_seconds
+        self._engine = Engine(
+            workload,
+            self._deployment_checks,
+            remaining_seconds,
+            self._on_event,
+            self._replay,
+            self._collector.continued_with(workload),
+        )
+        return _join(first, await self._engine.run())
+
+
+def _join(first: ScanResult, second: ScanResult) -> ScanResult:
+    findings = sorted((*first.findings, *second.findings), key=lambda finding: list(Severity).index(finding.severity))
+    # A restart may rightly end a session that the user has passed in a header. That leaves only these cases untested.
+    is_mere_gap = second.stopped_by is Gap.REQUEST_REJECTED and not second.is_replay
+    return replace(
+        first,
+        findings=tuple(findings),
+        cases=(*first.cases, *second.cases),
+        delegated_cases=(*first.delegated_cases, *second.delegated_cases),
+        is_replay=second.is_replay,
+        has_replayed_finding=second.has_replayed_finding,
+        trials=first.trials + second.trials,
+        duration_seconds=first.duration_seconds + second.duration_seconds,
+        stopped_by=first.stopped_by or (None if is_mere_gap else second.stopped_by),
+    )

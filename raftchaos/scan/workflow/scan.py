@@ -1,0 +1,694 @@
+"""A whole scan, from its plan to its result. The command line and other callers only parse and print.
+
+    scan = Scan(ScanPlan(requests=..., command=("uvicorn", "shop:app")))
+    result = await scan.run(client)
+
+The steps are:
+
+1. Start the scan's task on the peer. It injects nothing yet, but the proxies see each connection from its beginning.
+2. Start the command, wait until the service responds, send each request once (`readiness`), and run each flow twice.
+3. Let the `engine` learn the calls and run the trials.
+4. Store the report in the task, and stop the command.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import time
+from collections.abc import Callable, Sequence
+from datetime import UTC, datetime
+from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos.cluster.client import Client
+from raftchaos.cluster.client.scans import ScanSession
+from raftchaos.common.errors import RaftchaosError, UsageError
+from raftchaos.experiments.results.scan_report import AcceptedFinding, ScanReport
+from raftchaos.probes.spec.http_requests import split_origin
+from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, JobCheck
+from raftchaos.scan.checks.framework.registry import select_checks
+from raftchaos.scan.compose.project import Project
+from raftchaos.scan.engine.finding_details import DetailCollector
+from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.inputs import openapi
+from raftchaos.scan.inputs.declared_requests import application_requests, with_unique_names, without_duplicates
+from raftchaos.scan.inputs.path_values import EarlierResponse
+from raftchaos.scan.inputs.plan import (
+    ApplicationIgnored,
+    FlowNotRun,
+    PluginNotLoaded,
+    RequestLeftOut,
+    RequestStillFails,
+    ScanNotice,
+    ScanNotStarted,
+    ScanPlan,
+    StartProblem,
+    StillWaitingForService,
+)
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.profiles import RequestKind
+from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS, UntouchedDestination, describe_untouched
+from raftchaos.scan.planning.shards import WHOLE_SCAN
+from raftchaos.scan.procedures.learn import WarmUp
+from raftchaos.scan.procedures.verify import Verifier
+from raftchaos.scan.proxies.tracer import now
+from raftchaos.scan.results.progress import ScanEvent
+from raftchaos.scan.results.replay_id import Replay
+from raftchaos.scan.results.scan_result import LeftOutService, ScannedRequest, ScannedShard, ScanResult, SkippedRequest
+from raftchaos.scan.secrets.known_secrets import MaskingSession, known_secrets
+from raftchaos.scan.secrets.redaction import Redactor
+from raftchaos.scan.source_lines.container_inspector import ContainerInspector
+from raftchaos.scan.source_lines.inspector import Inspector
+from raftchaos.scan.source_lines.process_inspector import ProcessInspector
+from raftchaos.scan.targets import ports
+from raftchaos.scan.targets.compose_service import ComposeService, RelayedSession, ScannedProgram
+from raftchaos.scan.targets.other_clients import find_other_clients
+from raftchaos.scan.targets.process import ScannedCommand, public_name
+from raftchaos.scan.wording.sentences import describe_outcome
+from raftchaos.scan.wording.summary import build_scan_report
+from raftchaos.scan.workflow.dependencies import DependencyProxies, NamedSession, select_proxies
+from raftchaos.scan.workflow.phases import ServicePhases
+from raftchaos.scan.workloads.flows.runner import StepRequest
+from raftchaos.scan.workloads.flows.service import ServiceFlows
+from raftchaos.scan.workloads.http import readiness
+from raftchaos.scan.workloads.http.requests import HttpScanRequest, create_http_requests
+from raftchaos.scan.workloads.http.service import (
+    RestartableService,
+    already_running_error,
+    exited_error,
+    silent_command_error,
+)
+from raftchaos.scan.workloads.jobs import JobWorkload
+from raftchaos.scan.workloads.producer import create_job_tracker
+from raftchaos.scan.workloads.requests import RequestWorkload, Service
+from raftchaos.scan.workloads.suites.command import CommandSuite, SuiteFailed
+from raftchaos.scan.workloads.suites.pytest_suite import PytestSuite, is_pytest
+
+_WAITING_NOTICE_SECONDS: Final = 5.0
+"""Most services are ready sooner, so that their users see no notice."""
+_DEADLINE_MARGIN_SECONDS: Final = 120.0
+"""How long the task may outlast the scan's own limits. The trial in progress and a restart must be able to finish."""
+_FIRST_CONNECTION_SECONDS: Final = 2.0
+"""How long a service without any dependency so far may take to connect to one, in the work after a response."""
+_MAX_LISTED: Final = 5
+"""The number of requests or destinations that an error message lists."""
+
+
+class Scan:
+    """A single scan. Its attributes stay available after `run` has ended, even if it was cancelled."""
+
+    def __init__(self, plan: ScanPlan) -> None:
+        """Check the plan's requests, and load its checks. Raises `UsageError`."""
+        self.result: ScanResult | None = None
+        """The result. After a cancellation it has the findings so far, or is None if no trial had been planned."""
+        self.task_id = ""
+        self.end_error: RaftchaosError | None = None
+        """The reason why the task has no result, such as a halt. `result` is available all the same."""
+        self.workload_error: RaftchaosError | None = None
+        """The failure of the tests, of a worker's producer or of its source of completions that has ended the scan."""
+        self.request_names: list[str] = []
+        """The names of the requests that work without faults."""
+        self.log_file: Path | None = None
+        """The file with the output of the service. It is kept only if there are findings."""
+        self._plan = plan
+        self._replay = Replay.parse(plan.replay) if plan.replay else None
+        self._shard = plan.shard if self._replay is None else None
+        self._requests: RequestWorkload | None = None
+        request_kinds = (Check, DeploymentCheck) if plan.has_requests else Check
+        check_kind = request_kinds if plan.worker is None else JobCheck
+        self._selection = select_checks(check_kind, plan.extra_checks, plan.only_checks, plan.skipped_checks)
+        if self._replay and not any(check.name == self._replay.check for check in self._selection.checks):
+            raise UsageError(
+                f"the replay needs the check {self._replay.check}, which this scan does not run",
+                hint="pass the same options as in the scan that reported the finding",
+            )
+        for check in self._selection.checks:
+            if self._replay and self._replay.check == check.name and plan.lacks_option(check.required_option):
+                hint = "pass it as in the scan that reported the finding"
+                raise UsageError(f"this replay needs {check.required_option}", hint=hint)
+        self._verifier = None if plan.verify is None else Verifier(plan.verify, plan.settings.recovery_seconds)
+        self._created_at = now()
+        self._application = None if plan.application is None else plan.application.spec
+        own_requests = application_requests(self._application) if self._application else []
+        self._declared = without_duplicates([*own_requests, *plan.requests])
+        self.skipped_requests: list[SkippedRequest] = []
+        self.failing_requests: list[ScannedRequest] = []
+        self._proxies = DependencyProxies((), (), None)
+        self._on_notice: Callable[[ScanNotice], None] = lambda _: None
+        self._suite: CommandSuite | PytestSuite | None = None
+        self._compose: ComposeService | None = None
+        self._inspector: Inspector | None = None
+        self._flows: ServiceFlows | None = None
+        self._step_names: list[str] = []
+        self._has_unsent_requests = False
+        self._started_at = datetime.now(UTC)
+        self._suite_cleanup = contextlib.AsyncExitStack()
+        self._document = _read_openapi_file(plan.openapi) if isinstance(plan.openapi, Path) else None
+        self._origins = self._find_origins()
+        create_http_requests(self._declared, self._application, plan.secret_dir)
+
+    def addresses(self) -> dict[str, str]:
+        """Return the address of each dependency that may get faults, by its name."""
+        return {proxy.name: proxy.address for proxy in self._proxies.current()}
+
+    def untouched_destinations(self) -> tuple[UntouchedDestination, ...]:
+        """Return the destinations whose connections have passed without a proxy so far."""
+        return self._proxies.untouched_destinations()
+
+    @property
+    def _service_flows(self) -> ServiceFlows:
+        assert self._flows is not None, "the scan is running"
+        return self._flows
+
+    def _find_origins(self) -> list[str]:
+        """Return the origins of all requests. Those from an OpenAPI document go to the first one."""
+        origins = list(dict.fromkeys(request.origin for request in self._declared))
+        if origins or self._plan.openapi is None:
+            return origins
+        if self._document is None:
+            return [split_origin(str(self._plan.openapi))[0]]
+        if (origin := openapi.local_origin(self._document)) is None:
+            raise UsageError(
+                f"{self._plan.openapi} names no server on this machine",
+                hint="add one request with the address of your service, such as --url http://localhost:8000/health",
+            )
+        return [origin]
+
+    async def run(
+        self,
+        client: Client,
+        on_event: Callable[[ScanEvent], None] = lambda _: None,
+        on_notice: Callable[[ScanNotice], None] = lambda _: None,
+    ) -> ScanResult | None:
+        """Run the scan on the peer of this machine. Return its result, or None after a dry run.
+
+        However it ends, its faults are reverted and its command is stopped.
+
+        Raises:
+            ScanNotStarted: The service or the test command does not work without faults, or has no dependency.
+            UsageError: The command cannot be started, or the OpenAPI document is unusable.
+            RaftchaosError: The peer does not respond, or refuses the task.
+        """
+        plan = self._plan
+        self._on_notice = on_notice
+        proxies = await client.proxies()
+        selected = select_proxies(proxies, plan.proxies, self._origins)
+        if not selected and not plan.starts_program:
+            raise self._no_dependency_error(None)
+        async with contextlib.AsyncExitStack() as stack:
+            command = await self._open_program(client, stack)
+            if command is not None:
+                command.redactor = Redactor(self._secrets())
+            plan = self._plan
+            configured = [proxy for proxy in proxies if not proxy.temporary or proxy in selected]
+            self._proxies = DependencyProxies(configured, selected, command)
+            self._flows = ServiceFlows(command, self._origins, lambda: self.addresses().values(), plan.settings)
+            await self._flows.open(plan.flows, stack)
+            if plan.is_dry_run:
+                await self._prepare(command)
+                return None
+            session = await client.start_scan(
+                proxies=[proxy.name for proxy in selected],
+                owner="" if command is None else command.capture.proxies.owner,
+                deadline_seconds=plan.start_timeout + 2 * plan.settings.budget_seconds + _DEADLINE_MARGIN_SECONDS,
+            )
+            await stack.enter_async_context(session)
+            self.task_id = session.task_id
+            if plan.worker is None:
+                service = self._select_requests(await self._prepare(command))
+                # The start of pytest is a part of a test's set-up, which has its own limit.
+                startup_seconds = plan.start_timeout if self._suite is None else plan.settings.timeout_seconds
+                settings = dataclasses.replace(plan.settings, startup_seconds=startup_seconds)
+                shard = self._shard or WHOLE_SCAN
+                self._requests = RequestWorkload(self._trial_session(session), service, settings, on_event, shard)
+                result = await self._run_engine(session, self._service_phases(self._requests, on_event))
+                if result.stopped_by is not Gap.CANCELLED:
+                    await self._flows.finish(service.target)
+                keeps_log = self._suite is None and service.target is not None and bool(result.findings)
+            else:
+                assert command is not None, "a worker has a command"
+                local_command = command if isinstance(command, ScannedCommand) else None
+                jobs = await stack.enter_async_context(create_job_tracker(plan.worker, local_command))
+                workload = JobWorkload(self._trial_session(session), command, jobs, plan, on_event)
+                await workload.prepare()
+                if not workload.has_seen_calls:
+                    raise self._no_dependency_error(command)
+                engine = Engine(
+                    workload,
+                    self._selection.checks,
+                    plan.settings.budget_seconds,
+                    on_event,
+                    self._replay,
+                    self._collector(workload),
+                )
+                result = await self._run_engine(session, engine)
+                self.workload_error = self.workload_error or workload.error
+                keeps_log = bool(result.findings) or result.stopped_by is not None
+            if command is not None and keeps_log:
+                self.log_file = command.keep_log()
+            return result
+
+    def _trial_session(self, session: ScanSession) -> MaskingSession | RelayedSession:
+        """Return the session as trials use it. The secrets of flows are known only once those have run."""
+        masking_session = MaskingSession(NamedSession(session, self._proxies, self._created_at), self._secrets())
+        return masking_session if self._compose is None else RelayedSession(masking_session, self._compose)
+
+    async def _open_program(self, client: Client, stack: contextlib.AsyncExitStack) -> ScannedProgram | None:
+        """Return the command or the Compose service, ready to be started, or None if the plan has neither."""
+        plan = self._plan
+        uses_hooks = plan.finds_source_lines and plan.worker is None
+        if plan.compose is not None:
+            self._compose = ComposeService(client, await Project.load(plan.compose), plan, self._on_notice)
+            self._inspector = ContainerInspector(self._compose)
+            if uses_hooks:
+                self._compose.capture.customize = self._inspector.install_hooks
+            await stack.enter_async_context(self._compose)
+            self._plan = dataclasses.replace(plan, settings=self._compose.with_stop_settings(plan))
+            self._created_at = now()  # The time to build and start the project is not that of the service's start.
+            return self._compose
+        if not plan.command:
+            return None
+        command = ScannedCommand(client, plan, self._on_notice)
+        self._inspector = ProcessInspector(command)
+        if uses_hooks:
+            stack.enter_context(self._inspector.hooks_installed())
+        await stack.enter_async_context(command)
+        await stack.enter_async_context(self._suite_cleanup)
+        return command
+
+    def report(self) -> ScanReport:
+        """Return the verdict and the wording of `result`, which must be available."""
+        assert self.result is not None, "the scan has a result"
+        accepted = {entry.fingerprint: entry for entry in self._plan.accepted}
+        if self._plan.accepts_all:
+            for finding in self.result.findings:
+                accepted.setdefault(finding.fingerprint, AcceptedFinding(finding.fingerprint))
+        report = build_scan_report(
+            self.result, self.task_id, list(accepted.values()), self._plan.fail_on, self._plan.min_coverage
+        )
+        subject = {
+            "Command": public_name(self._plan.command) if self._plan.command else "",
+            "Compose service": ", ".join(self._plan.compose.services) if self._plan.compose else "",
+            "Address": ", ".join(self._origins or (self._flows.origins if self._flows else ())),
+            "Flows": ", ".join(self._flows.program_names if self._flows else ()),
+            "Date": f"{self._started_at:%Y-%m-%d %H:%M} UTC",
+        }
+        return replace(report, facts=(*((label, text) for label, text in subject.items() if text), *report.facts))
+
+    def _select_requests(self, service: Service) -> Service:
+        """Leave out the requests that a replay does not need."""
+        requests = service.requests
+        replay = self._replay
+        if replay and not any(
+            check.compares_requests for check in self._selection.checks if check.name == replay.check
+        ):
+            selected = [request for request in requests if replay.selects_request(request.name)]
+            # The other steps are sent in any case, and their later work must be known.
+            is_step = any(request.kind is RequestKind.STEP for request in selected)
+            requests = [request for request in requests if request.kind is RequestKind.STEP] if is_step else selected
+        return dataclasses.replace(
+            service, requests=requests, skipped_requests=self.skipped_requests, verifier=self._verifier
+        )
+
+    def _service_phases(self, workload: RequestWorkload, on_event: Callable[[ScanEvent], None]) -> ServicePhases:
+        checks = self._selection.checks
+        if self._suite is not None and self._replay is None:  # Tests are not deployed.
+            checks = tuple(check for check in checks if isinstance(check, Check))
+        return ServicePhases(
+            workload,
+            checks,
+            self._plan.settings.budget_seconds,
+            on_event,
+            self._replay,
+            self._collector(workload),
+        )
+
+    def _collector(self, workload: RequestWorkload | JobWorkload) -> DetailCollector:
+        return DetailCollector(workload, self._inspector, self._secrets())
+
+    def _secrets(self) -> list[str]:
+        secrets = known_secrets(self._plan, self._declared)
+        if self._compose is not None:
+            secrets += self._compose.secrets()
+        if self._flows is not None:
+            secrets += self._flows.secrets
+        return secrets
+
+    async def _run_engine(self, session: ScanSession, engine: Engine | ServicePhases) -> ScanResult:
+        """Run the trials and finish the task. If this is cancelled, the findings so far are stored all the same."""
+        trials = asyncio.create_task(engine.run())
+        if self._compose is not None:
+            self._compose.capture.supervision.failure.add_done_callback(lambda _: engine.cancel())
+        try:
+            await asyncio.wait([trials])
+            result = await self._verify_suite(trials.result())
+            if not result.is_replay:
+                result = replace(result, left_out_services=await self._find_left_out_services())
+        except asyncio.CancelledError:
+            engine.cancel()
+            await self._finish(session, await trials)
+            raise
+        return await self._finish(session, result)
+
+    async def _find_left_out_services(self) -> tuple[LeftOutService, ...]:
+        if self._compose is not None:
+            return await self._compose.left_out_services()
+        # A worker's producer is a client of its queue, and without a command, the service itself is another program.
+        if self._plan.worker is not None or not self._plan.command:
+            return ()
+        return await asyncio.to_thread(find_other_clients, self.addresses())
+
+    async def _verify_suite(self, result: ScanResult) -> ScanResult:
+        """Run the tests once more without faults, since any trial may have left data behind that breaks them."""
+        if self._suite is None or result.stopped_by is Gap.CANCELLED:
+            return result
+        try:
+            await self._suite.verify()
+        except SuiteFailed as failure:
+            self.workload_error = RaftchaosError(f"the tests no longer pass without faults: {failure}")
+            return replace(result, stopped_by=Gap.TESTS_FAIL)
+        return result
+
+    async def _finish(self, session: ScanSession, result: ScanResult) -> ScanResult:
+        self.result = replace(
+            result,
+            requests=(*result.requests, *self.failing_requests),
+            untouched_destinations=self.untouched_destinations(),
+            skipped_checks=self._selection.skipped,
+            selected_trials=() if self._plan.worker is None else self._plan.worker.settings.selection,
+            shard=self._scanned_shard(),
+        )
+        if result.stopped_by is None and not result.is_replay and self._has_skipped_named_request(self.result):
+            self.result = replace(self.result, stopped_by=Gap.REQUEST_FAILS)
+        if self._verifier is not None and result.stopped_by is Gap.INVARIANT_FAILS:
+            message = f"without any fault, --verify {describe_outcome(self._verifier.latest)}"
+            self.workload_error = RaftchaosError(f"{message}: {self._verifier.error_line}".removesuffix(": "))
+        if self._compose is not None and result.stopped_by is Gap.SIDECAR_FAILED:
+            self.workload_error = self._compose.capture.supervision.failure.result()
+        storage_error = None
+        try:
+            await session.finish(self.report())
+        except RaftchaosError as error:
+            storage_error = error
+        self.end_error = session.end_error or storage_error
+        if session.end_error is not None and result.stopped_by is None:
+            # The task ended during the last trial, whose faults may therefore have been missing.
+            self.result = replace(self.result, stopped_by=Gap.CANCELLED)
+        return self.result
+
+    def _scanned_shard(self) -> ScannedShard | None:
+        if self._shard is None or self._requests is None:
+            return None
+        return ScannedShard(
+            number=self._shard.number,
+            total=self._shard.total,
+            groups=self._requests.assignment.groups,
+            checks=tuple(sorted(check.name for check in self._selection.checks)),
+            accepted=tuple(self._plan.accepted),
+            fail_on=self._plan.fail_on,
+            min_coverage=self._plan.min_coverage,
+            settings=self._plan.settings,
+            has_verification=self._plan.verify is not None,
+        )
+
+    def _has_skipped_named_request(self, result: ScanResult) -> bool:
+        """Return whether a request of the user fails without faults. One that is built from OpenAPI is only a guess."""
+        names = {*self._step_names, *(request.name for request in with_unique_names(self._declared))}
+        return any(request.name in names and not request.normal_outcome.is_good for request in result.requests)
+
+    # ---- Before the first fault
+
+    async def _prepare(self, command: ScannedProgram | None) -> Service:
+        """Start the command if there is one, and return the requests that work without faults."""
+        if command is None:
+            service = await self._prepare_http_service(None)
+        elif isinstance(command, ComposeService):
+            service = await self._prepare_container(command)
+        elif self._plan.has_requests:
+            service = await self._prepare_service(command)
+        else:
+            service = await self._prepare_tests(command)
+        give_up_at = now() + _FIRST_CONNECTION_SECONDS
+        while not self._proxies.current() and self._suite is None and now() < give_up_at:  # noqa: ASYNC110
+            await asyncio.sleep(_FIRST_CONNECTION_SECONDS / 20)
+        # The requests that a dry run leaves out may be the only ones that use a dependency.
+        if not self._proxies.current() and not (self._plan.is_dry_run and self._has_unsent_requests):
+            raise self._no_dependency_error(command)
+        return service
+
+    async def _prepare_http_service(self, command: ScannedProgram | None) -> Service:
+        """Wait for the service, and return the requests and the steps of the flows that work."""
+        flows = self._service_flows
+        declared = await self._prepare_requests(command)
+        start_seconds = now() - self._created_at
+        singles = [request for request in declared if len(request.declared.steps) == 1]
+        first_sends = {request.name: request.first_sends[0] for request in singles if request.first_sends}
+        steps: list[StepRequest] = []
+        if self._plan.is_dry_run:
+            for name in flows.program_names:
+                self._has_unsent_requests = True
+                self._on_notice(FlowNotRun(name))
+        else:
+            sequences = [request for request in declared if request not in singles]
+            taken_names = [*self.request_names, *(request.name for request in self.failing_requests)]
+            steps = await flows.discover(sequences, taken_names)
+            self.skipped_requests += flows.skipped_requests
+            self._step_names = [step.name for step in steps]
+            self.request_names = [request.name for request in singles] + self._step_names
+            first_sends |= {step.name: step.first_send for step in steps if step.first_send}
+            self._check_webhooks()
+        target = None
+        if command is not None:
+            target = RestartableService(command, declared, flows.origins, self._plan.start_timeout)
+        return Service([*singles, *steps], target, WarmUp(start_seconds, first_sends))
+
+    def _check_webhooks(self) -> None:
+        """Raise `UsageError` for a pattern of `--webhook` that names no request."""
+        names = [*self.request_names, *(request.name for request in self.failing_requests)]
+        for pattern in self._plan.settings.webhooks:
+            if not any(fnmatchcase(name, pattern) for name in names):
+                raise UsageError(f"--webhook {pattern!r} names no request", hint=f"the requests are:{_listing(names)}")
+
+    async def _prepare_container(self, container: ComposeService) -> Service:
+        service = await container.start_and_wait_for(lambda: self._prepare_http_service(container))
+        if service is None:
+            raise exited_error(container, container.exit_code() or 0)
+        return service
+
+    async def _prepare_service(self, command: ScannedCommand) -> Service:
+        """Start the service. If the application was only found by default, the command may turn out to run tests."""
+        application = self._plan.application
+        default_file = application.file if application is not None and application.is_default else None
+        if self._origins and all(await asyncio.gather(*map(readiness.is_running, self._origins))):
+            if default_file is None:
+                raise already_running_error(self._origins[0])
+            self._on_notice(ApplicationIgnored(default_file))
+            return await self._prepare_tests(command)
+        service = await command.start_and_wait_for(lambda: self._prepare_http_service(command))
+        exit_code = command.exit_code()
+        if exit_code is None:
+            assert service is not None, "the command is still running"
+            return service
+        if exit_code == 0 and default_file is not None:
+            self._on_notice(ApplicationIgnored(default_file))
+            return await self._prepare_tests(command)
+        raise exited_error(command, exit_code, "; to scan tests, name no requests")
+
+    async def _prepare_tests(self, command: ScannedCommand) -> Service:
+        self._suite = await self._open_suite(command)
+        try:
+            service = await self._suite.run_without_faults()
+        except SuiteFailed as failure:
+            raise ScanNotStarted.because(
+                StartProblem.TESTS_FAIL,
+                f"without any fault, {failure}",
+                hint="a test command must pass; if the command starts a service, name its requests with --url",
+            ) from None
+        if is_pytest(command.arguments) and isinstance(self._suite, CommandSuite):
+            self._on_notice(PluginNotLoaded())
+        self.request_names = [request.name for request in service.requests]
+        self.skipped_requests += service.skipped_requests
+        return service
+
+    async def _open_suite(self, command: ScannedCommand) -> CommandSuite | PytestSuite:
+        budget_seconds = self._plan.settings.budget_seconds
+        if is_pytest(command.arguments):
+            suite = PytestSuite(command, budget_seconds, self._on_notice)
+            self._suite_cleanup.push_async_callback(suite.process.stop)
+            if await suite.collect(self._replay):
+                return suite
+            await suite.process.stop()
+        return CommandSuite(command, budget_seconds)
+
+    async def _prepare_requests(self, command: ScannedProgram | None) -> list[HttpScanRequest]:
+        """Wait for the service, send each request once, and return those that work."""
+        plan = self._plan
+        deadline = time.monotonic() + plan.start_timeout
+        notice = StillWaitingForService(tuple(self._origins) or ("the service",), plan.start_timeout)
+        notice_timer = asyncio.get_running_loop().call_later(_WAITING_NOTICE_SECONDS, self._on_notice, notice)
+
+        def report_error(name: str, outcome: Outcome) -> None:
+            notice_timer.cancel()
+            self._on_notice(RequestStillFails(name, outcome.detail, plan.start_error_seconds))
+
+        wait_until_listening = ports.wait_until_listening if command is None else command.wait_until_listening
+        try:
+            if (silent_origin := await wait_until_listening(self._origins, deadline)) is not None:
+                raise self._no_response_error(f"{silent_origin} accepted no connection", command)
+            if not self._origins and not await self._service_flows.wait_for_service(deadline):
+                raise self._no_response_error("the service responded to HTTP at none of its ports", command)
+            await self._download_document(deadline)
+            declared = [*with_unique_names(self._declared), *self._openapi_requests().requests]
+            requests = create_http_requests(declared, self._application, plan.secret_dir)
+            sent_requests = [request for request in requests if not (plan.is_dry_run and request.writes)]
+            for request in requests:
+                if request not in sent_requests:
+                    self._has_unsent_requests = True
+                    await request.prepare()  # The login may show a dependency.
+            outcomes = await readiness.warm_up(
+                sent_requests, plan.settings.timeout_seconds, deadline, plan.start_error_seconds, report_error
+            )
+        finally:
+            notice_timer.cancel()
+        if not self._origins:
+            return []
+        requests = await self._fill_paths_from_responses(requests, outcomes)
+        failures = {name: outcome for name, outcome in outcomes.items() if not outcome.is_good}
+        # A dry run does not send the requests that write, so they cannot make up for those that fail.
+        if not requests or (failures and len(failures) == len(outcomes)):
+            raise self._no_working_request_error(failures, command)
+        for request in requests:
+            if request.name in failures:
+                if request.name in {each.name for each in with_unique_names(self._declared)}:
+                    self._on_notice(RequestLeftOut(request.name, failures[request.name]))
+                self.failing_requests.append(ScannedRequest(request.name, request.writes, failures[request.name], 0.0))
+                self.skipped_requests.append(SkippedRequest(Gap.REQUEST_FAILS, request=request.name))
+        self.request_names = [request.name for request in requests if request.name not in failures]
+        return [request for request in requests if request.name not in failures]
+
+    async def _fill_paths_from_responses(
+        self, requests: Sequence[HttpScanRequest], outcomes: dict[str, Outcome]
+    ) -> list[HttpScanRequest]:
+        """Send the operations that do not work yet with identifiers from responses, until no further one works.
+
+        Return all requests, add the new outcomes to `outcomes`, and list the operations that remain without a request.
+        """
+        by_name = {request.name: request for request in requests}
+        while True:
+            at_origin = [request for request in by_name.values() if request.declared.origin == self._origins[0]]
+            responses = {request.name: request.first_response for request in at_origin if request.first_response}
+            derived = self._openapi_requests(list(responses.values()))
+            tried = [request.declared for request in at_origin]
+            revised = [
+                HttpScanRequest(declared, at_origin[0].session)
+                for declared in derived.requests
+                if declared.name not in responses and declared not in tried
+            ]
+            if not revised:
+                self.skipped_requests += [entry for entry in derived.skipped if entry.request not in by_name]
+                return list(by_name.values())
+            by_name.update((request.name, request) for request in revised)
+            sent_requests = [request for request in revised if not (self._plan.is_dry_run and request.writes)]
+            outcomes |= await readiness.warm_up(sent_requests, self._plan.settings.timeout_seconds, time.monotonic())
+
+    async def _download_document(self, deadline: float) -> None:
+        plan = self._plan
+        if isinstance(plan.openapi, str):
+            is_from_service = split_origin(plan.openapi)[0] == self._origins[0]
+            headers = plan.openapi_headers if is_from_service else {}
+            download_deadline = max(deadline, time.monotonic() + plan.settings.timeout_seconds)
+            content = await readiness.fetch_document(
+                plan.openapi, headers, openapi.MAX_DOCUMENT_BYTES, download_deadline, plan.start_error_seconds
+            )
+            self._document = openapi.parse_document(content, "the downloaded file")
+
+    def _openapi_requests(self, responses: Sequence[EarlierResponse] = ()) -> openapi.OpenApiRequests:
+        """Return the operations that the user has not declared."""
+        plan = self._plan
+        if self._document is None:
+            return openapi.OpenApiRequests([], [])
+        derived = openapi.derive_requests(
+            self._document,
+            self._origins[0],
+            plan.openapi_headers,
+            allow_writes=plan.allow_writes,
+            options=plan.operations,
+            responses=responses,
+        )
+        declared_names = {request.name for request in (*self._declared, *with_unique_names(self._declared))}
+        return openapi.OpenApiRequests(
+            [request for request in derived.requests if request.name not in declared_names],
+            [entry for entry in derived.skipped if entry.request not in declared_names],
+        )
+
+    # ---- Errors
+
+    def _no_response_error(self, problem: str, command: ScannedProgram | None) -> ScanNotStarted:
+        message = f"{problem} within {self._plan.start_timeout:g} s"
+        if command is None:
+            hint = "start the service first, or put its command after `--`"
+            return ScanNotStarted.because(StartProblem.NO_RESPONSE, message, hint=hint)
+        return silent_command_error(message, command)
+
+    def _no_working_request_error(self, failures: dict[str, Outcome], command: ScannedProgram | None) -> ScanNotStarted:
+        if not failures:
+            return ScanNotStarted.because(
+                StartProblem.NO_WORKING_REQUEST,
+                "the OpenAPI document has no operation that the scan can and may send",
+                hint="allow operations that write with --allow-writes, or name requests with --url",
+            )
+        if all(outcome.kind is OutcomeKind.NO_RESPONSE for outcome in failures.values()):
+            return self._no_response_error(f"{self._origins[0]} accepted connections, but did not respond", command)
+        lines = _listing([f"{name}: {outcome.detail}" for name, outcome in failures.items()])
+        output = "" if command is None else f"\n{command.describe_output()}"
+        return ScanNotStarted.because(
+            StartProblem.NO_WORKING_REQUEST,
+            f"no request works, even without faults:{lines}{output}",
+            hint="correct the requests; if they need a login, add --header, or describe it with `raftchaos init`; "
+            "if the service was still starting, allow more time with --start-timeout",
+        )
+
+    def _no_dependency_error(self, command: ScannedProgram | None) -> ScanNotStarted:
+        if command is None or not command.is_captured:
+            advice = "put the command that starts your service after `--`, or " if command is None else ""
+            return ScanNotStarted.because(
+                StartProblem.NO_DEPENDENCY,
+                "the peer has no proxy for a dependency, so there is nothing to inject faults into",
+                hint=f"{advice}add proxies with `raftchaos proxy add` and point your service at them",
+            )
+        untouched = self.untouched_destinations()
+        message = f"{command.subject} connected to no dependency that may get faults"
+        hint = "choose requests that use a database, a cache or another service"
+        if self._plan.worker is not None:
+            hint = "stop any other worker of this queue"
+        if self._compose is None:
+            hint += "; for a service in Docker Compose, use --compose SERVICE"
+        if untouched:
+            lines = _listing([f"{entry.address}: {describe_untouched(entry.reason)}" for entry in untouched])
+            message += f". These connections passed untouched:{lines}"
+        if any(entry.reason in OVERRIDABLE_REASONS for entry in untouched):
+            hint = "if it is safe to disturb your connections to one of them, name it with --allow-host"
+        return ScanNotStarted.because(StartProblem.NO_DEPENDENCY, message, hint=hint)
+
+
+def _read_openapi_file(file: Path) -> openapi.Json:
+    try:
+        with file.open("rb") as stream:
+            content = stream.read(openapi.MAX_DOCUMENT_BYTES + 1)
+    except OSError as error:
+        raise UsageError(f"{file} cannot be read: {error.strerror}") from None
+    return openapi.parse_document(content, str(file))
+
+
+def _listing(lines: Sequence[str]) -> str:
+    """Return the first lines of a list, each on an indented line of its own."""
+    listed = list(lines[:_MAX_LISTED])
+    if len(lines) > _MAX_LISTED:
+        listed.append(f"and {len(lines) - _MAX_LISTED} more")
+    return "".join(f"\n  {line}" for line in listed)

@@ -1,0 +1,94 @@
+"""The partial write check, and what a failed request leaves behind."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from raftchaos.proxy.results.calls import CallProtocol
+from raftchaos.scan.checks import partial_write
+from raftchaos.scan.history.effects import left_behind, names_of
+from raftchaos.scan.model.cases import Gap, Site
+from raftchaos.scan.results.scan_result import Leftover
+from raftchaos.scan.wording.coverage import _describe_leftover
+from tests.support.scan_traces import (
+    REJECTED,
+    RESET,
+    bad,
+    call,
+    good,
+    interrupted,
+    judged,
+    knowledge_of,
+    profile,
+    sql_transaction,
+)
+
+WRITES = ("INSERT debits", "INSERT credits")
+TRANSFER = profile("POST /transfers", sql_transaction(*WRITES, "COMMIT"))
+BROKEN = sql_transaction("INSERT debits", call("postgresql", "INSERT credits", **RESET))
+
+
+@pytest.mark.parametrize(
+    ("retry", "outcome", "expected"),
+    [
+        pytest.param(WRITES[1:], good(), partial_write.PartlyCommitted(WRITES[1:], WRITES[:1], good()), id="the rest"),
+        pytest.param(WRITES, good(), None, id="the whole transaction"),
+        pytest.param((), bad(), None, id="nothing"),
+        pytest.param(
+            [call("postgresql", "INSERT credits", digest="failed")],
+            bad(),
+            partial_write.MAY_BE_INTENDED,
+            id="a record of the failure",
+        ),
+    ],
+)
+def test_what_is_committed_after_a_reset(retry, outcome, expected):
+    history = interrupted(TRANSFER, BROKEN + sql_transaction(*retry, "COMMIT", connection=2), outcome)
+    assert judged(partial_write.CHECK, TRANSFER, history) == expected
+
+
+@pytest.mark.parametrize(("protocol", "is_partial"), [(CallProtocol.MYSQL, True), (CallProtocol.POSTGRESQL, False)])
+def test_only_mysql_commits_after_an_error(protocol, is_partial):
+    calls = sql_transaction("INSERT debits", call("postgresql", "INSERT credits", **REJECTED), "COMMIT")
+    history = interrupted(TRANSFER, [replace(each, protocol=protocol) for each in calls], bad())
+    expected = partial_write.PartlyCommitted(WRITES[:1], WRITES[1:], bad()) if is_partial else None
+    assert judged(partial_write.CHECK, TRANSFER, history) == expected
+
+
+@pytest.mark.parametrize(("fault", "leftover"), [("reset_peer", WRITES[:1]), ("lose_reply", ())])
+def test_separate_commits_are_only_noted(fault, leftover):
+    debit, credit = (call("postgresql", name) for name in WRITES)
+    request = profile("POST /transfers", [debit, credit])
+    history = interrupted(request, [debit, replace(credit, **RESET)], bad(), fault=fault)
+    assert names_of(left_behind(history, request)) == leftover
+    assert judged(partial_write.CHECK, request, history) == (partial_write.MAY_BE_INTENDED if leftover else None)
+
+
+def test_a_note_does_not_say_that_a_commit_failed_if_only_its_reply_was_lost():
+    commit = Site("POST /transfers", "postgresql", "COMMIT")
+    leftover = Leftover(commit, (("postgresql", "INSERT debits"),), is_reply_lost=True)
+    assert "when COMMIT got no reply from postgresql" in _describe_leftover(leftover)
+
+
+def test_the_note_leaves_out_a_background_write_that_coincides_with_the_request():
+    debit, credit = (call("postgresql", name) for name in WRITES)
+    request = profile("POST /transfers", [debit, credit])
+    cleanup = call("postgresql", "INSERT statistics", connection=2)
+    history = interrupted(request, [debit, cleanup, replace(credit, **RESET)], bad())
+    knowledge = knowledge_of(request)
+    knowledge.remember(history)
+    assert knowledge.past[history.trial.key].left_behind == ((debit.proxy, debit.name),)
+
+
+def test_each_statement_of_a_name_is_interrupted_in_three_ways():
+    request = profile("POST /transfers", sql_transaction(*["INSERT entries"] * 3, "COMMIT"))
+    planned = [trial.faults[0] for trial in partial_write.plan(request, request.calls[1], knowledge_of(request))]
+    assert {(fault.type, fault.parameters["call"].get("number", 1)) for fault in planned} == {
+        (fault, number) for fault in ("reset_peer", "postgresql_error", "lose_reply") for number in (1, 2, 3)
+    }
+
+
+def test_writes_that_the_proxy_cannot_read_are_not_tested():
+    request = profile("POST /transfers", [call("postgresql", "exchange", protocol=CallProtocol.TLS)])
+    assert list(partial_write.plan(request, request.calls[0], knowledge_of(request))) == [Gap.ENCRYPTED]

@@ -1,0 +1,95 @@
+"""The attribution of calls to requests."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from raftchaos.scan.model.profiles import MAX_SENDS, Background, has_enough_samples, learn_profile, needs_another_send
+from tests.support.scan_traces import bad, call, in_sequence, sample, traits
+
+CART = traits("GET /cart")
+QUERY = call("postgresql", "SELECT carts")
+
+
+def learn(sends, idle_calls=()):
+    return learn_profile(CART, [sample(calls) for calls in sends], Background(in_sequence(idle_calls), 0.5))
+
+
+def counts(profile):
+    return {distinct.name: distinct.count for distinct in profile.calls}
+
+
+def test_a_call_that_only_fills_a_cache_is_occasional():
+    cached = [call("redis", "GET")]
+    profile = learn([[*cached, QUERY], cached, cached, cached])
+    assert counts(profile) == {"GET": 1}
+    assert profile.dependencies == ("redis",)
+    assert profile.may_use("postgresql")
+
+
+def test_a_fast_poller_is_not_attributed():
+    poll = call("redis", "GET", digest="queue")
+    profile = learn([[poll, QUERY, poll]] * 4, idle_calls=[poll] * 15)
+    assert counts(profile) == {"SELECT carts": 1}
+    assert not profile.may_use("redis")
+
+
+def test_a_poller_whose_content_varies_is_recognized_by_its_rate():
+    sends = [[call("postgresql", "SELECT jobs", digest=f"send {number}")] for number in range(4)]
+    idle_calls = [call("postgresql", "SELECT jobs", digest=f"idle {number}") for number in range(10)]
+    assert counts(learn(sends, idle_calls)) == {}
+
+
+def test_the_content_separates_a_request_from_a_poller_of_the_same_name():
+    poll = call("redis", "GET", digest="queue")
+    own = call("redis", "GET", digest="cart")
+    profile = learn([[poll, own]] * 4, idle_calls=[poll] * 15)
+    assert counts(profile) == {"GET": 1}
+    assert profile.own_calls([poll, own], Background((poll,))) == (own,)
+
+
+def test_a_call_that_a_slow_poller_also_makes_is_attributed():
+    assert counts(learn([[QUERY]] * 4, idle_calls=[QUERY])) == {"SELECT carts": 1}
+
+
+def test_a_call_that_other_clients_also_cause_is_attributed_if_it_precedes_every_response():
+    quick = replace(sample([QUERY]), responded_at=0.005, watched_until=0.2)
+    assert counts(learn_profile(CART, [quick] * 4, Background((QUERY,) * 5))) == {"SELECT carts": 1}
+    slow = replace(quick, responded_at=0.15)
+    assert counts(learn_profile(CART, [slow] * 4, Background((QUERY,) * 5))) == {}
+
+
+def test_a_slower_request_among_other_clients_is_sent_until_chance_cannot_explain_its_call():
+    """With five calls per second, a send of 50 ms contains one with a probability of 0.25, and 0.25**5 < 0.001."""
+    traffic = Background((QUERY,) * 5)
+    send = replace(sample([QUERY]), responded_at=0.05, watched_until=0.2)
+    assert counts(learn_profile(CART, [send] * 4, traffic)) == {}
+    assert needs_another_send(CART, [send] * 4, traffic)
+    assert not needs_another_send(CART, [send] * 5, traffic)
+    assert counts(learn_profile(CART, [send] * 5, traffic)) == {"SELECT carts": 1}
+
+
+def test_no_further_send_is_needed_if_it_would_decide_nothing():
+    traffic = Background((QUERY,) * 5)
+    send = replace(sample([QUERY]), responded_at=0.05, watched_until=0.2)
+    assert not needs_another_send(CART, [send] * 4, Background())
+    assert not needs_another_send(CART, [replace(send, responded_at=0.15)] * 4, traffic)
+    assert not needs_another_send(CART, [send] * 3 + [replace(send, calls=())], traffic)
+    assert not needs_another_send(CART, [send] * 3 + [replace(send, outcome=bad())], traffic)
+    assert not needs_another_send(traits("pytest"), [send] * 4, traffic)
+
+
+def test_a_call_after_the_response_is_attributed():
+    late = replace(sample([QUERY, call("redis", "SET")]), responded_at=0.0005)
+    profile = learn_profile(CART, [late] * 4, Background())
+    assert counts(profile) == {"SELECT carts": 1, "SET": 1}
+    assert profile.linger_seconds > 0
+
+
+def test_learning_continues_until_the_sends_agree():
+    warm = sample([])
+    cold = sample([QUERY])
+    assert has_enough_samples(CART, [cold, warm, warm, warm])
+    assert not has_enough_samples(CART, [cold, cold, warm, warm])
+    assert has_enough_samples(CART, [cold, warm] * (MAX_SENDS // 2))
+    assert has_enough_samples(CART, [replace(warm, outcome=bad())])

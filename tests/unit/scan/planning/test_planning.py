@@ -1,0 +1,174 @@
+"""The search for minimal failing sets, the matrix, and the order of trials."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from multidict import CIMultiDict
+
+from raftchaos.experiments.results.scan_report import Criticality
+from raftchaos.probes.http.response import HttpResponse
+from raftchaos.scan.checks.framework.check import Check
+from raftchaos.scan.checks.framework.registry import select_checks
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.profiles import WARM_SENDS, RequestKind
+from raftchaos.scan.model.trials import Stage, Trial
+from raftchaos.scan.planning import matrix
+from raftchaos.scan.planning.minimal_sets import SetResult, search_minimal_sets
+from raftchaos.scan.planning.schedule import Schedule
+from raftchaos.scan.results.scan_result import DependencyCriticality
+from raftchaos.scan.workloads.http.content import UsualContent
+from tests.support.scan_traces import bad, call, good, in_sequence, knowledge_of, profile, sql_transaction
+
+CACHE_READ = call("redis", "GET")
+QUERY = call("postgresql", "SELECT products")
+PRODUCT = profile("GET /product", [CACHE_READ, QUERY])
+CART = profile("GET /cart", [CACHE_READ])
+
+
+def search(dependency_by_fault, run, max_size):
+    """Run a search to its end, and return the minimal failing sets and all sets that it tried."""
+    results = {(): run(())}
+    while (state := search_minimal_sets(dependency_by_fault, results, max_size)).untried:
+        results.update((fault_set, run(fault_set)) for fault_set in state.untried)
+    return state.failing, list(results)[1:]
+
+
+def with_fallbacks(fault_set):
+    """Run a function that needs `a`, and tries `b`, `c` and `d` until one of them works."""
+    reached = {"a"}
+    for dependency in "bcd":
+        reached.add(dependency)
+        if dependency not in fault_set:
+            return SetResult("a" not in fault_set, frozenset(reached))
+    return SetResult(False, frozenset(reached))
+
+
+def test_the_search_tries_only_sets_whose_outcome_is_open():
+    failing, tried = search({name: name for name in "abcd"}, with_fallbacks, 3)
+    assert failing == [("a",), ("b", "c", "d")]
+    assert tried == [("a",), ("b",), ("b", "c"), ("b", "c", "d")]
+
+
+def test_the_search_puts_one_fault_at_a_dependency():
+    _, tried = search({"down": "a", "slow": "a"}, lambda _: SetResult(True, frozenset("a")), 2)
+    assert tried == [("down",), ("slow",)]
+
+
+def test_a_cache_and_its_fallback_are_tried_as_a_pair():
+    knowledge = knowledge_of(CART)
+    (cache_down,) = matrix.plan(CART, knowledge)
+    knowledge.remember(History(cache_down, good(), 0.1, took_effect=True, calls=in_sequence([QUERY])))
+    (both_down,) = matrix.plan(CART, knowledge)
+    knowledge.remember(History(both_down, bad(), 0.1, took_effect=True))
+    assert matrix.plan(CART, knowledge) == []
+    assert matrix.failing_combinations(CART, knowledge) == (("redis", "postgresql"),)
+    row = matrix.criticalities(knowledge.profiles[CART.name], ["redis", "postgresql", "payments"], knowledge)
+    assert [cell.criticality for cell in row] == [Criticality.OPTIONAL, Criticality.FALLBACK, Criticality.UNUSED]
+
+
+def batches_of(request, *, is_separated=False):
+    """Return the trials of the built-in checks for a request, in their order."""
+    knowledge = knowledge_of(request)
+    items = [
+        item
+        for check in select_checks(Check).checks
+        for each in request.calls
+        for item in check.plan(request, each, knowledge)
+    ]
+    pending = {item.key: item for item in (*items, *matrix.plan(request, knowledge)) if isinstance(item, Trial)}
+    schedule = Schedule(knowledge)
+    if is_separated:
+        schedule.separate(list(pending.values()))
+    batches = []
+    while pending:
+        batches.append([pending.pop(trial.key) for trial in schedule.next_batch(pending)])
+    return batches
+
+
+def test_held_calls_overlap_with_the_later_call_first():
+    (batch,) = (batch for batch in batches_of(PRODUCT) if batch[0].stage is Stage.HELD_CALL)
+    assert [trial.dependency for trial in batch] == ["postgresql", "redis"]
+
+
+def test_separated_trials_do_not_overlap():
+    assert {len(batch) for batch in batches_of(PRODUCT, is_separated=True)} == {1}
+
+
+def test_commits_come_first_and_then_one_reset_one_outage_and_one_held_call_of_each_dependency():
+    order = profile("POST /orders", [CACHE_READ, *sql_transaction(QUERY, "INSERT orders", "COMMIT")])
+    trials = [trial for batch in batches_of(order) for trial in batch]
+    first_outage = next(position for position, trial in enumerate(trials) if trial.stage is Stage.OUTAGE)
+    *at_commits, redis_reset, postgresql_reset = trials[:first_outage]
+    assert {trial.call for trial in at_commits} == {"INSERT orders", "COMMIT"}
+    assert (redis_reset.call, postgresql_reset.call) == ("GET", "SELECT products")
+    assert [(trial.stage, trial.dependency) for trial in trials[first_outage : first_outage + 4]] == [
+        (Stage.OUTAGE, "redis"),
+        (Stage.OUTAGE, "postgresql"),
+        (Stage.HELD_CALL, "postgresql"),
+        (Stage.HELD_CALL, "redis"),
+    ]
+
+
+def test_the_cache_and_the_further_jobs_of_a_step_do_not_delay_the_first_outage():
+    calls = [call("postgresql", "INSERT orders"), call("redis", "SET"), call("redis", "LPUSH"), call("redis", "LPUSH")]
+    step = replace(profile("POST /orders", calls), kind=RequestKind.STEP)
+    trials = [trial for batch in batches_of(step) for trial in batch if not trial.is_repetition]
+    early = trials[: next(position for position, trial in enumerate(trials) if trial.stage is Stage.OUTAGE)]
+    assert {(trial.call, trial.faults[0].parameters["call"].get("number")) for trial in early} == {
+        ("INSERT orders", None),
+        ("LPUSH", None),
+    }
+
+
+def test_the_repeated_redis_calls_of_a_step_wait_until_its_database_is_tested():
+    calls = [call("postgresql", "INSERT orders"), call("redis", "SET"), call("redis", "SET")]
+    step = replace(profile("POST /orders", calls), kind=RequestKind.STEP)
+    trials = [trial for batch in batches_of(step) for trial in batch if trial.call and not trial.is_repetition]
+    numbers = [trial.faults[0].parameters["call"].get("number") for trial in trials]
+    assert {trial.dependency for trial in trials[numbers.index(2) :]} == {"redis"}
+
+
+def test_checks_share_a_trial():
+    assert sum(batch[0].stage is Stage.OUTAGE for batch in batches_of(CART)) == 1
+
+
+def test_a_command_gets_its_trials_in_the_same_order():
+    batches = batches_of(profile("pytest", [call("postgresql", "INSERT orders")]))
+    fault_types = [trial.faults[0].type for (trial,) in batches]
+    assert fault_types == ["lose_reply", "reset_peer", "reset_peer", "blackhole", "postgresql_error"]
+
+
+@pytest.mark.parametrize(
+    ("outcome", "seconds", "criticality"),
+    [
+        (Outcome(OutcomeKind.NO_RESPONSE), 20, Criticality.REQUIRED),
+        (Outcome(OutcomeKind.NO_RESPONSE), 2, Criticality.UNKNOWN),
+        (Outcome(OutcomeKind.GOOD, 200, lacks_content=True), 0.1, Criticality.DEGRADED),
+    ],
+)
+def test_a_cell_claims_only_what_the_outage_has_shown(outcome, seconds, criticality):
+    knowledge = knowledge_of(CART)
+    (cache_down,) = matrix.plan(CART, knowledge)
+    knowledge.remember(History(cache_down, outcome, seconds, took_effect=True))
+    assert matrix.criticalities(CART, ["redis"], knowledge) == (
+        DependencyCriticality("redis", criticality, outcome, seconds),
+    )
+
+
+@pytest.mark.parametrize(
+    ("usual", "body", "is_missing"),
+    [
+        ('{"items": [{"id": 1}]}', '{"items": [], "note": "try again later"}', True),
+        ('{"items": [1, 2, 3], "cached": true}', '{"items": [1], "cached": false}', False),
+        ("<ul><li>tea</li></ul>", "<ul></ul>", True),
+        ("", "", False),
+    ],
+)
+def test_a_response_that_loses_content_is_recognized(usual, body, is_missing):
+    content = UsualContent()
+    for _ in range(WARM_SENDS + 1):
+        content.outcome_of(HttpResponse(200, CIMultiDict(), usual, is_complete=True))
+    assert content.outcome_of(HttpResponse(200, CIMultiDict(), body, is_complete=True)).lacks_content is is_missing
