@@ -51,7 +51,7 @@ class ScanTools:
 
     async def replay(
         self,
-        finding: Annotated[str, Field(description="the ID after `--replay=` in a report", pattern=r"^\w+-\w+$")],
+        finding: Annotated[str, Field(description="the ID after `--replay=` in a report", pattern=r"^[\w.]+-\w+$")],
         context: Context[Any],
     ) -> ScanAnswer:
         """Run the trial of one finding on the current code. The verdict is `failed` until the finding is fixed."""

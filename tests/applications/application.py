@@ -17,7 +17,7 @@ BASIC_AUTHORIZATION = "Basic " + base64.b64encode(f"{USER}:{PASSWORD}".encode())
 SECRETS_FOLDER = "secrets"
 
 RACE_CHECKS = ("race_condition",)
-RETRY_CHECKS = ("unsafe_retry", "crash_retry")
+RETRY_CHECKS = ("unsafe_retry",)
 """A lost connection and a crash can leave the same state behind, so either check may report a weakness of a retry."""
 REPETITION_CHECKS = (*RACE_CHECKS, *RETRY_CHECKS, "redelivery", "late_commit", "transaction_conflict")
 

@@ -117,7 +117,7 @@ def test_a_worker_loses_the_job_during_which_it_is_ended(project: ComposeProject
     result = project.scan(
         "--compose=worker", f"--enqueue={producer}", "--done=done", "--recover-within=3", *trials
     ).result
-    assert {finding.check for finding in result.findings} == {"unfinished_jobs", "worker_exit"}
+    assert {finding.check for finding in result.findings} == {"unfinished_jobs", "recovery"}
     assert result.stopped_by is None
 
 

@@ -128,9 +128,9 @@ def test_a_container_is_killed_during_a_step_and_gets_that_request_again(shop: S
     before = shop.project.engine_state()
     flow = f"--flow=curl --fail --silent --request POST http://127.0.0.1:{shop.port}/carts"
 
-    result = shop.project.scan("--compose=shop", flow, "--timeout=2", "--check=crash_retry").result
+    result = shop.project.scan("--compose=shop", flow, "--timeout=2", "--check=unsafe_retry.crash").result
 
-    assert {case.check for case in result.passed} == {"crash_retry"}
+    assert {case.check for case in result.passed} == {"unsafe_retry.crash"}
     assert shop.project.engine_state() == before
 
 

@@ -1,4 +1,12 @@
-"""The background check: after a fault between requests, subscriptions, pollers and responses are as they were."""
+"""The background check: subscriptions and periodic calls must come back after a fault.
+
+A dependency of the idle service is briefly down, or answers with errors. It is a weakness if a subscription or a
+periodic call then stays away, or if a stable value in a response stays different. A worker that goes on with its jobs
+must likewise have its subscriptions again.
+
+Not a finding: a backoff, a ping that ends with its connection, work that a restart does not bring back either, such as
+a migration, and a changed number, which may count errors.
+"""
 
 from __future__ import annotations
 
@@ -11,18 +19,21 @@ from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import count_of, format_duration
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.spec.trials import TrialFault
-from raftchaos.scan.checks.framework.check import SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.checks.framework.check import SERVICE_EXITED, Check, Evidence, JobCheck, Judgment, Plan, Weakness
+from raftchaos.scan.history.jobs import WorkerFault, WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.settings import WorkerSettings
 from raftchaos.scan.model.trials import Procedure, Stage
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.background import BackgroundCall
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
+from raftchaos.scan.wording.workers import describe_trials, queue_label
 
 _NAME: Final = "background"
 _CALL_OF_REQUEST: Final = NotApplicable("call_of_request", "the check tests the calls between requests")
@@ -42,6 +53,9 @@ class LastingChange(Evidence, frozen=True, tag="lasting_change"):
     changed_request: Text = ""
     outcome: Outcome | None = None
     changed_values: Count = 0
+
+
+# ---- Services
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
@@ -122,4 +136,35 @@ CHECK = Check(
     describe=describe,
     judges_aftermath=True,
     compares_requests=True,
+)
+
+
+# ---- Workers
+
+
+def judge_worker(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
+    if history.lost_subscriptions is None:
+        return NotApplicable("no_subscription", "the worker had no subscription there, or did not go on by itself")
+    if history.lost_subscriptions:
+        return Weakness(Severity.MEDIUM, history, "worker_subscription")
+    if history.trial.fault is WorkerFault.HALF_OPEN:
+        return NotTested("freed_by_revert", "ending this fault resets the connections, which wakes a silent subscriber")
+    return None
+
+
+def describe_worker(finding: Finding, dependency: Dependency) -> Description:
+    return describe_trials(
+        finding,
+        "The worker does not subscribe again",
+        lambda result: f"the worker did jobs, but did not repeat {format_names(result.lost_subscriptions or ())}",
+        f"A subscription ends with its connection. After an error from {queue_label(dependency)}, reconnect and "
+        "subscribe again.",
+    )
+
+
+WORKER_CHECK = JobCheck(
+    name=CHECK.name,
+    summary="A worker that keeps working after a fault has its subscriptions again.",
+    judge=judge_worker,
+    describe=describe_worker,
 )

@@ -1,22 +1,33 @@
 """The invariant check: the user's own `--verify` must still succeed after each trial.
 
-Damaged data stays damaged, so a repetition would prove nothing. The control is that it succeeded before the trial.
+That includes the starts and stops of a deployment (the part `invariant.deployment`). Damaged data stays damaged, so a
+repetition would prove nothing, and the finding ends the scan. The control is the success before the trial.
+
+Not a finding: a failure that ends within the time for recovery.
 """
 
 from __future__ import annotations
 
+from typing import Final
+
+from raftchaos.common.records.record import Record
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.deployments import DeploymentHistory
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
-from raftchaos.scan.history.verification import NO_INVARIANT
+from raftchaos.scan.history.verification import NO_INVARIANT, Verification
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
+from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
+
+_RESTORE_DATA: Final = "Restore the data before you scan again."
+_TRANSACTION_FIX: Final = f"Put the writes that belong together into one transaction. {_RESTORE_DATA}"
 
 
 class InvariantBroken(Evidence, frozen=True, tag="invariant_broken"):
@@ -44,11 +55,21 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     verification = history.verification
     if verification is None:
         return Gap.SERVICE_DOWN if knowledge.has_invariant else None
-    if verification.after.is_good or verification.gap:
-        return verification.gap
     has_lost_reply = history.trial.has_fault("lose_reply", "blackhole")
     evidence = InvariantBroken(verification.after, history.outcome, has_lost_reply, history.trial.is_repetition)
-    return Weakness(Severity.HIGH, evidence, profile.name)
+    return _judge_verification(verification, evidence, profile.name)
+
+
+def judge_deployment(history: DeploymentHistory, settings: ScanSettings) -> Judgment:
+    if history.verification is None:
+        return Gap.SERVICE_DOWN
+    return _judge_verification(history.verification, history, f"{history.trial.site.event}:deployment")
+
+
+def _judge_verification(verification: Verification, evidence: Record, cause: str) -> Judgment:
+    if verification.after.is_good or verification.gap:
+        return verification.gap
+    return Weakness(Severity.HIGH, evidence, cause)
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
@@ -60,14 +81,24 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
             title=f"Broken invariant when a request comes twice: {without_backticks(finding.cause)}",
             text=f"The scan sent the same {request} more than once. Your verification, which had succeeded until then, "
             f"{describe_outcome(evidence.verification)}.",
-            fix="Make the request safe to repeat, even while it runs. Restore the data before you scan again.",
+            fix=f"Make the request safe to repeat, even while it runs. {_RESTORE_DATA}",
         )
     fault = "got no reply" if evidence.has_lost_reply else "failed"
     return Description(
         title=f"Broken invariant when {name} fails: {without_backticks(finding.cause)}",
         text=f"When {finding.site.call or 'a call'} {fault}, {request} {describe_outcome(evidence.outcome)}. Your "
         f"verification, which had succeeded until then, {describe_outcome(evidence.verification)}.",
-        fix="Put the writes that belong together into one transaction. Restore the data before you scan again.",
+        fix=_TRANSACTION_FIX,
+    )
+
+
+def describe_deployment(finding: Finding, dependency: Dependency) -> Description:
+    trial = without_backticks(finding.evidence.trial.name)
+    return Description(
+        title=f"Broken invariant in a deployment: {trial}",
+        text=f'Your verification had succeeded until the trial "{trial}". '
+        f"It then {describe_outcome(finding.evidence.verification.after)}.",
+        fix=_TRANSACTION_FIX,
     )
 
 
@@ -77,6 +108,16 @@ CHECK = Check(
     plan=plan,
     judge=judge,
     describe=describe,
+    needs_reproduction=False,
+    judges_aftermath=True,
+    judges_verification=True,
+    required_option="--verify",
+)
+DEPLOYMENT_CHECK = DeploymentCheck(
+    name="invariant.deployment",
+    summary="The command or URL of `--verify` succeeds after each start and stop.",
+    judge=judge_deployment,
+    describe=describe_deployment,
     needs_reproduction=False,
     judges_aftermath=True,
     judges_verification=True,

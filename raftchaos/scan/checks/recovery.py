@@ -1,8 +1,14 @@
-"""The recovery check: once a fault has ended, the service must work again.
+"""The recovery check: once a fault has ended, the service or the worker must work again.
+
+It is a weakness if a service exits, keeps failing, keeps skipping its work, never reconnects, or keeps using silent
+connections. For a worker, it is one if the process exits, or keeps running without taking new jobs.
 
 A service may need a moment, because of a reconnect backoff or an open circuit breaker. Such a service recovers with
 time, whereas a pool of broken connections recovers only by failing one request for each of them. The reproduction tells
 the two apart: it waits for longer than the recovery took, and only then sends the next request.
+
+Not a finding: a backoff or a circuit breaker that ends by itself, one or two later failures, and background work that
+has not resumed yet.
 """
 
 from __future__ import annotations
@@ -15,12 +21,14 @@ from raftchaos.experiments.report import fixes
 from raftchaos.experiments.report.text import count_of, format_duration
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallOutcome
-from raftchaos.scan.checks.framework.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.checks.framework.check import NOT_A_SERVICE, Check, Evidence, JobCheck, Judgment, Plan, Weakness
 from raftchaos.scan.history.aftermath import SkippedWork
+from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Gap, NotTested
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
+from raftchaos.scan.model.settings import WorkerSettings
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
@@ -31,6 +39,7 @@ from raftchaos.scan.wording.sentences import (
     request_label,
     without_backticks,
 )
+from raftchaos.scan.wording.workers import describe_trials, job_fix, queue_label, share_of_jobs
 
 _MIN_FAILED_REQUESTS: Final = 3
 """The number of later failures that make a finding. Most clients notice a broken connection only by failing once."""
@@ -113,6 +122,9 @@ class ServiceExited(_Aftermath, frozen=True, tag="service_exited"):
 
     exit_code: Integer
     """The exit code, or the negated number of the signal that ended the process."""
+
+
+# ---- Services
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
@@ -293,4 +305,65 @@ CHECK = Check(
     describe=describe,
     judges_aftermath=True,
     compares_requests=True,
+)
+
+
+# ---- Workers
+
+
+def judge_worker(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
+    if history.worker is WorkerState.EXITED:
+        # A supervisor notices an exit, so it does less harm than a stall.
+        return Weakness(Severity.MEDIUM, history, "worker_exited")
+    if history.worker is WorkerState.STALLED:
+        # A silent connection calls for a timeout, and every other fault for the handling of an error.
+        cause = "silence:worker_stalled" if history.trial.fault is WorkerFault.HALF_OPEN else "worker_stalled"
+        return Weakness(Severity.HIGH, history, cause)
+    return None
+
+
+def describe_worker(finding: Finding, dependency: Dependency) -> Description:
+    result: WorkerTrialResult = finding.evidence
+    if result.worker is WorkerState.EXITED:
+        return describe_trials(finding, "The worker exits", _exit_symptom, *_exit_fix(result, dependency))
+    return describe_trials(finding, "The worker takes no more jobs", _stall_symptom, *_stall_fix(result, dependency))
+
+
+def _exit_symptom(result: WorkerTrialResult) -> str:
+    return f"the worker {describe_exit(result.exit_code or 0)}"
+
+
+def _exit_fix(result: WorkerTrialResult, dependency: Dependency) -> list[str]:
+    name = queue_label(dependency)
+    fix = [f"Catch errors from {name} in the loop that fetches and acknowledges jobs, and reconnect with a backoff."]
+    if result.is_outside_queue:
+        fix = ["Keep the error of a job from ending the worker.", *job_fix(result, dependency)]
+    return [*fix, "If a supervisor restarts the worker, accept the finding."]
+
+
+def _stall_symptom(result: WorkerTrialResult) -> str:
+    text = f"the worker kept running, but left new jobs waiting for up to {format_duration(result.waited_seconds)}"
+    return f"{text}, and {share_of_jobs(result.not_done, result)} not done" if result.not_done else text
+
+
+def _stall_fix(result: WorkerTrialResult, dependency: Dependency) -> list[str]:
+    if result.is_outside_queue:
+        return job_fix(result, dependency)
+    trial = result.trial
+    name = queue_label(dependency)
+    if trial.fault is WorkerFault.HALF_OPEN:
+        return [f"Give every call to {name} a timeout, including the blocking fetch, and reconnect when it expires."]
+    if not trial.dependency:
+        return ["Let the locks and leases of a dead worker expire, so that its successor can take jobs."]
+    return [
+        f"After any error from {name}, reconnect and start consuming again, with a limited backoff. Let the "
+        "process exit if its consumer has ended, so that a supervisor notices.",
+    ]
+
+
+WORKER_CHECK = JobCheck(
+    name=CHECK.name,
+    summary="The worker keeps running through a fault, and then does new jobs.",
+    judge=judge_worker,
+    describe=describe_worker,
 )

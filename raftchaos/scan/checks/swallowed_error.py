@@ -10,6 +10,8 @@ purpose. The check therefore reports only these:
 
 A write is also lost if its COMMIT fails or is answered with ROLLBACK, which is reported as a success without a commit.
 Any other missing write counts as not tested, and so does a trial in which the service has recorded the failure.
+
+Likewise, a worker must not count a job as done if it has lost the job's only essential write, or its first INSERT.
 """
 
 from __future__ import annotations
@@ -25,22 +27,25 @@ from raftchaos.experiments.report import fixes
 from raftchaos.experiments.report.text import format_duration
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallKind
-from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.checks.framework.check import Check, Evidence, JobCheck, Judgment, Plan, Weakness
 from raftchaos.scan.history.claims import Claim, claim_of
 from raftchaos.scan.history.effects import Effects, count_calls, names_of, usual_counts
 from raftchaos.scan.history.essential_writes import essential_writes
+from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import Transaction, may_write
-from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, commit_points, resource_of
-from raftchaos.scan.model.cases import Gap, NotTested
+from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, commit_points, may_be_essential, resource_of
+from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import CallKey, DistinctCall, RequestProfile, UsualWrite, call_key
 from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.settings import WorkerSettings
 from raftchaos.scan.model.trials import Stage
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
+from raftchaos.scan.wording.workers import queue_label
 
 MAY_BE_BEST_EFFORT: Final = NotTested(
     "may_be_best_effort",
@@ -51,6 +56,12 @@ _MAY_REPORT_ERROR: Final = NotTested(
     "may_report_error",
     "a write was lost, and the response was a success with other content. Make sure that it reports the error or, if "
     "its sender reads only the status, name the request with `--webhook`",
+)
+_NO_FAILED_WRITE: Final = NotApplicable("no_failed_write", "the trial does not reject a write of a job")
+_JOB_MAY_BE_BEST_EFFORT: Final = NotTested(
+    "may_be_best_effort",
+    "the job was done although the call failed, which is right for a log, a query or an acknowledgment. Make sure "
+    "that it is one",
 )
 
 
@@ -93,6 +104,9 @@ class WorkAbandoned(Evidence, frozen=True, tag="work_abandoned"):
 
 
 _Evidence = FailedWriteConfirmed | FailedCommitConfirmed | SkippedWritesConfirmed | OutsideWriteSkipped | WorkAbandoned
+
+
+# ---- Requests
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
@@ -362,4 +376,42 @@ CHECK = Check(
     describe=describe,
     compares_requests=True,
     compares_trials=True,
+)
+
+
+# ---- Workers
+
+
+def judge_worker(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
+    write = history.failed_write
+    if write is None:
+        return _NO_FAILED_WRITE
+    if write.was_repeated or not write.is_job_done:
+        return None
+    name = history.trial.call
+    essential_names = list(filter(may_be_essential, write.normal_writes))
+    if not write.is_awaited or write.has_written_elsewhere or name not in essential_names:
+        return _JOB_MAY_BE_BEST_EFFORT
+    first_insert = next((other for other in essential_names if other.upper().startswith("INSERT")), None)
+    if name != first_insert and any(map(may_be_essential, write.stored_writes)):
+        return _JOB_MAY_BE_BEST_EFFORT
+    return Weakness(Severity.HIGH, history)
+
+
+def describe_worker(finding: Finding, dependency: Dependency) -> Description:
+    name = queue_label(dependency)
+    waited = format_duration(finding.evidence.failed_write.waited_seconds)
+    return Description(
+        title=f"A job counts as done although its write to {name} failed",
+        text=f"When {name} rejected {finding.site.call}, the job was still recorded as done, and the write was not "
+        f"made again within {waited}.",
+        fix="Let the error fail the job, and let the queue retry it. If this write may be lost, accept the finding.",
+    )
+
+
+WORKER_CHECK = JobCheck(
+    name=CHECK.name,
+    summary="A job does not count as done if the write that it stands for has failed.",
+    judge=judge_worker,
+    describe=describe_worker,
 )

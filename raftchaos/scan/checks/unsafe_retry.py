@@ -1,25 +1,164 @@
 """The unsafe retry check: when a client sends a failed request again, its work must be done completely, and once.
 
-A transaction protects a request only up to its first commit. So each commit and each outside write fails in turn, or
-loses its reply, and the scan then retries as a client does.
+A transaction protects a request only up to its first commit. So each commit and each outside write is interrupted in
+turn, and the scan then retries as a client does. The call is reset for as long as the service tries it, or loses its
+reply. In the part `unsafe_retry.crash`, the service is killed while it waits for that reply: unlike a failed call, a
+crash runs no code that cleans up, and erases what the service keeps in its memory.
+
+It is a weakness if the retries stay blocked, if work is missing, or if more is done than by two requests in sequence.
+
+Not a finding: a write without which the request also succeeds, a second pending record, a compensating call, a message
+about committed data that goes out twice, a lock that seems to expire, and a session that the crash has ended.
 """
 
 from __future__ import annotations
 
-from raftchaos.scan.checks.framework.repetition_check import RepetitionAnomalies, judge_retry, repetition_check
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from http import HTTPStatus
+from typing import Final
+
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import Call, CallOutcome
+from raftchaos.scan.checks.framework.check import Judgment, Weakness
+from raftchaos.scan.checks.framework.repetition_check import (
+    CATCH_UP_SECONDS,
+    RepetitionAnomalies,
+    is_expected_again,
+    note_on,
+    repetition_check,
+    weakness_of,
+)
 from raftchaos.scan.checks.framework.repetition_wording import describe_retry
+from raftchaos.scan.history.anomalies import Comparison, certain, doubted
+from raftchaos.scan.history.baseline import MAX_LEASE_SECONDS, sets_deadline
+from raftchaos.scan.history.copies import is_accepted, is_temporary_failure
+from raftchaos.scan.history.effects import Effects
+from raftchaos.scan.history.essential_writes import is_bookkeeping
+from raftchaos.scan.history.totals import TotalEffect
+from raftchaos.scan.history.writes import resource_of
+from raftchaos.scan.model.cases import NotApplicable, NotTested
+from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_outcome
 
+_COMPARES_ORDER: Final = re.compile(r" WHERE .*(?<![<>@-])[<>](?![<>@])", re.IGNORECASE)
+_ERASING_COMMANDS: Final = ("DROP", "TRUNCATE", "FLUSH")
+
+NOT_RETRIED: Final = NotApplicable("not_retried", "the request succeeded despite the fault, so no client retries it")
+MAY_BE_LEASE: Final = NotTested(
+    "may_be_lease", "retries were refused after a failure, but what blocks them seems to expire. Make sure that it does"
+)
+STILL_PENDING: Final = NotTested(
+    "still_pending", "a retry got 202, and its work was left for later. Make sure that something completes it"
+)
+NOT_RECOVERED: Final = NotTested(
+    "not_recovered", "the retries failed, but so did new requests, as while a circuit breaker is open"
+)
+RETRY_REJECTED: Final = NotTested(
+    "retry_rejected", "the service rejected the retry, perhaps because its token or its session was no longer valid"
+)
+RESETS_DATA: Final = NotTested(
+    "resets_data", "the service erases or adds data when it starts. Prepare the data before the scan"
+)
+
+
+def judge_retry(comparison: Comparison, settings: ScanSettings) -> Judgment:
+    """Judge a request that has failed and was sent again. A failure that it hides is a matter for other checks."""
+    copies = comparison.history.copies
+    if len(copies) == 1:
+        return NOT_RETRIED
+    last = copies[-1].outcome
+    missing = comparison.missing()
+    is_blocked = is_temporary_failure(last) and last.status != comparison.baseline.second_status
+    if certain(missing) or is_blocked:
+        if last.status == HTTPStatus.ACCEPTED != comparison.baseline.profile.outcome.status:
+            return STILL_PENDING
+        if not is_accepted(last) and (excuse := _excuse_for_refusal(comparison)) is not None:
+            return excuse
+        grace_seconds = settings.recovery_seconds if is_temporary_failure(last) else CATCH_UP_SECONDS
+        # What blocks the retries may still expire after the scan has stopped waiting.
+        weakness = weakness_of(
+            comparison, certain(missing), Severity.MEDIUM if is_blocked else Severity.HIGH, grace_seconds
+        )
+        if comparison.history.affected_calls[0].is_message:  # Its error is what the service has to handle.
+            weakness = replace(weakness, call=None)
+        return replace(weakness, cause=f"{weakness.cause}:unfinished", symptom_of=("partial_write",))
+
+    duplicates = doubted(comparison.duplicates(len(copies)), partial(is_expected_again, comparison))
+    unbalanced = comparison.unbalanced()
+    if certain(duplicates):
+        weakness = weakness_of(comparison, certain(duplicates))
+    elif certain(unbalanced):
+        weakness = weakness_of(comparison, unbalanced, Severity.MEDIUM, CATCH_UP_SECONDS)
+    else:
+        return note_on(comparison, [*missing, *duplicates, *unbalanced])
+    is_outside = all(anomaly.quantity.is_outside for anomaly in certain([*duplicates, *unbalanced]))
+    if is_outside:
+        causes = ("effect_without_commit", "duplicate_write", "late_write")
+        return replace(weakness, cause=f"{weakness.cause}:resent", symptom_of=causes)
+    return replace(weakness, cause=f"{weakness.cause}:repeated", symptom_of=("partial_write",))
+
+
+def _excuse_for_refusal(comparison: Comparison) -> NotTested | None:
+    """Return why a sound service may have refused the last retry, or None."""
+    history = comparison.history
+    last = history.copies[-1]
+    if history.recovery.failed_requests or not history.recovery.is_complete:
+        return NOT_RECOVERED
+    last_calls = [call for call in history.trace if call.started_at >= last.sent_at]
+    if any(call.outcome is CallOutcome.CONNECTION_LOST for call in last_calls):
+        return NOT_RECOVERED
+    claims = [write for write in Effects.of(history).stored if write.started_at < history.copies[1].sent_at]
+    is_usual_refusal = last.outcome.status == comparison.baseline.second_status
+    has_stored_data = comparison.has_stored_data(TotalEffect(claims))
+    if is_usual_refusal and has_stored_data:
+        return None
+    if is_temporary_failure(last.outcome):
+        claims = [claim for claim in claims if not is_bookkeeping(claim, comparison.baseline.profile)]
+        may_end = last.outcome.is_rate_limited or any(_may_expire(claim, last_calls) for claim in claims)
+        return MAY_BE_LEASE if may_end else None
+    is_unauthorized = last.outcome.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+    return RETRY_REJECTED if is_unauthorized or not has_stored_data else None
+
+
+def _may_expire(claim: Call, retry_calls: Sequence[Call]) -> bool:
+    """Return whether a write sets a deadline, or the retry has looked for its row with a limit, as on its age."""
+    if claim.change is not None and claim.change.ttl_seconds is not None:
+        return claim.change.ttl_seconds <= MAX_LEASE_SECONDS
+    return sets_deadline(claim) or any(
+        resource_of(call) == resource_of(claim) and _COMPARES_ORDER.search(call.statement) for call in retry_calls
+    )
+
+
+def judge_crash(comparison: Comparison, settings: ScanSettings) -> Judgment:
+    """Judge the retry that has followed a crash, unless the start in between has changed the data."""
+    history = comparison.history
+    if any(call.name.upper().startswith(_ERASING_COMMANDS) for call in history.trace):
+        return RESETS_DATA
+    judgment = judge_retry(comparison, settings)
+    if not isinstance(judgment, Weakness):
+        return judgment
+    if judgment.call is not None and judgment.call.change is not None:
+        writes = comparison.total.all_writes
+        startup_writes = (each for each in writes if history.responded_at < each.started_at < history.copies[1].sent_at)
+        if resource_of(judgment.call) in map(resource_of, startup_writes):
+            return RESETS_DATA
+    return replace(judgment, cause=f"{judgment.cause}:crash")
+
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     evidence: RepetitionAnomalies = finding.evidence
+    call = finding.site.call
+    if evidence.fault_type == "blackhole":  # It holds the reply until the service is killed.
+        interruption = f"The service was killed after the request had sent {call} to {dependency.name}."
+        return describe_retry(finding, "A retry after a crash", interruption)
     failure = "got no reply from" if evidence.fault_type == "lose_reply" else "failed at"
     outcome = describe_outcome(evidence.outcomes[0])
-    return describe_retry(
-        finding, "A retry", f"When {finding.site.call} {failure} {dependency.name}, the request {outcome}."
-    )
+    return describe_retry(finding, "A retry", f"When {call} {failure} {dependency.name}, the request {outcome}.")
 
 
 CHECK = repetition_check(
@@ -27,5 +166,12 @@ CHECK = repetition_check(
     summary="A failed request and the retry of its client have the effect of one request, or of two in sequence.",
     planner=repetitions.retries,
     judge=judge_retry,
+    describe=describe,
+)
+CRASH_CHECK = repetition_check(
+    name="unsafe_retry.crash",
+    summary="A request that a crash interrupts and its retry have the effect of one request, or of two in sequence.",
+    planner=repetitions.crashes,
+    judge=judge_crash,
     describe=describe,
 )

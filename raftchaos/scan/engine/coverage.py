@@ -26,7 +26,7 @@ from raftchaos.scan.results.scan_result import Dependency, Description, Finding,
 def fingerprint(check: BaseCheck, trial: AnyTrial, weakness: Weakness) -> str:
     """Return the identifier that all weaknesses with one root cause share."""
     dependency = None if check.spans_dependencies else trial.site.dependency
-    return ":".join(filter(None, (check.name, dependency, weakness.cause)))
+    return ":".join(filter(None, (check.base_name, dependency, weakness.cause)))
 
 
 @dataclass
@@ -192,7 +192,7 @@ def _finding(
     check, trial, weakness = sightings[0]
     finding = Finding(
         fingerprint=fingerprint(check, trial, weakness),
-        check=check.name,
+        check=check.base_name,
         cause=weakness.cause,
         severity=weakness.severity,
         sites=tuple(sighting.trial.site for sighting in sightings),

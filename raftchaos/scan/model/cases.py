@@ -157,6 +157,7 @@ class Case(Record, frozen=True, omit_defaults=True):
     """The result of one check at one site."""
 
     check: Text
+    """The name of the check, or of its part."""
     site: Site
     status: CaseStatus
     trials: Texts = ()

@@ -26,7 +26,7 @@ _HOLD_BEFORE_SERVER: Final = {"latencyMs": 60_000, "direction": "upstream"}
 _CHECK_NAMES: Final = {
     Procedure.RACE: "race_condition",
     Procedure.RETRY: "unsafe_retry",
-    Procedure.CRASH: "crash_retry",
+    Procedure.CRASH: "unsafe_retry.crash",
     Procedure.REDELIVER: "redelivery",
     Procedure.COMMIT_LATE: "late_commit",
     Procedure.CONFLICT: "transaction_conflict",

@@ -14,10 +14,11 @@ from typing import Final
 from raftchaos.common.errors import UsageError
 from raftchaos.common.records.record import pack
 from raftchaos.scan.model.cases import AnyTrial, Site
+from raftchaos.scan.model.former_names import FORMER_CHECKS, FormerCheck
 
 _DIGEST_LENGTH: Final = 4
 """Each digest only has to tell apart the few dozen candidates that the digests before it leave."""
-_REPLAY_ID: Final = re.compile(r"(\w+)-" + 4 * f"([0-9a-f]{{{_DIGEST_LENGTH}}})")
+_REPLAY_ID: Final = re.compile(r"([\w.]+)-" + 4 * f"([0-9a-f]{{{_DIGEST_LENGTH}}})")
 
 
 def _digest(value: object) -> str:
@@ -33,6 +34,8 @@ class Replay:
     site_digest: str
     trial_digest: str
     cause_digest: str
+    former_check: FormerCheck | None = None
+    """The check that the ID names, if that has since been merged into `check`."""
 
     @classmethod
     def of(cls, check: str, trial: AnyTrial, cause: str = "") -> Replay:
@@ -48,7 +51,10 @@ class Replay:
                 f"found {text!r} for --replay, expected an ID such as timeout-1a2b3c4d5e6f7a8b",
                 hint="copy it from the last line of a finding",
             )
-        return cls(*match.groups())
+        name, request_digest, site_digest, trial_digest, cause_digest = match.groups()
+        former_check = FORMER_CHECKS.get(name)
+        check = name if former_check is None else former_check.successor
+        return cls(check, request_digest, site_digest, trial_digest, cause_digest, former_check)
 
     def __str__(self) -> str:
         return f"{self.check}-{self.request_digest}{self.site_digest}{self.trial_digest}{self.cause_digest}"
@@ -72,4 +78,5 @@ class Replay:
 
     def selects_cause(self, cause: str) -> bool:
         """Return whether a weakness with this cause is the replayed one."""
-        return _digest(cause) == self.cause_digest
+        named_cause = cause if self.former_check is None else self.former_check.former_cause(cause)
+        return named_cause is not None and _digest(named_cause) == self.cause_digest

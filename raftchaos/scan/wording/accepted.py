@@ -14,6 +14,7 @@ from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.errors import Problems
 from raftchaos.common.schema.yaml_loader import read_yaml
 from raftchaos.experiments.results.scan_report import AcceptedFinding, ReportedFinding
+from raftchaos.scan.model.former_names import with_current_fingerprints
 
 _REPAIR_HINT: Final = "correct the file, or delete it and create it again with --update-accepted"
 
@@ -24,7 +25,7 @@ class _AcceptedFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def parse_accepted(text: str, file: str) -> tuple[AcceptedFinding, ...]:
-    """Return the entries of an accepted-findings file. An empty file has none.
+    """Return the entries of an accepted-findings file, with their current fingerprints. An empty file has none.
 
     Raises:
         InvalidDocument: The text is not valid YAML.
@@ -40,7 +41,7 @@ def parse_accepted(text: str, file: str) -> tuple[AcceptedFinding, ...]:
         contents = [msgspec.convert(document.data, _AcceptedFile) for document in documents]
     except msgspec.ValidationError as error:
         raise UsageError(f"{file} is not a valid list of accepted findings: {error}", hint=_REPAIR_HINT) from None
-    return tuple(entry for content in contents for entry in content.accepted or ())
+    return with_current_fingerprints(entry for content in contents for entry in content.accepted or ())
 
 
 def accepted_document(findings: Sequence[ReportedFinding], previous: Sequence[AcceptedFinding]) -> dict[str, Any]:

@@ -79,8 +79,8 @@ _GAPS: Final = {
     "processes, as in production. A lock within one process does not protect against the others",
     Gap.CANNOT_KILL: "the scan kills only a service that it has started. Put the service's command after `--`",
     Gap.LONG_LEASE: "a crash would leave a lock behind that blocks the request for longer than `--timeout`",
-    Gap.ENOUGH_CRASHES: "each crash costs a start, so only some are tried. Try more with `--check crash_retry` "
-    "alone, and a longer `--max-duration`",
+    Gap.ENOUGH_CRASHES: "each crash costs a start, so only some are tried. Try more with "
+    "`--check unsafe_retry.crash` alone, and a longer `--max-duration`",
     Gap.SERVICE_DOWN: "the service was down, and could not be restarted",
     Gap.SERVICE_EXITED: "the service exited instead of responding. Fix that first",
     Gap.STORED_DAMAGE: "a request no longer worked as before, even after a restart. Remove what the scan has left in "

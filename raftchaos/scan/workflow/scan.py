@@ -51,6 +51,7 @@ from raftchaos.scan.inputs.plan import (
     StillWaitingForService,
 )
 from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.former_names import with_current_fingerprints
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS, UntouchedDestination, describe_untouched
@@ -116,7 +117,7 @@ class Scan:
         """The names of the requests that work without faults."""
         self.log_file: Path | None = None
         """The file with the output of the service. It is kept only if there are findings."""
-        self._plan = plan
+        self._plan = dataclasses.replace(plan, accepted=with_current_fingerprints(plan.accepted))
         self._replay = Replay.parse(plan.replay) if plan.replay else None
         self._shard = plan.shard if self._replay is None else None
         self._requests: RequestWorkload | None = None

@@ -18,7 +18,7 @@ from tests.support.services.sample_shops.scans import run_scan, running_peer
 @pytest.mark.parametrize(
     ("check", "work", "evidence"),
     [
-        ("cache_fallback", "GET /cached", "cache_required"),
+        ("cache", "GET /cached", "cache_required"),
         ("failover", "POST /sql_write", "stays_on_replica"),
         ("failover", "POST /rarely_pooled_write", "stays_on_replica"),
         ("failover", "POST /redis_write", "stays_on_replica"),

@@ -102,12 +102,12 @@ def test_a_value_that_each_login_changes_costs_no_further_start(tmp_path: Path) 
     assert (tmp_path / "starts").read_text().count("start") == 2
 
 
-@pytest.mark.parametrize(("mode", "fingerprints"), [("abandons-work", ["deployment_invariant:restart"]), ("sound", [])])
+@pytest.mark.parametrize(("mode", "fingerprints"), [("abandons-work", ["invariant:restart:deployment"]), ("sound", [])])
 def test_the_users_verification_follows_a_restart(tmp_path: Path, mode: str, fingerprints: list[str]) -> None:
     port = free_port()
     options = [f"--url=POST http://127.0.0.1:{port}/exports", f"--verify=http://127.0.0.1:{port}/finished"]
     with running_peer(tmp_path) as peer, redis(tmp_path) as redis_port:
         command = [sys.executable, deployed_service.__file__, str(port), str(redis_port), mode]
-        result = run_scan(peer, *options, "--check=deployment_invariant", "--", *command)
+        result = run_scan(peer, *options, "--check=invariant.deployment", "--", *command)
     assert [finding.fingerprint for finding in result.findings] == fingerprints
     assert result.passed

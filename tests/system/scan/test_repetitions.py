@@ -21,10 +21,7 @@ from tests.support.services.sample_shops.scans import run_scan, running_peer
 
 pytestmark = [pytest.mark.servers, pytest.mark.timeout(900)]
 
-CHECKS = [
-    f"--check={name}"
-    for name in ("race_condition", "unsafe_retry", "crash_retry", "redelivery", "transaction_conflict")
-]
+CHECKS = [f"--check={name}" for name in ("race_condition", "unsafe_retry", "redelivery", "transaction_conflict")]
 
 
 @dataclass
@@ -60,7 +57,7 @@ def bank(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bank]:
         ("deposit", "race_condition", AnomalyKind.LOST_UPDATE, "accounts"),
         ("pay", "unsafe_retry", AnomalyKind.MISSING, "shipments"),
         ("credit", "redelivery", AnomalyKind.DUPLICATE, "credits"),
-        ("export", "crash_retry", AnomalyKind.MISSING, "exports"),
+        ("export", "unsafe_retry", AnomalyKind.MISSING, "exports"),
         ("reward", "transaction_conflict", AnomalyKind.DUPLICATE, "accounts"),
     ],
 )

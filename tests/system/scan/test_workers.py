@@ -122,7 +122,7 @@ def test_a_lost_reply_that_affects_no_call_has_not_met_a_job(queue: Queue) -> No
 
 def test_a_restart_of_a_stalled_worker_does_not_hide_its_backlog(queue: Queue) -> None:
     report, (restart, _) = queue.counted_scan("stalls", "--trial=restart", "--recover-within=3s", code=1)
-    assert [finding.fingerprint for finding in report.findings] == ["worker_stall:redis"]
+    assert [finding.fingerprint for finding in report.findings] == ["recovery:redis:worker_stalled"]
     assert restart.not_done == restart.done_later > 0
     assert queue.errors.count("Found:") == 1
 
@@ -131,9 +131,9 @@ def test_a_restart_of_a_stalled_worker_does_not_hide_its_backlog(queue: Queue) -
 @pytest.mark.parametrize(
     ("mode", "repaired_mode", "trial", "check"),
     [
-        ("stalls-when-idle", "sound", "restart while idle", "worker_stall"),
-        ("catches-up", "sound", "restart while idle", "worker_stall"),
-        ("subscribes-once", "subscribes", "restart while idle", "worker_subscription"),
+        ("stalls-when-idle", "sound", "restart while idle", "recovery"),
+        ("catches-up", "sound", "restart while idle", "recovery"),
+        ("subscribes-once", "subscribes", "restart while idle", "background"),
         ("drops-webhook", "sound", "failed_write", "swallowed_error"),
         ("strands", "sound", "stop", "unfinished_jobs"),
     ],
@@ -170,7 +170,7 @@ def test_ctrl_c_shows_the_findings_so_far_and_leaves_nothing_running(queue: Queu
             scan.send_signal(signal.SIGINT)
         output, _ = scan.communicate(timeout=_MAX_SCAN_SECONDS)
     result = msgspec.json.decode(output, type=ReportWithResult).result
-    assert [(finding.check, finding.calls) for finding in result.findings] == [("worker_exit", ("BLMOVE",))]
+    assert [(finding.check, finding.calls) for finding in result.findings] == [("recovery", ("BLMOVE",))]
     assert result.stopped_by is Gap.CANCELLED
     assert "half_open" in {case.site.event for case in result.not_tested}
     wait_until(lambda: not queue.processes(), 30, "the worker and the producer have ended")

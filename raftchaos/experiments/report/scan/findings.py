@@ -40,8 +40,9 @@ def acceptance_notes(report: ScanReport) -> list[str]:
 
 
 def check_label(check: str) -> str:
-    """Return the name of a check in words, such as "duplicate write"."""
-    return check.replace("_", " ")
+    """Return the name of a check in words, such as "duplicate write", or "unsafe retry (crash)" for a part."""
+    name, _, part = check.replace("_", " ").partition(".")
+    return f"{name} ({part})" if part else name
 
 
 def fix_text(finding: ReportedFinding) -> str:

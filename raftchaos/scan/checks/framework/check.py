@@ -65,7 +65,11 @@ class BaseCheck:
     """The part of a check that does not depend on the workload."""
 
     name: str
-    """An identifier in lower case. It begins each fingerprint, and selects the check in `--check`."""
+    """An identifier in lower case. It begins each fingerprint, and selects the check in `--check`.
+
+    A name such as `unsafe_retry.crash` stands for a *part* of a check. Its findings are those of the check, but it has
+    cases of its own. So trials that are often impossible or too slow do not keep the others from counting as passed.
+    """
     summary: str
     """One sentence that says what the check demands."""
     describe: Callable[[Finding, Dependency], Description]
@@ -85,6 +89,11 @@ class BaseCheck:
     """Whether the check looks at its earlier trials of the same call, so that a replay must run them too."""
     spans_dependencies: bool = False
     """Whether weaknesses with the same cause are one finding, whichever dependency has had the fault."""
+
+    @property
+    def base_name(self) -> str:
+        """The name under which findings are reported. For a part, it is that of the whole check."""
+        return self.name.partition(".")[0]
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import importlib
 import importlib.util
 import pkgutil
@@ -15,10 +16,13 @@ from typing import Final, NamedTuple
 
 from raftchaos.common.errors import UsageError
 from raftchaos.scan import checks as built_in_package
-from raftchaos.scan.checks.framework.check import BaseCheck, Check, JobCheck
+from raftchaos.scan.checks.framework.check import BaseCheck, Check, JobCheck, Judgment, Weakness
+from raftchaos.scan.model.cases import NotApplicable
+from raftchaos.scan.model.former_names import FORMER_CHECKS, FormerCheck
 
 ENTRY_POINT_GROUP: Final = "raftchaos.checks"
-_CHECK_NAME: Final = re.compile("[a-z][a-z0-9_]*")
+_CHECK_NAME: Final = re.compile(r"[a-z][a-z0-9_]*(\.[a-z_]+)?")
+_LEFT_OUT: Final = NotApplicable("left_out", "the options of the scan leave out this kind of weakness")
 
 
 class CheckSelection(NamedTuple):
@@ -29,9 +33,10 @@ class CheckSelection(NamedTuple):
 
 
 def built_in_checks() -> list[BaseCheck]:
-    """Return the checks that come with raftchaos, in the order of their names."""
+    """Return the checks that come with raftchaos, with an entry for each of their workloads and parts."""
     modules = pkgutil.iter_modules(built_in_package.__path__, f"{built_in_package.__name__}.")
-    return [importlib.import_module(module.name).CHECK for module in modules if not module.ispkg]
+    definitions = (value for module in modules for value in vars(importlib.import_module(module.name)).values())
+    return [value for value in definitions if isinstance(value, BaseCheck)]
 
 
 def select_checks(
@@ -42,6 +47,8 @@ def select_checks(
 ) -> CheckSelection:
     """Select among the built-in, the installed and the `extra` checks of some kinds.
 
+    A name in `only` or `skip` may be that of a check with all its parts, of one part, or of a former check.
+
     Raises:
         UsageError: A check cannot be loaded, a name is invalid, unknown or taken, or no check remains.
     """
@@ -51,19 +58,57 @@ def select_checks(
     checks: dict[str, BaseCheck] = {}
     for check in (*built_in_checks(), *plugins, *extra):
         # A rule that holds for requests and for jobs has a check of the same name for each.
-        if not _CHECK_NAME.fullmatch(check.name) or (check.name in checks and isinstance(check, kind)):
+        is_taken = check.name in FORMER_CHECKS or (check.name in checks and isinstance(check, kind))
+        if is_taken or not _CHECK_NAME.fullmatch(check.name):
             raise UsageError(f"found a check named {check.name!r}, expected a unique name such as slow_failure")
         if isinstance(check, kind):
             checks[check.name] = check
+    known_names = {*checks, *skipped, *(name for check in checks.values() for name in _merged_into(check))}
     for name in (*only, *skip):
-        if name not in checks and name not in skipped:
+        if name not in known_names:
             listing = "".join(f"\n  {check.name}: {check.summary}" for check in checks.values())
             raise UsageError(f"this scan has no check {name!r}", hint=f"its checks are:{listing}")
-    skipped.update(name for name in checks if name in skip or (only and name not in only))
-    selected = tuple(check for check in checks.values() if check.name not in skipped)
+
+    def is_selected(*names: str) -> bool:
+        return (not only or any(name in only for name in names)) and not any(name in skip for name in names)
+
+    selected = []
+    for check in checks.values():
+        names = (check.base_name, check.name)
+        merged = _merged_into(check)
+        left_out = [name for name in merged if not is_selected(*names, name)]
+        runs = len(left_out) < len(merged) if merged else is_selected(*names)
+        if runs:
+            selected.append(_without_weaknesses_of([merged[name] for name in left_out], check) if left_out else check)
+            skipped.update(left_out)
+        else:
+            skipped.add(check.name)
     if not selected:
         raise UsageError("all checks are left out", hint="name fewer with --skip-check")
-    return CheckSelection(selected, tuple(sorted(skipped)))
+    return CheckSelection(tuple(selected), tuple(sorted(skipped)))
+
+
+def _merged_into(check: BaseCheck) -> dict[str, FormerCheck]:
+    return {
+        name: former
+        for name, former in FORMER_CHECKS.items()
+        if former.successor == check.name and former.is_of_workers == isinstance(check, JobCheck)
+    }
+
+
+def _without_weaknesses_of(former_checks: Sequence[FormerCheck], check: BaseCheck) -> BaseCheck:
+    """Return a merged check that does not report what some of its former checks have reported."""
+    assert isinstance(check, Check | JobCheck), "only such checks have absorbed several"
+    judge_all: Callable[..., Judgment] = check.judge
+
+    def judge(*arguments: object) -> Judgment:
+        judgment = judge_all(*arguments)
+        is_left_out = isinstance(judgment, Weakness) and any(
+            former.former_cause(judgment.cause) is not None for former in former_checks
+        )
+        return _LEFT_OUT if is_left_out else judgment
+
+    return dataclasses.replace(check, judge=judge)
 
 
 def load_check_file(file: Path) -> BaseCheck:

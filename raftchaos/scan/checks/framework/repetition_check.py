@@ -1,27 +1,20 @@
-"""The parts that all checks of repeated requests share: their evidence, their notes, and the judgment of a retry."""
+"""The parts that all checks of repeated requests share: their evidence, their weaknesses and their notes."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from functools import partial
-from http import HTTPStatus
 from typing import Final
 
 from raftchaos.common.records.record import Finite, Text
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.proxy.results.calls import Call, CallOutcome
+from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.checks.framework.check import SERVICE_EXITED, Check, Evidence, Judgment, Weakness
-from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind, Comparison, certain, doubted
-from raftchaos.scan.history.baseline import MAX_LEASE_SECONDS, sets_deadline
-from raftchaos.scan.history.copies import is_accepted, is_temporary_failure
-from raftchaos.scan.history.effects import Effects
-from raftchaos.scan.history.essential_writes import is_bookkeeping
+from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind, Comparison
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
-from raftchaos.scan.history.writes import is_job, resource_of, stored_writes
-from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.history.writes import is_job, stored_writes
+from raftchaos.scan.model.cases import Gap, NotTested
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.settings import ScanSettings
@@ -32,25 +25,11 @@ from raftchaos.scan.results.scan_result import Dependency, Description, Finding,
 
 CATCH_UP_SECONDS: Final = 3.0
 """How long a reproduction waits for background work to complete what a request has left unfinished."""
-_COMPARES_ORDER: Final = re.compile(r" WHERE .*(?<![<>@-])[<>](?![<>@])", re.IGNORECASE)
 _DOUBTFUL_DIFFERENCE: Final = "may_be_harmless_difference"
 _TOLERATED_DIFFERENCE: Final = "tolerated_difference"
 
-NOT_RETRIED: Final = NotApplicable("not_retried", "the request succeeded despite the fault, so no client retries it")
 UNKNOWN_RESULT: Final = NotTested(
     "unknown_result", "the service stopped waiting for a write, so the scan cannot tell what that has stored"
-)
-MAY_BE_LEASE: Final = NotTested(
-    "may_be_lease", "retries were refused after a failure, but what blocks them seems to expire. Make sure that it does"
-)
-STILL_PENDING: Final = NotTested(
-    "still_pending", "a retry got 202, and its work was left for later. Make sure that something completes it"
-)
-NOT_RECOVERED: Final = NotTested(
-    "not_recovered", "the retries failed, but so did new requests, as while a circuit breaker is open"
-)
-RETRY_REJECTED: Final = NotTested(
-    "retry_rejected", "the service rejected the retry, perhaps because its token or its session was no longer valid"
 )
 
 
@@ -140,7 +119,7 @@ def _is_tolerated(anomaly: Anomaly, comparison: Comparison) -> bool:
     quantity = anomaly.quantity
     if anomaly.kind is AnomalyKind.DUPLICATE:
         is_retry = comparison.history.trial.procedure in (Procedure.RETRY, Procedure.CRASH)
-        if is_job(comparison.baseline.first_write(quantity)) or (is_retry and _is_expected_again(comparison, quantity)):
+        if is_job(comparison.baseline.first_write(quantity)) or (is_retry and is_expected_again(comparison, quantity)):
             return True
     return comparison.baseline.is_incidental(quantity)
 
@@ -181,78 +160,7 @@ def _usual_write(profile: RequestProfile, quantity: Quantity) -> Call | None:
     return writes[-1] if quantity.measure is Measure.VALUE else writes[0]
 
 
-# ---- The judgment of a retry
-
-
-def judge_retry(comparison: Comparison, settings: ScanSettings) -> Judgment:
-    """Judge a request that has failed and was sent again. A failure that it hides is a matter for other checks."""
-    copies = comparison.history.copies
-    if len(copies) == 1:
-        return NOT_RETRIED
-    last = copies[-1].outcome
-    missing = comparison.missing()
-    is_blocked = is_temporary_failure(last) and last.status != comparison.baseline.second_status
-    if certain(missing) or is_blocked:
-        if last.status == HTTPStatus.ACCEPTED != comparison.baseline.profile.outcome.status:
-            return STILL_PENDING
-        if not is_accepted(last) and (excuse := _excuse_for_refusal(comparison)) is not None:
-            return excuse
-        grace_seconds = settings.recovery_seconds if is_temporary_failure(last) else CATCH_UP_SECONDS
-        # What blocks the retries may still expire after the scan has stopped waiting.
-        weakness = weakness_of(
-            comparison, certain(missing), Severity.MEDIUM if is_blocked else Severity.HIGH, grace_seconds
-        )
-        if comparison.history.affected_calls[0].is_message:  # Its error is what the service has to handle.
-            weakness = replace(weakness, call=None)
-        return replace(weakness, cause=f"{weakness.cause}:unfinished", symptom_of=("partial_write",))
-
-    duplicates = doubted(comparison.duplicates(len(copies)), partial(_is_expected_again, comparison))
-    unbalanced = comparison.unbalanced()
-    if certain(duplicates):
-        weakness = weakness_of(comparison, certain(duplicates))
-    elif certain(unbalanced):
-        weakness = weakness_of(comparison, unbalanced, Severity.MEDIUM, CATCH_UP_SECONDS)
-    else:
-        return note_on(comparison, [*missing, *duplicates, *unbalanced])
-    is_outside = all(anomaly.quantity.is_outside for anomaly in certain([*duplicates, *unbalanced]))
-    if is_outside:
-        causes = ("effect_without_commit", "duplicate_write", "late_write")
-        return replace(weakness, cause=f"{weakness.cause}:resent", symptom_of=causes)
-    return replace(weakness, cause=f"{weakness.cause}:repeated", symptom_of=("partial_write",))
-
-
-def _excuse_for_refusal(comparison: Comparison) -> NotTested | None:
-    """Return why a sound service may have refused the last retry, or None."""
-    history = comparison.history
-    last = history.copies[-1]
-    if history.recovery.failed_requests or not history.recovery.is_complete:
-        return NOT_RECOVERED
-    last_calls = [call for call in history.trace if call.started_at >= last.sent_at]
-    if any(call.outcome is CallOutcome.CONNECTION_LOST for call in last_calls):
-        return NOT_RECOVERED
-    claims = [write for write in Effects.of(history).stored if write.started_at < history.copies[1].sent_at]
-    is_usual_refusal = last.outcome.status == comparison.baseline.second_status
-    has_stored_data = comparison.has_stored_data(TotalEffect(claims))
-    if is_usual_refusal and has_stored_data:
-        return None
-    if is_temporary_failure(last.outcome):
-        claims = [claim for claim in claims if not is_bookkeeping(claim, comparison.baseline.profile)]
-        may_end = last.outcome.is_rate_limited or any(_may_expire(claim, last_calls) for claim in claims)
-        return MAY_BE_LEASE if may_end else None
-    is_unauthorized = last.outcome.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
-    return RETRY_REJECTED if is_unauthorized or not has_stored_data else None
-
-
-def _may_expire(claim: Call, retry_calls: Sequence[Call]) -> bool:
-    """Return whether a write sets a deadline, or the retry has looked for its row with a limit, as on its age."""
-    if claim.change is not None and claim.change.ttl_seconds is not None:
-        return claim.change.ttl_seconds <= MAX_LEASE_SECONDS
-    return sets_deadline(claim) or any(
-        resource_of(call) == resource_of(claim) and _COMPARES_ORDER.search(call.statement) for call in retry_calls
-    )
-
-
-def _is_expected_again(comparison: Comparison, quantity: Quantity) -> bool:
+def is_expected_again(comparison: Comparison, quantity: Quantity) -> bool:
     """Return whether even a careful service repeats a write when its request is retried."""
     if quantity.measure is not Measure.MESSAGES:
         is_best_effort = quantity in comparison.baseline.optional and quantity.measure is Measure.COUNTER

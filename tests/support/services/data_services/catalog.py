@@ -29,8 +29,8 @@ from tests.support.services.sample_shops.deployment import JARS, running_depende
 
 DATA_CHECKS = frozenset(
     {
-        *("partial_write", "effect_without_commit", "swallowed_error", "leaked_transaction", "late_write"),
-        *("fail_open", "stale_cache", "poisoned_cache", "duplicate_write"),
+        *("partial_write", "effect_without_commit", "swallowed_error", "leak.transaction", "late_write"),
+        *("fail_open", "cache", "duplicate_write"),
     }
 )
 SOURCES = Path(__file__).with_name("samples")
@@ -110,6 +110,8 @@ class DataService:
         if not self.advice:
             command.append(f"REPAIRED={int(repaired)}")
         checks = [f"--check={self.only_check}"] if self.only_check else []
+        if self.only_check == "unsafe_retry":
+            checks.append("--skip-check=unsafe_retry.crash")  # These samples are not written to survive a crash.
         return [*checks, *self._request_options(port), "--", *command, *self._build(program), self.name]
 
     def _request_options(self, port: int) -> list[str]:
@@ -133,13 +135,13 @@ class DataService:
 
 
 SERVICES = (
-    DataService("pg", "leaked_transaction", "pg_query_timeout.js", advice="pg"),
+    DataService("pg", "leak", "pg_query_timeout.js", advice="pg"),
     DataService("pg-no-rollback", None, "pg_no_rollback.js", advice="pg", problems=(Problem.LEAKED_TRANSACTION,)),
     DataService("pg-listeners", None, "pg_no_listener.js", advice="pg-listeners"),
-    DataService("drizzle", "leaked_transaction", "drizzle_query_timeout.js", advice="drizzle"),
-    DataService("knex", "leaked_transaction", "knex_query_timeout.js", advice="knex"),
-    DataService("typeorm", "leaked_transaction", "typeorm_query_timeout.js", advice="typeorm"),
-    DataService("pg-promise", "leaked_transaction", "pg_promise_query_timeout.js", advice="pg-promise"),
+    DataService("drizzle", "leak", "drizzle_query_timeout.js", advice="drizzle"),
+    DataService("knex", "leak", "knex_query_timeout.js", advice="knex"),
+    DataService("typeorm", "leak", "typeorm_query_timeout.js", advice="typeorm"),
+    DataService("pg-promise", "leak", "pg_promise_query_timeout.js", advice="pg-promise"),
     DataService("knex-commit", "swallowed_error", "knex_commit.js", advice="knex-commit"),
     DataService("sequelize", None, "sequelize_defaults.js", advice="sequelize", unfixed=("failover",)),
     DataService(
@@ -169,7 +171,7 @@ SERVICES = (
     ),
     DataService(
         "cache-manager",
-        "stale_cache",
+        "cache",
         "keyv_hidden_errors.js",
         advice="keyv",
         problems=(Problem.STALE_CACHE,),
@@ -206,9 +208,9 @@ SERVICES = (
     DataService("iovalkey-watch", "partial_write"),
     DataService("glide-watch", "partial_write", "python_services.py"),
     DataService("pottery", "duplicate_write", "python_services.py"),
-    DataService("ignored-invalidation", "stale_cache", methods=("POST", "GET")),
-    DataService("cached-failure", "poisoned_cache", methods=("GET",)),
-    DataService("memoized-failure", "poisoned_cache", methods=("GET",)),
+    DataService("ignored-invalidation", "cache", methods=("POST", "GET")),
+    DataService("cached-failure", "cache", methods=("GET",)),
+    DataService("memoized-failure", "cache", methods=("GET",)),
     DataService("pending-record", "effect_without_commit"),
     DataService("outbox", None),
     DataService("compensation", None),

@@ -1,4 +1,4 @@
-"""The leaked transaction check."""
+"""The part of the leak check that concerns transactions."""
 
 from __future__ import annotations
 
@@ -6,9 +6,11 @@ import dataclasses
 
 import pytest
 
-from raftchaos.scan.checks import leaked_transaction
+from raftchaos.scan.checks import leak
+from raftchaos.scan.engine.coverage import fingerprint
 from raftchaos.scan.evidence.timeline import trial_timeline
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.former_names import current_fingerprint
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.planning import faults, interruptions
 from tests.support.scan_traces import (
@@ -30,31 +32,31 @@ ELSEWHERE = sql_transaction("INSERT orders", "COMMIT", connection=2)
 @pytest.mark.parametrize(
     ("later", "expected"),
     [
-        pytest.param(NORMAL, leaked_transaction.TransactionInherited(("INSERT orders",), bad(), False), id="reused"),
+        pytest.param(NORMAL, leak.TransactionInherited(("INSERT orders",), bad(), False), id="reused"),
         pytest.param([call("postgresql", "ROLLBACK"), *NORMAL], None, id="rolled back at checkout"),
         pytest.param(
             [call("postgresql", "connect", connection=2), *ELSEWHERE],
-            leaked_transaction.NOT_USED_AGAIN,
+            leak.NOT_USED_AGAIN,
             id="a growing pool",
         ),
-        pytest.param(ELSEWHERE, leaked_transaction.NOT_USED_AGAIN, id="not used again"),
+        pytest.param(ELSEWHERE, leak.NOT_USED_AGAIN, id="not used again"),
     ],
 )
 def test_the_next_use_of_the_connection_decides(later, expected):
     history = interrupted(ORDER, ABANDONED, bad(), fault="blackhole", later=later)
-    assert judged(leaked_transaction.CHECK, ORDER, history) == expected
+    assert judged(leak.TRANSACTION_CHECK, ORDER, history) == expected
 
 
 def test_closing_the_connection_ends_its_transaction():
     history = interrupted(ORDER, ABANDONED, bad(), later=ELSEWHERE)
     assert (
-        judged(leaked_transaction.CHECK, ORDER, dataclasses.replace(history, closed_connections=frozenset({1}))) is None
+        judged(leak.TRANSACTION_CHECK, ORDER, dataclasses.replace(history, closed_connections=frozenset({1}))) is None
     )
 
 
 def test_a_rollback_counts_even_if_it_looks_like_background_traffic():
     history = interrupted(ORDER, [*ABANDONED, call("postgresql", "ROLLBACK")], bad(), later=NORMAL)
-    assert judged(leaked_transaction.CHECK, ORDER, dataclasses.replace(history, calls=history.calls[:-1])) is None
+    assert judged(leak.TRANSACTION_CHECK, ORDER, dataclasses.replace(history, calls=history.calls[:-1])) is None
 
 
 @pytest.mark.parametrize(("outcome", "is_skipped"), [(Outcome(OutcomeKind.NO_RESPONSE), True), (bad(), False)])
@@ -68,3 +70,10 @@ def test_a_late_reply_needs_a_client_with_a_timeout(outcome, is_skipped):
 @pytest.mark.parametrize(("later", "last_event"), [(NORMAL, "COMMIT"), (ELSEWHERE, "response: 503")])
 def test_the_timeline_follows_only_an_inherited_transaction(later, last_event):
     assert trial_timeline(interrupted(ORDER, ABANDONED, bad(), later=later))[-1].text == last_event
+
+
+def test_the_weakness_has_the_fingerprint_of_its_former_check():
+    history = interrupted(ORDER, ABANDONED, bad(), fault="blackhole", later=NORMAL)
+    weakness = leak.judge_transaction(history, ORDER, knowledge_of(ORDER))
+    former = "leaked_transaction:postgresql"
+    assert fingerprint(leak.TRANSACTION_CHECK, history.trial, weakness) == current_fingerprint(former)

@@ -19,6 +19,12 @@ def names(selection):
     return [check.name for check in selection.checks]
 
 
+def test_there_are_at_most_30_checks_and_each_has_the_module_of_its_name():
+    check_names = {check.base_name for check in built_in_checks()}
+    assert check_names == {file.stem for file in (ROOT / "raftchaos/scan/checks").glob("[a-z]*.py")}
+    assert len(check_names) <= 30
+
+
 def test_checks_are_selected_by_name():
     selection = select_checks(Check, only=["timeout", "recovery"], skip=["recovery"])
     assert names(selection) == ["timeout"]

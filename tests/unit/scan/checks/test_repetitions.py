@@ -14,8 +14,8 @@ from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.probes.spec.http_requests import SequenceRequest
 from raftchaos.proxy.results.calls import Assignment, Call, CallOutcome, CallProtocol, Change, ValueKind, WriteOperation
 from raftchaos.scan.checks import late_commit, race_condition, redelivery, unsafe_retry
-from raftchaos.scan.checks.framework import repetition_check
 from raftchaos.scan.checks.framework.check import Check, Judgment, Weakness
+from raftchaos.scan.engine.coverage import fingerprint
 from raftchaos.scan.evidence.copies_timeline import copies_timeline
 from raftchaos.scan.history.anomalies import AnomalyKind
 from raftchaos.scan.history.baseline import Baseline, SerialRun
@@ -24,6 +24,7 @@ from raftchaos.scan.history.requests import History, Response
 from raftchaos.scan.history.totals import Measure, Quantity
 from raftchaos.scan.inputs.declared_requests import has_delivery_id
 from raftchaos.scan.model.cases import NotTested
+from raftchaos.scan.model.former_names import current_fingerprint
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import Background
 from raftchaos.scan.model.trials import Trial
@@ -194,7 +195,7 @@ def test_a_mail_may_be_repeated_only_once_its_data_is_committed() -> None:
 def test_a_claim_may_block_retries_only_for_a_short_time(ttl_seconds: float | None, is_lease: bool) -> None:
     claim = call("redis", "SET", rows_changed=1, change=Change(WriteOperation.INSERT, "claim", ttl_seconds=ttl_seconds))
     judgment = Service([claim, ORDER]).retry([claim, ORDER], [], status=409)
-    assert judgment is repetition_check.MAY_BE_LEASE if is_lease else isinstance(judgment, Weakness)
+    assert judgment is unsafe_retry.MAY_BE_LEASE if is_lease else isinstance(judgment, Weakness)
 
 
 @pytest.mark.parametrize(
@@ -228,7 +229,7 @@ def test_a_position_that_the_next_request_sets_anew_is_no_unfinished_work() -> N
 
 
 def test_a_retry_may_leave_its_work_for_later() -> None:
-    assert Service([ORDER, SHIPMENT]).retry([ORDER, SHIPMENT], [], status=202) is repetition_check.STILL_PENDING
+    assert Service([ORDER, SHIPMENT]).retry([ORDER, SHIPMENT], [], status=202) is unsafe_retry.STILL_PENDING
 
 
 def test_a_rate_limit_may_count_each_attempt() -> None:
@@ -295,7 +296,7 @@ def test_a_request_that_was_not_retried_does_not_pass_as_safe_to_retry() -> None
     trial = next(repetitions.retries(service.profile))
     history = service.history(trial, [structs.replace(ORDER, **RESET), ORDER], [], (200, 200))
     judgment = service.judge(unsafe_retry.CHECK, replace(history, copies=history.copies[:1]))
-    assert judgment is repetition_check.NOT_RETRIED
+    assert judgment is unsafe_retry.NOT_RETRIED
 
 
 @pytest.mark.parametrize(
@@ -376,3 +377,13 @@ def test_a_race_is_shown_in_two_columns() -> None:
         "  UPDATE carts [held until now],",
         "  response: 200",
     ]
+
+
+def test_a_weakness_after_a_crash_has_the_fingerprint_of_its_former_check() -> None:
+    service = Service([ORDER, SHIPMENT])
+    trial = next(repetitions.crashes(service.profile))
+    history = service.history(trial, [structs.replace(ORDER, fault_ids=("blackhole-1",))], [], (503, 200))
+    weakness = service.judge(unsafe_retry.CRASH_CHECK, history)
+    assert isinstance(weakness, Weakness)
+    former = "crash_retry:POST /checkout:unfinished"
+    assert fingerprint(unsafe_retry.CRASH_CHECK, trial, weakness) == current_fingerprint(former)

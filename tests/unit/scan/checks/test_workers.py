@@ -29,6 +29,7 @@ from raftchaos.scan.history.jobs import (
     inconclusive_reason,
 )
 from raftchaos.scan.model.cases import Gap, Site
+from raftchaos.scan.model.former_names import current_fingerprint
 from raftchaos.scan.model.settings import WorkerSettings
 from raftchaos.scan.planning import worker_trials
 from raftchaos.scan.planning.worker_trials import MAX_BACKLOG, MIN_BACKLOG, DependencyUse, WorkerSpeed, plan_trials
@@ -165,11 +166,11 @@ def test_the_peer_accepts_every_planned_fault(protocol: CallProtocol) -> None:
         ({}, []),
         ({"done_twice": 2}, []),
         ({"not_done": 3, "done_later": 3}, ["unfinished_jobs"]),
-        ({"worker": WorkerState.EXITED, "exit_code": 1}, ["worker_exit"]),
-        ({"worker": WorkerState.STALLED, "not_done": 9, "done_later": 9}, ["worker_stall"]),
+        ({"worker": WorkerState.EXITED, "exit_code": 1}, ["recovery"]),
+        ({"worker": WorkerState.STALLED, "not_done": 9, "done_later": 9}, ["recovery"]),
         (
             {"worker": WorkerState.STALLED, "not_done": 9, "done_later": 8},
-            ["unfinished_jobs", "worker_stall"],
+            ["recovery", "unfinished_jobs"],
         ),
     ],
 )
@@ -177,6 +178,20 @@ def test_the_findings_of_a_trial(fields: dict[str, Any], checks: list[str]) -> N
     conclusions = report_of([trial_result(**fields)]).result
     assert [finding.check for finding in conclusions.findings] == checks
     assert not {passed.check for passed in conclusions.passed} & set(checks)
+
+
+@pytest.mark.parametrize(
+    ("fields", "former"),
+    [
+        ({"worker": WorkerState.EXITED, "exit_code": 1}, "worker_exit:queue"),
+        ({"worker": WorkerState.STALLED}, "worker_stall:queue"),
+        ({"worker": WorkerState.STALLED, "fault": WorkerFault.HALF_OPEN}, "worker_stall:queue:silence"),
+        ({"lost_subscriptions": ("SUBSCRIBE",)}, "worker_subscription:queue"),
+    ],
+)
+def test_a_finding_has_the_fingerprint_of_its_former_check(fields: dict[str, Any], former: str) -> None:
+    (finding,) = report_of([trial_result(**fields)]).findings
+    assert finding.fingerprint == current_fingerprint(former)
 
 
 def test_duplicates_are_a_finding_only_on_request() -> None:
@@ -290,7 +305,7 @@ def test_findings_are_grouped_by_cause_and_an_exit_comes_last() -> None:
     exits = [trial_result(fault, worker=WorkerState.EXITED) for fault in (WorkerFault.RESTART, WorkerFault.RESETS)]
     losses = [trial_result(fault, not_done=1) for fault in (WorkerFault.PAUSE, WorkerFault.HALF_OPEN)]
     fingerprints = [finding.fingerprint for finding in report_of([*exits, *losses]).findings]
-    assert fingerprints == ["unfinished_jobs:queue:lost_reply", "worker_exit:queue"]
+    assert fingerprints == ["unfinished_jobs:queue:lost_reply", "recovery:queue:worker_exited"]
 
 
 def test_a_subscription_alone_gets_trials() -> None:

@@ -1,0 +1,274 @@
+"""The cache check: a failure in or behind a cache must neither fail a request nor leave its responses wrong.
+
+A cache has three kinds of calls, and each can fail:
+
+- *The lookup.* A request that works after a miss must also work while Redis is down. Redis counts as a cache only by
+  evidence: after a forged miss, the request reads from another dependency, stores each missed value again, and gives
+  its usual response. Sessions, limits and locks do not behave like that.
+- *The invalidation.* Once a write has been confirmed, responses must show it. The cache is *stale* if a value that
+  follows each normal write does not follow this one.
+- *The call to the source* after a miss. The cache is *poisoned* if the result of its failure outlasts the time for
+  recovery. Redis is proven to be the cause if responses are right as soon as the entry has been refilled. For a cache
+  in memory, the proof is that the call is not made again while responses lack content.
+
+Not a finding: an error response to the write, a later invalidation, an entry that expires in time, a lost increment of
+a counter, and a value that changes with each refill.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import replace
+from http import HTTPStatus
+from typing import Final
+
+from raftchaos.common.records.record import Finite, Text, Texts
+from raftchaos.common.text import format_names
+from raftchaos.experiments.report.text import format_duration
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
+from raftchaos.proxy.spec.trials import TrialFault
+from raftchaos.scan.checks.framework.check import (
+    NOT_A_SERVICE,
+    SERVICE_EXITED,
+    Check,
+    Evidence,
+    Judgment,
+    Plan,
+    Weakness,
+)
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.transactions import may_write
+from raftchaos.scan.model.cases import Exemption, Gap, NotApplicable, NotTested
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfile, call_key
+from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.trials import Procedure, Stage, Trial
+from raftchaos.scan.planning import faults, interruptions
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
+from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
+
+_NAME: Final = "cache"
+_NO_CALL_OF_CACHE: Final = NotApplicable("no_call_of_cache", "the call neither reads, updates nor fills a cache")
+NOT_A_CACHE: Final = NotApplicable("not_a_cache", "after a miss, the request does not restore the value from elsewhere")
+MAY_NEED_WRITES: Final = NotTested("may_need_writes", "the request also writes to Redis, and may need it for that")
+NOT_VISIBLE: Final = NotTested(
+    "not_visible",
+    "no response shows this write. If it updates a cache, add a request that reads it, and write a `${unique}` value",
+)
+_MAY_BE_COUNTER: Final = NotTested("may_be_counter", "the call does not show whether it updates a cache")
+_ONLY_WRITE: Final = NotTested(
+    "only_write", "the scan sees no other write, so this one may be the data and not a cache"
+)
+NOT_COMPARABLE: Final = NotTested("not_comparable", "the later responses do not show whether the failure was cached")
+
+
+class CacheRequired(Evidence, frozen=True, tag="cache_required"):
+    """The request failed without the cache, although it can get the data from its source."""
+
+    source: Text
+    outcome: Outcome
+
+
+class OldValueServed(Evidence, frozen=True, tag="old_value_served"):
+    """After a confirmed write, other requests kept returning what they had returned before it."""
+
+    readers: Texts
+    waited_seconds: Finite
+    outcome: Outcome
+
+
+class FailureCached(Evidence, frozen=True, tag="failure_cached"):
+    """Responses stayed wrong after the fault, because of a cache."""
+
+    waited_seconds: Finite
+    outcome: Outcome
+
+
+def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    if profile.is_command:
+        return [NOT_A_SERVICE]
+    items: list[Trial | Exemption] = []
+    if not call.is_regular and (call.kind is CallKind.READ or may_write(call.example)):
+        items += _plan_source(profile, call)
+    if _is_lookup(call):
+        items += _plan_lookup(profile, call)
+    if profile.writes and may_write(call.example):
+        items += _plan_invalidation(profile, call, knowledge)
+    return items or [_NO_CALL_OF_CACHE]
+
+
+def _is_lookup(call: DistinctCall) -> bool:
+    return call.protocol is CallProtocol.REDIS and call.kind is CallKind.READ
+
+
+def _forged_miss(cache: str) -> TrialFault:
+    return TrialFault("redis_error", cache, "redis_error", {"error": "miss"})
+
+
+def _plan_lookup(profile: RequestProfile, call: DistinctCall) -> Plan:
+    if not call.is_regular:
+        yield Gap.COLD_CALL
+    elif any(may_write(other.example) for other in profile.calls_to(call.dependency)):
+        yield MAY_NEED_WRITES
+    else:
+        yield faults.outage(profile, [call.dependency])
+        miss = _forged_miss(call.dependency)
+        yield Trial(profile.name, call.dependency, (miss,), Stage.LASTING_FAILURE, only_for=_NAME)
+
+
+def _plan_invalidation(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    if call.protocol is not CallProtocol.REDIS:
+        if unreadable := traits_of(call.protocol).unreadable:
+            yield unreadable
+    elif not call.example.is_idempotent:
+        if call.kind is CallKind.UNKNOWN:
+            yield _MAY_BE_COUNTER
+    elif not profile.is_concurrent:
+        yield Gap.NOT_CONCURRENT
+    elif not call.is_regular:
+        yield Gap.COLD_CALL
+    elif not any(may_write(other.example) for other in profile.calls if other != call):
+        yield _ONLY_WRITE
+    else:
+        readers = interruptions.readers_of(call.dependency, knowledge)
+        for failure in faults.lasting_failures(profile, call):
+            past = knowledge.past.get(failure.key)
+            if past is None or not past.outcome.is_good:  # Only a failure that is ignored needs a closer look.
+                yield failure
+            elif readers:
+                yield interruptions.read_back(failure, readers)
+            else:
+                yield NOT_VISIBLE
+
+
+def _plan_source(profile: RequestProfile, call: DistinctCall) -> Plan:
+    cache = call.fallback_for if call.occurrence is Occurrence.AS_FALLBACK else None
+    if not profile.is_concurrent:
+        yield Gap.NOT_CONCURRENT
+    elif call.occurrence is Occurrence.AFTER_START:
+        yield from faults.lasting_failures(profile, call)
+    elif cache is None or not any(map(_is_lookup, profile.calls_to(cache))):
+        yield Gap.COLD_CALL
+    else:
+        for failure in faults.lasting_failures(profile, call):
+            refill = replace(failure, stage=Stage.SLOW, procedure=Procedure.REFILL, context=(_forged_miss(cache),))
+            yield replace(refill, needs_outcome=True, only_for=_NAME)
+
+
+def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    trial = history.trial
+    call = profile.all_calls.get((trial.dependency, trial.call))
+    if call is not None and call.occurrence is Occurrence.AFTER_START:
+        return _judge_first_send(history, profile, call, knowledge)
+    if trial.procedure is Procedure.REFILL:
+        return _judge_refill(history, profile, knowledge)
+    if trial.only_for == _NAME:
+        return _judge_forged_miss(history, profile, knowledge)
+    if not history.has_response:
+        return Gap.NO_OUTCOME
+    return _judge_read_back(history, profile, knowledge) if trial.procedure is Procedure.READ_BACK else None
+
+
+def _judge_forged_miss(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    """Compare a miss with the earlier outage of the same dependency."""
+    cache = history.trial.dependency
+    outage = knowledge.past.get(faults.outage(profile, [cache]).key)
+    if outage is None or outage.outcome.kind is OutcomeKind.NO_RESPONSE:
+        return Gap.NO_OUTCOME
+    if outage.outcome.is_good:
+        return None
+    if outage.has_service_exited:  # The request may have been in the middle of its fallback.
+        return SERVICE_EXITED
+    answered = [call for call in history.calls if call.outcome is CallOutcome.ANSWERED]
+    reads = [call for call in answered if call.proxy != cache and (call.kind is CallKind.READ or may_write(call))]
+    further_reads = Counter(map(call_key, reads)) - Counter(map(call_key, profile.last_calls))
+    refills = [call for call in answered if call.proxy == cache and call.kind is CallKind.WRITE]
+    lookups = max(call.count for call in profile.calls_to(cache) if call.kind is CallKind.READ)
+    # Values may differ, because the cached ones can be older than those of the source.
+    is_usual = history.outcome.is_good and not history.outcome.lacks_content
+    if not (is_usual and further_reads and len(refills) >= lookups):
+        return NOT_A_CACHE
+    source, _ = next(iter(further_reads))
+    return Weakness(Severity.LOW, CacheRequired(source, outage.outcome), "no_fallback")
+
+
+def _judge_read_back(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    """Judge what other requests have returned after a failed invalidation."""
+    if not history.outcome.is_good or history.outcome.status == HTTPStatus.ACCEPTED or history.wrong_responses == ():
+        return None
+    if history.wrong_responses is None:
+        return NOT_VISIBLE
+    readers = tuple(response.request for response in history.wrong_responses)
+    evidence = OldValueServed(readers, knowledge.settings.recovery_seconds, history.outcome)
+    return Weakness(Severity.MEDIUM, evidence, f"{profile.name}:stale")
+
+
+def _judge_refill(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    """Judge the responses that have followed a miss in Redis during which the source failed."""
+    if history.wrong_responses is None:
+        return NOT_COMPARABLE
+    if not history.wrong_responses:
+        return None if history.has_response else Gap.NO_OUTCOME
+    return _poisoned(profile, FailureCached(knowledge.settings.recovery_seconds, history.wrong_responses[0].outcome))
+
+
+def _judge_first_send(history: History, profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Judgment:
+    """Judge a cache in the service's memory. A value that has merely changed may be due to the restart."""
+    later_calls = (*history.calls, *history.later_calls)
+    if any(call_key(other) == call.key and other.outcome is CallOutcome.ANSWERED for other in later_calls):
+        return None
+    if not history.recovery.is_complete:
+        return NOT_COMPARABLE
+    if profile.content.missing_from(history.recovery.content):
+        seconds = knowledge.settings.recovery_seconds
+        return _poisoned(profile, FailureCached(seconds, profile.outcome), grace_seconds=seconds)
+    return NOT_COMPARABLE if profile.content.changed_in(history.recovery.content) else None
+
+
+def _poisoned(profile: RequestProfile, evidence: FailureCached, grace_seconds: float = 0.0) -> Weakness:
+    return Weakness(Severity.HIGH, evidence, f"{profile.name}:poisoned", grace_seconds)
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    request = request_label(finding.site.request)
+    name = without_backticks(dependency.name)
+    evidence: CacheRequired | OldValueServed | FailureCached = finding.evidence
+    outcome = describe_outcome(evidence.outcome)
+    if isinstance(evidence, CacheRequired):
+        source = without_backticks(evidence.source)
+        return Description(
+            title=f"No fallback for the cache {name}",
+            text=f"When the scan forced a cache miss, {request} read from {source} and succeeded. But with {name} "
+            f"down, it {outcome}.",
+            fix=f"Treat an error of {name} as a miss, and ignore a failure to store the value, provided that {source} "
+            "can bear the load.",
+        )
+    afterwards = f"{format_duration(evidence.waited_seconds)} after {name} was back"
+    if isinstance(evidence, OldValueServed):
+        readers = format_names([request_label(reader) for reader in evidence.readers])
+        return Description(
+            title=f"Stale cache in {name}: {without_backticks(finding.site.request)}",
+            text=f"When {finding.site.call} failed, {request} {outcome}, but {readers} still returned the old value "
+            f"{afterwards}.",
+            fix="Let the request fail if the entry cannot be updated, or let entries expire soon.",
+            problem=Problem.STALE_CACHE,
+        )
+    result = "returned wrong content" if evidence.outcome.is_good else outcome
+    return Description(
+        title=f"Poisoned cache when {name} fails: {without_backticks(finding.site.request)}",
+        text=f"When {finding.site.call} failed during a cache miss, {request} still {result} {afterwards}.",
+        fix="Write to the cache only after the call has succeeded.",
+    )
+
+
+CHECK = Check(
+    name=_NAME,
+    summary="A request does without its cache if that is down, and a failed call leaves no wrong value in it.",
+    plan=plan,
+    judge=judge,
+    describe=describe,
+    compares_requests=True,
+    compares_trials=True,
+)

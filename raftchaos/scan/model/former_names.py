@@ -1,0 +1,57 @@
+"""The checks of 0.1.0 that have been merged into others. Options, accepted findings and replay IDs may still name them.
+
+A merged check ends the cause of each weakness with a word that tells which former check has reported it. So each former
+fingerprint stands for exactly one current fingerprint, and accepts no other weakness than it used to.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from raftchaos.experiments.results.scan_report import AcceptedFinding
+
+
+class FormerCheck(NamedTuple):
+    """The place of a former check among the current ones."""
+
+    successor: str
+    """The name of the check, or of its part, that reports the same weaknesses."""
+    cause_suffix: str
+    """The word that the successor appends to their causes."""
+    is_of_workers: bool = False
+
+    def former_cause(self, cause: str) -> str | None:
+        """Return the cause that a weakness of the successor used to have, or None if another check has reported it."""
+        former_cause, _, suffix = cause.rpartition(":")
+        return former_cause if suffix == self.cause_suffix else None
+
+
+FORMER_CHECKS: Final = {
+    "cache_fallback": FormerCheck("cache", "no_fallback"),
+    "crash_retry": FormerCheck("unsafe_retry.crash", "crash"),
+    "deployment_invariant": FormerCheck("invariant.deployment", "deployment"),
+    "leaked_transaction": FormerCheck("leak.transaction", "transaction"),
+    "poisoned_cache": FormerCheck("cache", "poisoned"),
+    "stale_cache": FormerCheck("cache", "stale"),
+    "worker_exit": FormerCheck("recovery", "worker_exited", is_of_workers=True),
+    "worker_stall": FormerCheck("recovery", "worker_stalled", is_of_workers=True),
+    "worker_subscription": FormerCheck("background", "worker_subscription", is_of_workers=True),
+}
+
+
+def current_fingerprint(fingerprint: str) -> str:
+    """Return the fingerprint that a weakness has today. One that names no former check stays as it is."""
+    name, *details = fingerprint.split(":")
+    former = FORMER_CHECKS.get(name)
+    if former is None:
+        return fingerprint
+    check, _, _ = former.successor.partition(".")
+    return ":".join((check, *details, former.cause_suffix))
+
+
+def with_current_fingerprints(accepted: Iterable[AcceptedFinding]) -> tuple[AcceptedFinding, ...]:
+    """Return accepted findings under the fingerprints that they have today."""
+    return tuple(replace(entry, fingerprint=current_fingerprint(entry.fingerprint)) for entry in accepted)

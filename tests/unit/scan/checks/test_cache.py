@@ -1,0 +1,145 @@
+"""The cache check, with uses of Redis that only resemble a cache."""
+
+from __future__ import annotations
+
+import dataclasses
+
+import pytest
+
+from raftchaos.proxy.protocols.redis.misses import with_absent_key
+from raftchaos.proxy.results.calls import Call
+from raftchaos.scan.checks import cache
+from raftchaos.scan.checks.framework.check import SERVICE_EXITED, Weakness
+from raftchaos.scan.engine.coverage import fingerprint
+from raftchaos.scan.history.requests import History, Recovery, Response
+from raftchaos.scan.model.cases import NotApplicable
+from raftchaos.scan.model.former_names import current_fingerprint
+from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.trials import Procedure, Trial
+from raftchaos.scan.planning import faults, interruptions
+from tests.support.scan_traces import (
+    bad,
+    call,
+    good,
+    in_sequence,
+    judged,
+    knowledge_of,
+    profile,
+)
+
+# ---- The lookup
+
+GET = call("redis", "GET")
+SET = call("redis", "SET")
+SELECT = call("postgresql", "SELECT items")
+
+
+@pytest.mark.parametrize(
+    ("usual", "after_miss", "outcome", "is_weakness"),
+    [
+        pytest.param([GET], [GET, SELECT, SET], good(), True, id="cache"),
+        pytest.param([GET], [GET, SELECT, SET], bad(401), False, id="session"),
+        pytest.param([GET, SELECT], [GET, SET, SELECT], good(), False, id="limit"),
+        pytest.param([GET, GET], [GET, GET, SELECT, SET], good(), False, id="limit and cache"),
+    ],
+)
+def test_only_a_cache_needs_a_fallback(
+    usual: list[Call], after_miss: list[Call], outcome: Outcome, is_weakness: bool
+) -> None:
+    request = profile("GET /items", usual)
+    knowledge = knowledge_of(request)
+    outage, miss = (item for item in cache.plan(request, request.calls[0], knowledge) if isinstance(item, Trial))
+    knowledge.remember(History(outage, bad(), 0.1, True))
+    judgment = cache.judge(History(miss, outcome, 0.1, True, tuple(after_miss)), request, knowledge)
+    assert isinstance(judgment, Weakness) is is_weakness
+
+
+def test_an_exit_during_the_outage_does_not_show_that_a_fallback_is_missing() -> None:
+    request = profile("GET /items", [GET])
+    knowledge = knowledge_of(request)
+    outage, miss = (item for item in cache.plan(request, request.calls[0], knowledge) if isinstance(item, Trial))
+    knowledge.remember(History(outage, bad(), 0.1, True, recovery=Recovery(exit_code=1)))
+    assert cache.judge(History(miss, good(), 0.1, True, (GET, SELECT, SET)), request, knowledge) == SERVICE_EXITED
+
+
+def test_a_miss_changes_only_a_complete_first_key() -> None:
+    name = b"*3\r\n$4\r\nHGET\r\n"
+    assert with_absent_key(name + b"$1\r\na\r\n$1\r\nb\r\n") == name + b"$18\r\n{a}:raftchaos-miss\r\n$1\r\nb\r\n"
+    assert with_absent_key(name + b"$9\r\nab") == name + b"$9\r\nab"
+
+
+# ---- The invalidation
+
+RENAME = profile("PUT /name", [call("postgresql", "UPDATE users"), call("redis", "SET"), call("redis", "INCR")])
+READER = profile("GET /name", [call("redis", "GET")])
+FAILURE = faults.lasting_failures(RENAME, RENAME.calls[1])[0]
+READ_BACK = interruptions.read_back(FAILURE, (READER.name,))
+
+
+@pytest.mark.parametrize(
+    ("outcome", "readers", "expected"),
+    [(bad(), [READER], FAILURE), (good(), [READER], READ_BACK), (good(), [], cache.NOT_VISIBLE)],
+)
+def test_only_an_ignored_failure_is_read_back(outcome, readers, expected):
+    knowledge = knowledge_of(RENAME, *readers)
+    knowledge.remember(History(FAILURE, outcome, 0.1, took_effect=True))
+    assert cache.plan(RENAME, RENAME.calls[1], knowledge)[0] == expected
+
+
+def test_a_counter_may_be_lost():
+    (reason,) = cache.plan(RENAME, RENAME.calls[2], knowledge_of(RENAME, READER))
+    assert isinstance(reason, NotApplicable)
+
+
+@pytest.mark.parametrize(
+    ("responses", "expected"),
+    [
+        ((Response(READER.name, good(), 0.1),), cache.OldValueServed((READER.name,), 10.0, good())),
+        ((), None),
+        (None, cache.NOT_VISIBLE),
+    ],
+)
+def test_the_responses_decide(responses, expected):
+    history = History(READ_BACK, good(), 0.1, took_effect=True, wrong_responses=responses)
+    assert judged(cache.CHECK, RENAME, history) == expected
+
+
+# ---- The call to the source
+
+PRODUCT = profile("GET /product", [call("redis", "GET")])
+
+
+@pytest.mark.parametrize(
+    ("responses", "expected"),
+    [
+        ((Response(PRODUCT.name, bad(404), 0.1),), cache.FailureCached(10.0, bad(404))),
+        ((), None),
+        (None, cache.NOT_COMPARABLE),
+    ],
+)
+def test_the_call_behind_a_cache_fails_during_a_miss(responses, expected):
+    knowledge = knowledge_of(PRODUCT)
+    fallback = in_sequence([call("postgresql", "SELECT products")])
+    knowledge.remember(History(faults.outage(PRODUCT, ["redis"]), good(), 0.1, took_effect=True, calls=fallback))
+    request = knowledge.profiles[PRODUCT.name]
+    trial = cache.plan(request, request.other_calls[0], knowledge)[0]
+    assert trial.dependencies == ("redis", "postgresql")
+    history = History(trial, good(), 0.1, took_effect=True, wrong_responses=responses)
+    assert judged(cache.CHECK, request, history) == expected
+
+
+def test_each_kind_of_weakness_has_the_fingerprint_of_its_former_check():
+    items = profile("GET /items", [GET])
+    knowledge = knowledge_of(items)
+    outage, miss = cache.plan(items, items.calls[0], knowledge)
+    knowledge.remember(History(outage, bad(), 0.1, took_effect=True))
+    wrong = (Response(items.name, good(), 0.1),)
+    refill = dataclasses.replace(miss, procedure=Procedure.REFILL)
+    histories = {
+        "cache_fallback:redis": History(miss, good(), 0.1, took_effect=True, calls=(GET, SELECT, SET)),
+        "stale_cache:redis:GET /items": History(READ_BACK, good(), 0.1, took_effect=True, wrong_responses=wrong),
+        "poisoned_cache:redis:GET /items": History(refill, good(), 0.1, took_effect=True, wrong_responses=wrong),
+    }
+    for former, history in histories.items():
+        weakness = cache.judge(history, items, knowledge)
+        assert fingerprint(cache.CHECK, history.trial, weakness) == current_fingerprint(former)
