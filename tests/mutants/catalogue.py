@@ -198,6 +198,12 @@ MUTANTS = (
         "pass",
     ),
     Mutant(
+        "a restarted peer reports the faults that remain from before",
+        "peer.agent.reconcile:_report_stuck_leftovers",
+        "is_leftover is_unreported",
+        "unit/peer/agent/test_agent.py",
+    ),
+    Mutant(
         "the failed revert of a node that was lost counts toward the blast radius",
         "cluster.state_machine.apply.reverts:record_late_failure",
         "REVERT_FAILED",

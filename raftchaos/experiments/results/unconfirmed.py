@@ -115,7 +115,7 @@ def _advice(fault: UnconfirmedFault) -> str:
         return "Run `raftchaos fault revert --all` on the machine of the removed node."
     if fault.status is UnconfirmedStatus.REVERT_FAILED:
         return "Remove the cause of the failure; the node keeps trying to revert."
-    # A restarted peer counts as lost until it has reverted what its predecessor left.
+    # A restarted peer counts as lost until it has reverted what its predecessor left, or reported a failure.
     return (
         "Start or reconnect the peer of the lost node, or run `raftchaos fault revert --all` on its machine. "
         "If the peer is running, that command says why the revert fails."

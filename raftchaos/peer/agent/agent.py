@@ -71,6 +71,7 @@ class Agent:
         self._offered_at: dict[RunId, float] = {}
         # The earliest time at which each refused injection may be attempted again.
         self._retry_start_at: dict[RunId, float] = {}
+        self._started_at = peer.clock.boot()
         self._is_log_replayed = False
         self._is_stopping = False
         self._wakeup = asyncio.Event()
@@ -229,6 +230,7 @@ class Agent:
             log_replayed=self._is_log_replayed,
             earlier_faults_reverted=self._executor.has_reverted_leftovers,
             executor_ready=self._executor.ready,
+            uptime_seconds=now - self._started_at,
             halted=self._halts.halted,
             stopping=self._is_stopping,
             local_runs=self._runs,

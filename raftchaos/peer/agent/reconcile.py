@@ -23,8 +23,10 @@ from typing import Final
 
 from raftchaos.cluster.planning.blast_radius import fault_keys, faults_conflict
 from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common import limits
 from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.experiments.results.unconfirmed import UnconfirmedStatus
 from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.runs import ANY_NODE, Effect, Run
@@ -108,6 +110,8 @@ class View:
     """Whether all faults of earlier incarnations have been reverted."""
     executor_ready: bool
     """Whether the executor, the component that injects and reverts faults, is ready."""
+    uptime_seconds: float = 0.0
+    """The time since this incarnation began."""
     halted: bool = False
     """Whether this node has received a halt directly. `state.halted` covers the halts in the replicated log."""
     stopping: bool = False
@@ -163,6 +167,7 @@ def reconcile(view: View) -> Decision:
         for run_id in sorted(view.state.runs):
             actions.extend(_reconcile_desired(view, view.state.runs[run_id], grant_epochs, offered_at))
         actions.extend(_confirm_untracked(view))
+        actions.extend(_report_stuck_leftovers(view))
     return Decision(tuple(actions), grant_epochs, offered_at)
 
 
@@ -322,6 +327,23 @@ def _confirm_untracked(view: View) -> Iterator[Action]:
         # The runs of earlier incarnations are confirmed by the registration.
         if was_never_started and _is_own_run(view, view.state.unreverted_runs[run_id].run):
             yield ReportFinished(run_id, RunStatus.INTERRUPTED, str(InterruptReason.LEASE))
+
+
+def _report_stuck_leftovers(view: View) -> Iterator[Action]:
+    """Report the runs of earlier incarnations that the reaper has failed to revert for as long as any revert may take.
+
+    The cluster would otherwise take this node for lost, and assume that its faults have ended with its lease.
+    """
+    if view.earlier_faults_reverted or view.uptime_seconds < limits.REVERT_FAILURE_TIMEOUT:
+        return
+    for fault in unconfirmed_faults(view.state, node=view.node):
+        run_id = RunId.parse(fault.run)
+        is_leftover = fault.run in view.unfinished_runs and run_id not in view.local_runs
+        is_unreported = fault.status in (UnconfirmedStatus.LIVE, UnconfirmedStatus.NODE_LOST)
+        if is_leftover and is_unreported and not fault.is_node_removed and fault.run not in view.one_shot_injected:
+            subject = " on ".join(filter(None, (", ".join(fault.faults), ", ".join(fault.targets))))
+            problem = f"{subject} remains from before the peer's restart; the peer's log says why"
+            yield ReportFinished(run_id, RunStatus.REVERT_FAILED, problem)
 
 
 def _may_request(view: View, run: Run, offered_at: Mapping[RunId, float]) -> bool:

@@ -148,6 +148,29 @@ async def test_a_restarted_peer_injects_no_run_of_its_previous_incarnation(clust
     assert restarted.proxy.injections == []
 
 
+@pytest.mark.parametrize("was_lost", [False, True])
+async def test_a_restarted_peer_reports_a_fault_that_its_reaper_cannot_revert(
+    cluster: AgentCluster, was_lost: bool
+) -> None:
+    await cluster.add("b")
+    node = await cluster.add("a")
+    run = (await cluster.task())._replace(node="a")
+    await until(status_is(node, run, ACTIVE))
+    await node.kill()
+    if was_lost:
+        assert (await cluster.say(NodeFailed(1, "a", 1)))["ok"]
+    cluster.network.kill("a")
+    restarted = await cluster.add("a", 2, register=False)
+    await until(status_is(restarted, run, INTERRUPTED if was_lost else ACTIVE))
+    cluster.clock.shift += limits.REVERT_FAILURE_TIMEOUT
+
+    def is_known_active() -> bool:
+        return run in restarted.state.unreverted_runs and restarted.state.unreverted_runs[run].is_known_active
+
+    await until(is_known_active)
+    assert "on proxy:web remains from before the peer's restart" in restarted.state.unreverted_runs[run].run.reason
+
+
 async def test_a_revert_by_the_reaper_interrupts_the_run_with_the_recorded_effects(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     run = await cluster.task()
