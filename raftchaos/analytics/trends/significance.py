@@ -164,7 +164,11 @@ def drift_test(increments: Floats) -> SlopeTest:
 
 
 def random_walk_p_value(increments: Floats) -> float:
-    """Return the two-sided p-value of a t-test that the mean of independent `increments` is 0."""
+    """Return the two-sided p-value of a t-test that the mean of independent `increments` is 0.
+
+    This is `drift_test` without its allowance for autocorrelation, which would hide the rise of a curve.
+    """
+    # `Autocorrelation` counts n − 2 degrees of freedom. That is one too few for a mean, which errs toward no trend.
     standard_error = float(np.std(increments, ddof=2) / np.sqrt(len(increments)))
     mean = Estimate(float(increments.mean()), standard_error)
     return _t_test(mean, Autocorrelation(0.0, len(increments)), increments).p_value

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import logging
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from raftchaos.common.errors import ProxyUnavailable
 from raftchaos.common.identity.unix_socket import listener_pid
@@ -16,6 +17,8 @@ from raftchaos.proxy.control.messages import ProcessInfo
 from raftchaos.proxy.control.process_handle import CONTROL_BUSY_TIMEOUT, ProxyProcessHandle
 from raftchaos.proxy.control.protocol import call_all
 from raftchaos.proxy.control.socket_paths import draining_socket_paths
+
+_RETRY_SECONDS: Final = 0.05
 
 log = logging.getLogger("raftchaos.proxy")
 
@@ -47,13 +50,16 @@ async def connect_to_inherited(socket_path: Path, clock: Clock) -> InheritedProc
         pid = listener_pid(socket_path)
         if not pid:
             return None
-        with contextlib.suppress(ProcessLookupError):
+        try:
             handle = ProxyProcessHandle(pid, None)
-            if handle.is_stopped or clock.boot() - started_at > CONTROL_BUSY_TIMEOUT:
-                log.warning("killing the proxy process %d, which does not respond; this closes its connections", pid)
-                await handle.wait_or_kill(0.0)
-                return None
-            handle.release()
+        except ProcessLookupError:
+            return None
+        if handle.is_stopped or clock.boot() - started_at > CONTROL_BUSY_TIMEOUT:
+            log.warning("killing the proxy process %d, which does not respond; this closes its connections", pid)
+            await handle.wait_or_kill(0.0)
+            return None
+        handle.release()
+        await asyncio.sleep(_RETRY_SECONDS)
 
 
 def inherited_proxy_addresses(socket_path: Path) -> dict[str, str]:
