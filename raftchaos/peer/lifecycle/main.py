@@ -12,7 +12,7 @@ import gc
 import logging
 import resource
 import signal
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -32,6 +32,7 @@ from raftchaos.peer.config import PeerSettings
 from raftchaos.peer.lifecycle.membership import open_replica
 from raftchaos.peer.lifecycle.reload import Invocation, Reloader
 from raftchaos.peer.lifecycle.shutdown import await_unwrapped
+from raftchaos.peer.lifecycle.stop_signals import STOP_SIGNALS, set_shutdown_deadline
 from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.peer.wiring import Peer
 from raftchaos.proxy.control.inherited import shut_down_inherited
@@ -54,6 +55,7 @@ def run(
     settings: PeerSettings,
     directory: DataDirectory,
     token_text: str,
+    early_signals: Sequence[signal.Signals],
     *,
     invocation: Invocation | None = None,
     eager: bool = False,
@@ -63,6 +65,7 @@ def run(
 
     Args:
         token_text: The token for joining a cluster, taken from the environment. It is empty if there is none.
+        early_signals: Receives the stop signals that arrive before the event loop handles them.
         invocation: How the peer is started again after a reload, or None if it cannot be reloaded.
         eager: Whether to start the child processes for document validation and for probes immediately. By default, they
             start on demand.
@@ -81,7 +84,12 @@ def run(
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
         stop_requested = asyncio.Event()
         reloader = Reloader(settings, invocation, partial(_request_stop, stop_requested))
-        runner.run(_run(settings, directory, token_text, usage_lock, stop_requested, reloader, eager=eager))
+
+        async def run_with_signal_handlers() -> None:
+            _install_signal_handlers(stop_requested, reloader, early_signals)
+            await _run(settings, directory, token_text, usage_lock, stop_requested, reloader, eager=eager)
+
+        runner.run(run_with_signal_handlers())
     if reloader.is_cancelled:  # The signal may have come before the peer had control of its proxies, or after.
         shut_down_inherited(settings.proxy_socket)
     return reloader.is_requested
@@ -112,7 +120,6 @@ async def _run(
 ) -> None:
     if eager:
         validator_pool.prepare()
-    _install_signal_handlers(stop_requested, reloader)
     clock = SystemClock()
     try:
         # Record this start of the peer in the data directory.
@@ -170,25 +177,24 @@ def _stop_without_owners(usage_lock: UsageLock, owners_lock: UsageLock, stop_req
         )
 
 
-def _install_signal_handlers(stop_requested: asyncio.Event, reloader: Reloader) -> None:
+def _install_signal_handlers(
+    stop_requested: asyncio.Event, reloader: Reloader, early_signals: Sequence[signal.Signals]
+) -> None:
     def on_signal(number: signal.Signals) -> None:
         LOGGER.info("%s: shutting down", number.name)
         reloader.cancel()
         _request_stop(stop_requested)
 
-    for number in (signal.SIGTERM, signal.SIGINT):
+    for number in STOP_SIGNALS:
         asyncio.get_running_loop().add_signal_handler(number, on_signal, number)
+    if early_signals:
+        on_signal(early_signals[0])
 
 
 def _request_stop(stop_requested: asyncio.Event) -> None:
     if not stop_requested.is_set():
-        _set_shutdown_deadline()
+        set_shutdown_deadline()
     stop_requested.set()
-
-
-def _set_shutdown_deadline() -> None:
-    """Have the kernel kill this process if the shutdown hangs. The reaper then reverts the remaining faults."""
-    signal.alarm(limits.SHUTDOWN_TIMEOUT)
 
 
 async def _run_unless_stopped(stop_requested: asyncio.Event, coroutine: Coroutine[Any, Any, T]) -> T:
@@ -241,7 +247,7 @@ async def _serve(
 
 
 async def _shut_down(peer: Peer, peer_task: asyncio.Task[None]) -> None:
-    _set_shutdown_deadline()
+    set_shutdown_deadline()
     if not peer_task.done():
         with contextlib.suppress(TimeoutError, RaftchaosError):
             await peer.stop()

@@ -29,6 +29,7 @@ from raftchaos.common.subprocesses import spawn
 from raftchaos.common.text import join_names
 from raftchaos.peer.agent.proxy_config import listen_on, parse_configured_proxy, validate_proxy
 from raftchaos.peer.config import PeerSettings
+from raftchaos.peer.lifecycle.stop_signals import STOP_SIGNALS
 from raftchaos.peer.toxiproxy.config_file import read_definitions
 from raftchaos.proxy.control.inherited import inherited_proxy_addresses
 
@@ -63,7 +64,7 @@ class Invocation:
         for handler in logging.getLogger().handlers:
             handler.flush()
         try:
-            spawn.replace_this_process(self.command, {**self.environment, _CHILDREN_VARIABLE: child_pids})
+            spawn.replace_this_process(self.command, {**self.environment, _CHILDREN_VARIABLE: child_pids}, STOP_SIGNALS)
         except OSError as error:
             raise HostEnvironmentError(
                 f"cannot execute {self.command[0]}: {error.strerror}",

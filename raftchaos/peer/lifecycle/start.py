@@ -12,6 +12,7 @@ import gc
 import importlib
 import logging
 import os
+import signal
 from typing import Final
 
 from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, UnsupportedFormat
@@ -25,6 +26,7 @@ from raftchaos.faults.journal.mirror import JournalMirror
 from raftchaos.faults.reaper.supervisor import restore_journal, start_reaper, start_reaper_for_dead_main
 from raftchaos.peer.agent.data_directory import DataDirectory
 from raftchaos.peer.config import TOXIPROXY_TOKEN_VARIABLE, PeerSettings
+from raftchaos.peer.lifecycle.stop_signals import remember_stop_signals
 
 JOIN_TOKEN_VARIABLE: Final = "RAFTCHAOS_JOIN_TOKEN"
 LOGGER = logging.getLogger(__name__)
@@ -41,6 +43,13 @@ def run_peer(settings: PeerSettings, *, eager: bool = False, usage_lock: UsageLo
     Raises:
         RaftchaosError: If an error stops the peer.
     """
+    with remember_stop_signals() as early_signals:
+        return _run_peer(settings, early_signals, eager=eager, usage_lock=usage_lock)
+
+
+def _run_peer(
+    settings: PeerSettings, early_signals: list[signal.Signals], *, eager: bool, usage_lock: UsageLock | None
+) -> int:
     original_environment = dict(os.environ)
     # Remove the tokens first, so that no child process inherits them.
     token_text = os.environ.pop(JOIN_TOKEN_VARIABLE, "")
@@ -81,7 +90,15 @@ def run_peer(settings: PeerSettings, *, eager: bool = False, usage_lock: UsageLo
             gc.enable()
             collect_inherited_children()
             invocation = Invocation.of_this_process(original_environment) if usage_lock is None else None
-            is_reload = run(settings, directory, token_text, invocation=invocation, eager=eager, usage_lock=usage_lock)
+            is_reload = run(
+                settings,
+                directory,
+                token_text,
+                early_signals,
+                invocation=invocation,
+                eager=eager,
+                usage_lock=usage_lock,
+            )
         finally:
             directory.close()
         if is_reload and invocation is not None:

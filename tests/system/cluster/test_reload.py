@@ -189,6 +189,16 @@ def test_stopping_for_good_names_the_proxies_and_ends_every_process(peer: Copied
     peer.wait_childless()
 
 
+def test_a_signal_during_a_reload_stops_the_peer_for_good(peer: CopiedPeer, client: KeptAliveHttp) -> None:
+    signal_during_import = f"import os, signal\nif os.getpid() == {peer.pid}: signal.raise_signal(signal.SIGTERM)\n"
+    peer.version_file.write_text(signal_during_import + peer.version_file.read_text())
+    peer.post("/api/v1/reload", timeout=60)
+    assert peer.wait_exit(60) == 0
+    assert "closing the proxy web" in peer.output()
+    peer.wait_childless()
+    assert client.ask() != 200
+
+
 def test_peers_that_reload_together_change_their_protocol_without_losing_traffic(
     shop: Shop, cluster: Cluster, peer: CopiedPeer, client: KeptAliveHttp
 ) -> None:

@@ -30,7 +30,7 @@ limits.SHUTDOWN_TIMEOUT = 1
 
 async def main():
     asked = asyncio.Event()
-    _install_signal_handlers(asked, Reloader(None, None, asked.set))
+    _install_signal_handlers(asked, Reloader(None, None, asked.set), [])
     hanging = asyncio.get_running_loop().run_in_executor(None, time.sleep, 50)
     os.kill(os.getpid(), signal.SIGTERM)
     await asked.wait()
