@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Sequence
 from importlib.metadata import entry_points
 from pathlib import Path
 from types import ModuleType
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from raftchaos.common.errors import UsageError
 from raftchaos.scan import checks as built_in_package
@@ -98,17 +98,17 @@ def _merged_into(check: BaseCheck) -> dict[str, FormerCheck]:
 
 def _without_weaknesses_of(former_checks: Sequence[FormerCheck], check: BaseCheck) -> BaseCheck:
     """Return a merged check that does not report what some of its former checks have reported."""
-    assert isinstance(check, Check | JobCheck), "only such checks have absorbed several"
-    judge_all: Callable[..., Judgment] = check.judge
+    merged: Any = check  # The arguments of its judge depend on its workload.
 
     def judge(*arguments: object) -> Judgment:
-        judgment = judge_all(*arguments)
+        judgment: Judgment = merged.judge(*arguments)
         is_left_out = isinstance(judgment, Weakness) and any(
             former.former_cause(judgment.cause) is not None for former in former_checks
         )
         return _LEFT_OUT if is_left_out else judgment
 
-    return dataclasses.replace(check, judge=judge)
+    narrowed: BaseCheck = dataclasses.replace(merged, judge=judge)
+    return narrowed
 
 
 def load_check_file(file: Path) -> BaseCheck:
