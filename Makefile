@@ -33,7 +33,7 @@ help:
 	@echo "make repetition-scans scan real applications for races and unsafe retries, and replay the findings: WORDS=kinto JOBS=2"
 	@echo "make verdicts     check verdicts against real services with known behavior (as root)"
 	@echo "make scans        scan three sample shops with planted weaknesses, replay the findings, and scan their repaired versions ten times each"
-	@echo "make data-scans   scan services on real libraries that damage data, and their repaired versions: WORDS=pony RUNS=5"
+	@echo "make data-scans   scan services on real libraries that damage data, and their repaired versions: WORDS=pottery RUNS=5"
 	@echo "make advice       apply each piece of library advice to its sample, and scan before and after: WORDS=knex or WORDS=python"
 	@echo "make job-queues   scan the workers of examples/workers, and check the table of their guide: WORDS=celery JOBS=4"
 	@echo "make test-compose test --compose and containers on a private Docker engine (as root); ENGINE= uses this machine's engine"
@@ -113,34 +113,39 @@ test-system-timing: $(READY)
 verdicts: $(READY)
 	$(BIN)/python -m tests.system.verdicts --times 2 --jobs $(or $(JOBS),10) $(WORDS)
 
+# In these targets, WORDS is an expression for pytest's -k. Whatever JOBS is, at most one scan runs for each core.
+APPLICATION_PYTEST = $(PYTEST) -v $(if $(BUSY),--busy $(BUSY))
+SCAN_PYTEST = $(APPLICATION_PYTEST) -n $(or $(JOBS),auto) --dist worksteal
+SELECTED = $(if $(WORDS),and ($(WORDS)))
+
 # docs/explanations/applications.md describes this suite. The first run installs the applications into build/applications/cache.
 applications: $(READY)
-	$(BIN)/python -m tests.applications $(if $(JOBS),--jobs $(JOBS)) $(if $(BUSY),--busy $(BUSY)) $(WORDS)
+	$(APPLICATION_PYTEST) -n $(or $(JOBS),6) --dist loadgroup tests/applications/test_experiments.py -k '$(WORDS)'
 
 # The same applications and five more, each started and scanned by `raftchaos scan`.
 applications-scan: $(READY)
-	$(BIN)/python -m tests.applications.scan --jobs $(or $(JOBS),2) $(WORDS)
+	$(SCAN_PYTEST) tests/applications/test_application_scans.py -k 'all_checks $(SELECTED)'
 
 # Seven applications, scanned only for what happens when a request arrives twice.
 repetition-scans: $(READY)
-	$(BIN)/python -m tests.applications.repetition_scans --jobs $(or $(JOBS),2) $(WORDS)
+	$(SCAN_PYTEST) tests/applications/test_application_scans.py -k 'repeated_requests $(SELECTED)'
 
 # tests/support/services/sample_shops describes the shops. A scan of a repaired shop must report nothing.
 scans: $(READY)
-	$(BIN)/python -m tests.system.scan weak --jobs $(or $(JOBS),3)
-	$(BIN)/python -m tests.system.scan repaired --times $(or $(RUNS),10) --jobs $(or $(JOBS),3)
+	$(SCAN_PYTEST) tests/applications/test_shop_scans.py -k 'weak $(SELECTED)'
+	$(SCAN_PYTEST) tests/applications/test_shop_scans.py -k 'repaired $(SELECTED)' --runs $(or $(RUNS),10)
 
-# tests/support/services/data_services describes the services.
+# tests/support/services/data_services describes the services. `advice` scans those for which there is advice.
 data-scans: $(READY)
-	$(BIN)/python -m tests.applications.data_scans --runs $(or $(RUNS),1) --jobs $(or $(JOBS),3) $(WORDS)
+	$(SCAN_PYTEST) tests/applications/test_sample_scans.py -k 'damages_data $(SELECTED)' --runs $(or $(RUNS),1)
 
 # docs/reference/advice.md lists the advice and its samples.
 advice: $(READY)
-	$(BIN)/python -m tests.applications.advice --jobs $(or $(JOBS),2) $(WORDS)
+	$(SCAN_PYTEST) tests/applications/test_sample_scans.py -k 'advice $(SELECTED)'
 
 # docs/guides/job-queues.md has the results. The first run installs the queues into build/applications/cache.
 job-queues: $(READY)
-	$(BIN)/python -m tests.applications.job_queues $(if $(JOBS),--jobs $(JOBS)) $(WORDS)
+	$(SCAN_PYTEST) tests/applications/test_job_queues.py -k '$(WORDS)'
 
 # With ENGINE=, the tests use this machine's engine, which must be idle and have the images python:3.13-slim and redis:7.
 ENGINE := $(BIN)/python -m tests.support.docker

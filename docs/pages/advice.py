@@ -19,7 +19,7 @@ For other libraries, it states the principle. Names in capitals stand for your o
 slowest normal call, and below a third of the scan's `--timeout`, since a request may wait for a ping and a connection
 as well. psycopg2 is recognized only on Linux, and not in a container.
 
-`make advice` tests each fix on the version that is named here. It scans a sample in
+Each fix is tested on the version that is named here. `tests/applications/test_sample_scans.py` scans a sample in
 `tests/support/services/data_services/samples`, expects the findings, and pastes in the code from the report. A second
 full scan must report neither those findings nor a new one. The fixes for races and retries are mostly examples on the
 models of a shop, and their samples are scanned only with the check concerned. The samples for MySQL run on MariaDB.

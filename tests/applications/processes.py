@@ -7,7 +7,7 @@ import os
 import signal
 import socket
 import subprocess
-import threading
+import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -25,16 +25,9 @@ _STOP_TIMEOUT_SECONDS = 5.0
 _POLL_SECONDS = 0.1
 _LOG_TAIL_CHARACTERS = 2000
 
-interrupted = threading.Event()
-"""Set by Ctrl-C and SIGTERM. Every wait then raises `Interrupted`, so that each thread stops its own processes."""
-
 
 class SuiteError(Exception):
     """Something could not be installed, started or observed."""
-
-
-class Interrupted(Exception):
-    """The user has stopped the suite."""
 
 
 class ServerCommand(NamedTuple):
@@ -57,14 +50,12 @@ def wait_until(condition: Callable[[], object], timeout: float, description: str
 
     Raises:
         SuiteError: The timeout has passed.
-        Interrupted: The user has stopped the suite.
     """
     deadline = time.monotonic() + timeout
     while not condition():
         if time.monotonic() > deadline:
             raise SuiteError(f"Waited {timeout:.0f} s in vain until {description}.")
-        if interrupted.wait(_POLL_SECONDS):
-            raise Interrupted
+        time.sleep(_POLL_SECONDS)
 
 
 class ProcessGroup(contextlib.ExitStack):
@@ -136,8 +127,6 @@ class ProcessGroup(contextlib.ExitStack):
     def _spawn(
         self, command: Command, environment: Mapping[str, str] | None, stdout_name: str, stderr_name: str
     ) -> Iterator[subprocess.Popen[bytes]]:
-        if interrupted.is_set():
-            raise Interrupted
         inherited = {
             name: value
             for name, value in os.environ.items()
@@ -161,6 +150,14 @@ class ProcessGroup(contextlib.ExitStack):
 
     def _tail(self, file_name: str) -> str:
         return (self.folder / file_name).read_text(errors="replace")[-_LOG_TAIL_CHARACTERS:]
+
+
+@contextlib.contextmanager
+def scratch_processes(name: str) -> Iterator[ProcessGroup]:
+    """Yield a group whose folder is temporary. Unlike pytest's folders, it is open to PostgreSQL's own user."""
+    with tempfile.TemporaryDirectory(prefix=f"raftchaos-{name}-") as folder, ProcessGroup(Path(folder)) as processes:
+        processes.folder.chmod(0o711)
+        yield processes
 
 
 def _stop(process: subprocess.Popen[bytes]) -> None:

@@ -50,8 +50,6 @@ _PAUSE_FACTOR = 5
 class Result:
     """A verdict with its grade, and the evidence on both sides."""
 
-    application: str
-    experiment: str
     verdict: Verdict
     reason: str
     truth: Sequence[Verdict]
@@ -60,7 +58,6 @@ class Result:
     problems: Mapping[str, int]
     """How often the client saw each kind of wrong response."""
     duplicate_rows: int
-    seconds: float
 
 
 @contextlib.contextmanager
@@ -110,7 +107,6 @@ class Runner:
 
     def run(self, experiment: Experiment) -> Result:
         """Run an experiment with the command line, and grade its verdict."""
-        started_at = time.monotonic()
         usages = {page: self._measure_usage(page, experiment.dependency) for page in experiment.pages}
         earlier_duplicates = self._count_duplicate_rows(experiment)
         with contextlib.ExitStack() as stack:
@@ -134,8 +130,6 @@ class Runner:
         verdict = Verdict(task["verdict"] or Verdict.INCONCLUSIVE)
         problems = [request.problem for page in observations.values() for request in page if request.problem]
         return Result(
-            application=self._application.name,
-            experiment=experiment.name,
             verdict=verdict,
             reason=task["reason"],
             truth=sorted(truth),
@@ -143,7 +137,6 @@ class Runner:
             pages=evidence,
             problems=dict(collections.Counter(problems)),
             duplicate_rows=duplicate_rows,
-            seconds=round(time.monotonic() - started_at, 1),
         )
 
     def _start_peer(self) -> None:

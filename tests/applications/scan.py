@@ -1,28 +1,20 @@
-"""Scan the real applications, each started by `raftchaos scan` and configured with the true addresses of its servers.
-
-Most findings have no independent truth, so a person must confirm them. The exit code is 0 if every scan ended with a
-verdict, reported the application's known weaknesses and replayed each finding, and 2 otherwise.
-"""
+"""Scan a real application, which `raftchaos scan` starts and which has the true addresses of its servers."""
 
 from __future__ import annotations
 
-import argparse
 import json
 import shlex
-import signal
 import sys
-import tempfile
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from pathlib import Path
 
 import msgspec
 import yaml
+from tests.support.live_scans import live_scan
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.scan.results.scan_result import Finding, ReportWithResult
+from raftchaos.scan.results.scan_result import Finding, ReportWithResult, ScanResult
 from tests.applications import dependencies
 from tests.applications.application import (
     SECRETS_FOLDER,
@@ -32,17 +24,9 @@ from tests.applications.application import (
     KnownWeakness,
     application_document,
 )
-from tests.applications.catalog import FLOW_APPLICATIONS, SCANNED_APPLICATIONS
-from tests.applications.client import PASSWORD, UnexpectedResponse
+from tests.applications.client import PASSWORD
 from tests.applications.experiments import LEDGER_RECORD, Json
-from tests.applications.processes import (
-    START_TIMEOUT_SECONDS,
-    Interrupted,
-    ProcessGroup,
-    ServerCommand,
-    SuiteError,
-    interrupted,
-)
+from tests.applications.processes import START_TIMEOUT_SECONDS, ProcessGroup, ServerCommand, SuiteError
 from tests.support.paths import REPOSITORY_ROOT
 
 _RAFTCHAOS = Path(sys.executable).with_name("raftchaos")
@@ -50,26 +34,6 @@ _FLOWS = Path(__file__).with_name("flows")
 _PASSED = 0
 _FAILED = 1
 _SCAN_TIMEOUT_SECONDS = 900.0
-
-
-@dataclass(frozen=True)
-class Suite:
-    """A program of this package that scans some applications."""
-
-    module: str
-    description: str
-    applications: Sequence[Application | FlowApplication]
-    report_folder: str
-    checks: Sequence[str] = ()
-    """The checks to which the scans are limited, if any."""
-
-
-SUITE = Suite(
-    module="scan",
-    description=__doc__,
-    applications=(*FLOW_APPLICATIONS, *SCANNED_APPLICATIONS),
-    report_folder="build/applications",
-)
 
 
 def scanned_document(application: Application, base_url: str) -> Json:
@@ -136,96 +100,57 @@ def _prepare_pages(application: Application, deployment: Deployment) -> tuple[Se
     return server, ["--application", "application.yaml"]
 
 
-def scan(
-    application: Application | FlowApplication, processes: ProcessGroup, report_file: Path, options: Sequence[str]
-) -> None:
-    """Prepare an application's data, scan it with further options, print the result, and replay each finding.
+class PreparedApplication:
+    """An application with its data, its servers and a peer. Each scan starts the application itself."""
 
-    Raises:
-        SuiteError: The scan has no verdict or not the expected findings, or a finding did not occur in its replay.
-    """
-    server_ports = {name: dependencies.STARTERS[name](processes) for name in application.dependencies}
-    deployment = Deployment(processes, application.install(), free_port(), server_ports)
-    (processes.folder / SECRETS_FOLDER).mkdir()
-    if isinstance(application, FlowApplication):
-        server, request_options = _prepare_flows(application, deployment)
-    else:
-        server, request_options = _prepare_pages(application, deployment)
+    def __init__(
+        self, application: Application | FlowApplication, processes: ProcessGroup, options: Sequence[str]
+    ) -> None:
+        """Install and prepare the application. All of its scans get the `options`."""
+        self._processes = processes
+        server_ports = {name: dependencies.STARTERS[name](processes) for name in application.dependencies}
+        deployment = Deployment(processes, application.install(), free_port(), server_ports)
+        (processes.folder / SECRETS_FOLDER).mkdir()
+        if isinstance(application, FlowApplication):
+            self._server, request_options = _prepare_flows(application, deployment)
+        else:
+            self._server, request_options = _prepare_pages(application, deployment)
+        # The home folder is private, so that the user's own logins and settings have no effect.
+        folder_variables = ("HOME", "XDG_CONFIG_HOME", "XDG_STATE_HOME", "XDG_RUNTIME_DIR")
+        self._environment = dict.fromkeys(folder_variables, str(processes.folder))
+        self._options = [*request_options, *options, "--peer", self._start_peer(application.name)]
 
-    peer_address = f"127.0.0.1:{free_port()}"
-    peer_settings = {
-        "name": application.name,
-        "listen": peer_address,
-        "raft-listen": f"127.0.0.1:{free_port()}",
-        "data-dir": str(processes.folder / "peer"),
-        "secrets": str(processes.folder / SECRETS_FOLDER),
-    }
-    (processes.folder / "peer.yaml").write_text(yaml.safe_dump(peer_settings))
+    def scan(self, name: str, report_file: Path) -> ScanResult:
+        """Run the live scan of this name, and print its output. Raise `SuiteError` if it has no verdict."""
+        report_file.parent.mkdir(parents=True, exist_ok=True)
+        print(self._run(f"--report={report_file}", (_PASSED, _FAILED), name), flush=True)
+        return msgspec.json.decode(report_file.read_bytes(), type=ReportWithResult).result
 
-    # The home folder is private, so that the user's own logins and settings have no effect.
-    folder_variables = ("HOME", "XDG_CONFIG_HOME", "XDG_STATE_HOME", "XDG_RUNTIME_DIR")
-    environment = dict.fromkeys(folder_variables, str(processes.folder))
-    processes.start("peer", [_RAFTCHAOS, "peer", "--config", "peer.yaml"], environment)
-    processes.run([_RAFTCHAOS, "status", "--wait", "--peer", peer_address], environment)
+    def replay(self, finding: Finding) -> None:
+        """Replay a finding, and raise `SuiteError` if it does not occur again."""
+        self._run(f"--replay={finding.replay}", (_FAILED,))
 
-    def run_scan(option: str, exit_codes: tuple[int, ...]) -> str:
-        return processes.run(
-            [_RAFTCHAOS, "scan", *request_options, *options, "--peer", peer_address, option, "--", *server.command],
-            environment | dict(server.environment),
-            timeout=_SCAN_TIMEOUT_SECONDS,
-            exit_codes=exit_codes,
-        )
+    def _start_peer(self, name: str) -> str:
+        """Start a peer, and return its address."""
+        folder = self._processes.folder
+        address = f"127.0.0.1:{free_port()}"
+        settings = {
+            "name": name,
+            "listen": address,
+            "raft-listen": f"127.0.0.1:{free_port()}",
+            "data-dir": str(folder / "peer"),
+            "secrets": str(folder / SECRETS_FOLDER),
+        }
+        (folder / "peer.yaml").write_text(yaml.safe_dump(settings))
+        self._processes.start("peer", [_RAFTCHAOS, "peer", "--config", "peer.yaml"], self._environment)
+        self._processes.run([_RAFTCHAOS, "status", "--wait", "--peer", address], self._environment)
+        return address
 
-    output = run_scan(f"--report={report_file}", (_PASSED, _FAILED))
-    print(f"==== {application.name}\n{output}", flush=True)
-    findings = msgspec.json.decode(report_file.read_bytes(), type=ReportWithResult).result.findings
-    if isinstance(application, FlowApplication):
-        check_findings(application, findings)
-    for finding in findings:
-        run_scan(f"--replay={finding.replay}", (_FAILED,))
-
-
-def _try_scan(application: Application | FlowApplication, output_folder: Path, options: Sequence[str]) -> bool:
-    """Return whether `scan` has succeeded, and print the reason if not."""
-    report_file = output_folder / f"{application.name}-scan.json"
-    with tempfile.TemporaryDirectory(prefix=f"raftchaos-{application.name}-") as folder_name:
-        folder = Path(folder_name)
-        folder.chmod(0o711)  # PostgreSQL may run as another user.
-        try:
-            with ProcessGroup(folder) as processes:
-                scan(application, processes, report_file, options)
-        except Interrupted:
-            return False
-        except (SuiteError, UnexpectedResponse, OSError) as error:
-            print(f"The scan of {application.name} has failed: {error}", file=sys.stderr, flush=True)
-            return False
-    return True
-
-
-def main(suite: Suite) -> int:
-    """Scan the selected applications, and return the exit code."""
-    names = [application.name for application in suite.applications]
-    parser = argparse.ArgumentParser(prog=f"python -m tests.applications.{suite.module}", description=suite.description)
-    parser.add_argument("names", nargs="*", help=f"scan only these of {', '.join(names)}")
-    parser.add_argument("--output", type=Path, default=suite.report_folder, help="folder for the reports")
-    parser.add_argument("--jobs", type=int, default=1, help="number of applications that are scanned at the same time")
-    parser.add_argument(
-        "--options", type=shlex.split, default=[], help="further scan options, as in --options='--check timeout'"
-    )
-    arguments = parser.parse_args()
-    if unknown_names := set(arguments.names) - set(names):
-        parser.error(f"there is no application {', '.join(sorted(unknown_names))}")
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, lambda *_: interrupted.set())
-    arguments.output.mkdir(parents=True, exist_ok=True)
-    selected = [application for application in suite.applications if application.name in (arguments.names or names)]
-    options = [*(f"--check={name}" for name in suite.checks), *arguments.options]
-    if suite.checks:  # Synapse handles a room's messages one at a time, so most of its races cannot be tested.
-        options.insert(0, "--min-coverage=0")
-    with ThreadPoolExecutor(arguments.jobs) as pool:
-        scans = [pool.submit(_try_scan, application, arguments.output.resolve(), options) for application in selected]
-    return 0 if all(finished.result() for finished in scans) else 2
-
-
-if __name__ == "__main__":
-    sys.exit(main(SUITE))
+    def _run(self, option: str, exit_codes: Sequence[int], name: str | None = None) -> str:
+        with live_scan(name) as command:
+            return self._processes.run(
+                [*command, *self._options, option, "--", *self._server.command],
+                self._environment | dict(self._server.environment),
+                timeout=_SCAN_TIMEOUT_SECONDS,
+                exit_codes=exit_codes,
+            )

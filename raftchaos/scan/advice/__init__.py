@@ -3,5 +3,5 @@
 - `model` has the types, and `python`, `node` and `java` have the libraries and the advice of each runtime.
 - `catalog` identifies the libraries behind a finding, and adds their advice to it.
 
-Every piece has a sample on the real library, into which `make advice` pastes the code that the scan has printed.
+Every piece has a sample on the real library, into which a test pastes the code that the scan has printed.
 """

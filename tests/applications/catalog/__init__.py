@@ -31,4 +31,4 @@ REPETITION_APPLICATIONS = (
     djstripe.BEFORE_FIX,
     djstripe.AFTER_FIX,
 )
-"""The applications and flows of `make repetition-scans`."""
+"""The applications and flows that are scanned with repeated requests."""

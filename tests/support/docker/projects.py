@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 import psutil
+from tests.support.live_scans import live_scan
 
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
@@ -115,7 +116,8 @@ class ComposeProject(contextlib.ExitStack):
 
     def scan(self, *arguments: str, codes: tuple[int, ...] = (0, 1)) -> ReportWithResult:
         """Run `raftchaos scan`, and return its report."""
-        self.run(RAFTCHAOS, "scan", "--report=report.json", *arguments, codes=codes)
+        with live_scan() as command:
+            self.run(*command, "--report=report.json", *arguments, codes=codes)
         return self.report()
 
     def report(self) -> ReportWithResult:

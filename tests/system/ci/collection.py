@@ -20,7 +20,7 @@ import pytest
 def collected_tests(arguments: list[str]) -> list[str]:
     """Return the IDs of the tests that pytest selects, or exit with pytest's output if the collection fails."""
     with contextlib.redirect_stdout(io.StringIO()) as output:
-        exit_code = pytest.main([*arguments, "--collect-only", "--verbosity=-1"])
+        exit_code = pytest.main([*arguments, "--collect-only", "--verbosity=-1", "--runs=1"])
     if exit_code not in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED):
         sys.exit(f"pytest could not collect the tests of {arguments}:\n{output.getvalue()}")
     return re.findall(r"^tests/\S+\.py::.+", output.getvalue(), re.M)

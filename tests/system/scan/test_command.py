@@ -19,6 +19,7 @@ from typing import Any
 import mcp
 import psutil
 import pytest
+from tests.support.live_scans import live_scan
 
 from raftchaos.common.identity.unix_socket import remove_stale_socket
 from raftchaos.common.network.address import parse_address
@@ -73,12 +74,20 @@ class Project(UserTerminal):
                     return True
         return False
 
-    def start_scan(self, *arguments: str) -> subprocess.Popen[bytes]:
-        with self.errors.open("wb") as errors:
-            command = ["raftchaos", "scan", "--output", "json", *arguments]
-            return subprocess.Popen(
-                command, cwd=self.folder, env=self.environment, stdout=subprocess.PIPE, stderr=errors
-            )
+    @contextlib.contextmanager
+    def start_scan(self, *arguments: str) -> Iterator[subprocess.Popen[bytes]]:
+        with (
+            live_scan() as command,
+            self.errors.open("wb") as errors,
+            subprocess.Popen(
+                [*command, "--output", "json", *arguments],
+                cwd=self.folder,
+                env=self.environment,
+                stdout=subprocess.PIPE,
+                stderr=errors,
+            ) as scan,
+        ):
+            yield scan
 
     def scan(self, *arguments: str, code: int) -> Any:
         """Run a scan, assert its exit code, and return its output."""

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import psycopg
 import pytest
+from tests.support.live_scans import live_scan
 
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.scan.checks.swallowed_error import WorkAbandoned
@@ -55,9 +56,9 @@ class Shop:
         return run_scan(self.peer, *options, *self.command(repaired=repaired))
 
     def run(self, *options: str) -> subprocess.CompletedProcess[str]:
-        command = [sys.executable, "-m", "raftchaos.cli.main", "scan", f"--peer=127.0.0.1:{self.peer.api}"]
-        command += ["--output=json", *options, *self.command()]
-        return subprocess.run(command, cwd=self.peer.root, capture_output=True, text=True, timeout=300, check=False)
+        with live_scan() as command:
+            command += [f"--peer=127.0.0.1:{self.peer.api}", "--output=json", *options, *self.command()]
+            return subprocess.run(command, cwd=self.peer.root, capture_output=True, text=True, timeout=300, check=False)
 
     def execute(self, statement: str) -> psycopg.Cursor:
         with psycopg.connect(

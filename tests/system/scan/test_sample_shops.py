@@ -1,11 +1,9 @@
-"""Acceptance tests of `raftchaos scan`: it reports the planted weaknesses of the sample shops, and nothing else."""
+"""Short scans of parts of the Python shop. `tests/applications/test_shop_scans.py` scans the whole shops."""
 
 from __future__ import annotations
 
 import shutil
 import sys
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -13,72 +11,11 @@ import pytest
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.scan.results.scan_result import ScanResult
-from tests.support.requirements import require, require_programs
 from tests.support.services.real_servers import running_server
-from tests.support.services.sample_shops.catalog import (
-    PAYMENTS,
-    POSTGRESQL,
-    PYTHON_SHOP,
-    REDIS,
-    SHOPS,
-    SampleShop,
-    Weakness,
-)
-from tests.support.services.sample_shops.deployment import JARS, SOURCES, running_dependencies, shop_command
+from tests.support.services.sample_shops.catalog import PAYMENTS, POSTGRESQL, PYTHON_SHOP, REDIS, Weakness
+from tests.support.services.sample_shops.deployment import SOURCES, running_dependencies, shop_command
 from tests.support.services.sample_shops.payments import payments_api
-from tests.support.services.sample_shops.scans import find_mistakes, run_scan, running_peer, scan_shop
-
-ScanAllShops = Callable[..., dict[SampleShop, ScanResult]]
-
-CHECKS_THAT_MAY_NEED_NO_TRIAL = ("duplicate_write", "latency_amplification")
-"""An idempotent write cannot be duplicated, and a request with few calls cannot amplify latency."""
-
-
-@pytest.fixture
-def scan_all_shops(tmp_path: Path) -> ScanAllShops:
-    """Provide a function that scans the shops side by side, since a scan mostly waits."""
-    require_programs("npm", "javac")
-    require(all(map(Path.exists, JARS)), "the packages libpostgresql-jdbc-java and libhikaricp-java")
-
-    def scan_all(*, repaired: bool) -> dict[SampleShop, ScanResult]:
-        scans = {}
-        with ThreadPoolExecutor(len(SHOPS)) as pool:
-            for language, shop in SHOPS.items():
-                folder = tmp_path / language
-                folder.mkdir()
-                scans[shop] = pool.submit(scan_shop, folder, shop, repaired=repaired)
-        return {shop: scan.result() for shop, scan in scans.items()}
-
-    return scan_all
-
-
-@pytest.mark.timeout(300)  # The first run also installs the libraries of the shops.
-@pytest.mark.servers
-@pytest.mark.timing
-@pytest.mark.gate
-def test_a_scan_finds_exactly_the_planted_weaknesses(scan_all_shops: ScanAllShops) -> None:
-    mistakes = [
-        f"{shop.language}: {mistake}"
-        for shop, result in scan_all_shops(repaired=False).items()
-        for mistake in find_mistakes(result, shop.weaknesses)
-    ]
-    assert not mistakes, "\n".join(mistakes)
-
-
-@pytest.mark.timeout(300)
-@pytest.mark.servers
-@pytest.mark.timing
-@pytest.mark.gate
-def test_a_scan_finds_nothing_in_the_repaired_shops(scan_all_shops: ScanAllShops) -> None:
-    for shop, result in scan_all_shops(repaired=True).items():
-        assert find_mistakes(result, ()) == [], shop.language
-        # The absence of findings counts only if the scan has tried the checks that the weak version fails.
-        expected = {
-            (weakness.check, weakness.request)
-            for weakness in shop.weaknesses
-            if weakness.request and weakness.check not in CHECKS_THAT_MAY_NEED_NO_TRIAL
-        }
-        assert expected <= {(entry.check, entry.site.request) for entry in result.passed}, shop.language
+from tests.support.services.sample_shops.scans import find_mistakes, run_scan, running_peer
 
 
 @pytest.mark.parametrize(
@@ -103,6 +40,7 @@ def test_a_test_command_is_scanned(tmp_path: Path, runner: tuple[str, str]) -> N
 
 
 @pytest.mark.servers
+@pytest.mark.gate
 def test_a_running_service_is_scanned_through_configured_proxies(tmp_path: Path) -> None:
     requests = ("GET /product", "GET /account", "POST /checkout")
     with running_dependencies(tmp_path) as ports:

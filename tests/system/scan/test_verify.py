@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import subprocess
-import sys
 
 import pytest
 
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.scan.wording.summary import build_scan_report
+from tests.support.live_scans import live_scan
 from tests.support.services.data_services.catalog import DataService, data_dependencies, run_sql
 from tests.support.services.sample_shops.scans import run_scan, running_peer
 
@@ -40,9 +40,9 @@ def test_verify_decides_what_the_scan_can_only_note(tmp_path):
 def test_a_saved_verification_that_fails_without_faults_is_an_error(tmp_path):
     config = tmp_path / "scan.yaml"
     config.write_text("verify: sh -c 'echo no such table >&2; exit 3'\ntimeout: 2s\n")
-    with data_dependencies(tmp_path) as ports, running_peer(tmp_path) as peer:
-        command = [sys.executable, "-m", "raftchaos.cli.main", "scan", f"--peer=127.0.0.1:{peer.api}"]
-        command += [f"--config={config}", *TRANSFERS.scan_arguments(tmp_path, ports, repaired=True)]
+    with data_dependencies(tmp_path) as ports, running_peer(tmp_path) as peer, live_scan() as command:
+        command += [f"--peer=127.0.0.1:{peer.api}", f"--config={config}"]
+        command += TRANSFERS.scan_arguments(tmp_path, ports, repaired=True)
         process = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     assert process.returncode == 4
     assert "exited with code 3: no such table" in process.stderr

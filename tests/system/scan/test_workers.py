@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import shlex
 import signal
 import subprocess
@@ -14,6 +15,7 @@ from pathlib import Path
 import msgspec
 import psutil
 import pytest
+from tests.support.live_scans import live_scan
 
 from raftchaos.scan.history.jobs import WorkerState, WorkerTrialResult
 from raftchaos.scan.model.cases import Gap
@@ -40,13 +42,16 @@ class Queue:
     def command(self, mode: str) -> list[str]:
         return [sys.executable, sample_worker.__file__, mode, str(self.redis_port), self.folder.name]
 
-    def start_scan(self, mode: str, *options: str, producer: str = "") -> subprocess.Popen[bytes]:
-        command = [sys.executable, "-m", "raftchaos.cli.main", "scan", f"--peer=127.0.0.1:{self.peer_port}", "-ojson"]
-        command += ["--enqueue", producer or shlex.join(self.command("enqueue")), "--done=done.log", *options]
-        with (self.folder / "stderr").open("wb") as errors:
-            return subprocess.Popen(
-                [*command, "--", *self.command(mode)], cwd=self.folder, stdout=subprocess.PIPE, stderr=errors
-            )
+    @contextlib.contextmanager
+    def start_scan(self, mode: str, *options: str, producer: str = "") -> Iterator[subprocess.Popen[bytes]]:
+        arguments = [f"--peer=127.0.0.1:{self.peer_port}", "-ojson", "--done=done.log"]
+        arguments += ["--enqueue", producer or shlex.join(self.command("enqueue")), *options, "--", *self.command(mode)]
+        with (
+            live_scan() as command,
+            (self.folder / "stderr").open("wb") as errors,
+            subprocess.Popen([*command, *arguments], cwd=self.folder, stdout=subprocess.PIPE, stderr=errors) as scan,
+        ):
+            yield scan
 
     def scan(self, mode: str, *options: str, code: int, producer: str = "") -> bytes:
         with self.start_scan(mode, *options, producer=producer) as scan:

@@ -1,4 +1,4 @@
-"""Tests the parts of `make applications` that need no application: the truth, the targets and the documents."""
+"""Tests the parts of `tests/applications` that need no application: the truth, the grades and the documents."""
 
 from __future__ import annotations
 
@@ -20,9 +20,7 @@ from tests.applications.catalog import APPLICATIONS, SCANNED_APPLICATIONS, djstr
 from tests.applications.client import INTERVAL_SECONDS, Observation
 from tests.applications.experiments import experiment_document
 from tests.applications.processes import SuiteError
-from tests.applications.runner import Result
 from tests.applications.scan import check_findings, is_reported, scanned_document
-from tests.applications.summary import summarize
 from tests.applications.truth import FaultPeriod, Grade, Usage, Verdict, acceptable_verdicts, grade, page_evidence
 
 PASSED = Verdict.PASSED
@@ -57,8 +55,8 @@ def truth_of(
     )
 
 
-def result_of(verdict: Verdict, *truth: Verdict) -> Result:
-    return Result("shop", "down", verdict, "", truth, grade(verdict, frozenset(truth)), {}, {}, 0, 0)
+def grade_of(verdict: Verdict, *truth: Verdict) -> Grade:
+    return grade(verdict, frozenset(truth))
 
 
 def test_a_page_that_keeps_working_has_passed_only_if_it_uses_the_dependency() -> None:
@@ -93,25 +91,8 @@ def test_a_duplicate_row_has_failed() -> None:
 
 
 def test_a_borderline_truth_does_not_excuse_every_verdict() -> None:
-    assert result_of(PASSED, PASSED, INCONCLUSIVE).grade is Grade.BORDERLINE
-    assert result_of(FAILED, PASSED, INCONCLUSIVE).grade is Grade.FALSE_FAILED
-
-
-@pytest.mark.parametrize(
-    ("others", "meets_targets", "meets_targets_when_busy"),
-    [
-        ([], True, True),
-        ([result_of(PASSED, INCONCLUSIVE)], False, False),
-        ([result_of(FAILED, PASSED)], True, False),
-        ([result_of(FAILED, PASSED)] * 2, False, False),
-        ([result_of(INCONCLUSIVE, PASSED)] * 6, True, True),
-        ([result_of(INCONCLUSIVE, PASSED)] * 7, False, True),
-    ],
-)
-def test_the_targets(others: list[Result], meets_targets: bool, meets_targets_when_busy: bool) -> None:
-    summary = summarize([result_of(FAILED, FAILED)] * 60 + others)
-    assert summary.meets_targets(busy=False) is meets_targets
-    assert summary.meets_targets(busy=True) is meets_targets_when_busy
+    assert grade_of(PASSED, PASSED, INCONCLUSIVE) is Grade.BORDERLINE
+    assert grade_of(FAILED, PASSED, INCONCLUSIVE) is Grade.FALSE_FAILED
 
 
 def test_the_independent_client_imports_only_the_standard_library() -> None:

@@ -27,12 +27,6 @@ from tests.support.services.real_servers import mariadb, mongodb
 from tests.support.services.sample_shops.catalog import PAYMENTS, POSTGRESQL, REDIS
 from tests.support.services.sample_shops.deployment import JARS, running_dependencies
 
-DATA_CHECKS = frozenset(
-    {
-        *("partial_write", "effect_without_commit", "swallowed_error", "leak.transaction", "late_write"),
-        *("fail_open", "cache", "duplicate_write"),
-    }
-)
 SOURCES = Path(__file__).with_name("samples")
 RUNTIMES = {".py": "python", ".js": "node", ".java": "java"}
 WEAK_CODE = re.compile(r"^ *(?:#|//) begin weak$.*end weak$", re.MULTILINE | re.DOTALL)
@@ -67,11 +61,11 @@ class DataService:
 
     name: str
     check: str | None
-    """The check for damaged data that its weak version fails in `make data-scans`, if any."""
+    """The check for damaged data that its weak version must fail, with a finding that replays, if any."""
     file: str = "node_services.js"
     methods: tuple[str, ...] = ("POST",)
     advice: str = ""
-    """The name of the advice that `make advice` tests with it."""
+    """The name of the advice that repairs it."""
     problems: tuple[Problem, ...] = ()
     """The problems that it shows, if those are not all that its advice solves."""
     unfixed: tuple[str, ...] = ()

@@ -6,17 +6,16 @@ import contextlib
 import os
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import msgspec
+from tests.support.live_scans import live_scan
 
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.results.scan_result import Finding, ReportWithResult, ScanResult
 from tests.support.processes.cluster_driver import Cluster, PeerProcess
-from tests.support.services.sample_shops.catalog import PAYMENTS, SCAN_TIMEOUT_SECONDS, SampleShop, Weakness
-from tests.support.services.sample_shops.deployment import running_dependencies, shop_command
+from tests.support.services.sample_shops.catalog import PAYMENTS, SCAN_TIMEOUT_SECONDS, Weakness
 
 _MAX_SCAN_SECONDS = 900  # This only ends a scan that hangs. That of a weak shop normally takes 200 s.
 _STOP_SECONDS = 20
@@ -41,6 +40,7 @@ def run_scan(
     *arguments: str,
     timeout_seconds: float | None = SCAN_TIMEOUT_SECONDS,
     is_inconclusive: bool = False,
+    name: str | None = None,
 ) -> ScanResult:
     """Run `raftchaos scan` in the peer's folder, and assert that it completes with the exit code of its findings.
 
@@ -49,22 +49,25 @@ def run_scan(
         arguments: The options, optionally followed by `--` and a command.
         timeout_seconds: The scan's `--timeout`, or None for its default.
         is_inconclusive: Whether the scan must end without a verdict instead.
+        name: The name for `live_scan`.
     """
-    command = [sys.executable, "-m", "raftchaos.cli.main", "scan", f"--peer=127.0.0.1:{peer.api}", "--output=json"]
-    command.append("--min-coverage=0")  # The callers assert on the cases that matter to them.
+    options = [f"--peer=127.0.0.1:{peer.api}", "--output=json"]
+    options.append("--min-coverage=0")  # The callers assert on the cases that matter to them.
     if timeout_seconds is not None:
-        command.append(f"--timeout={timeout_seconds}s")
+        options.append(f"--timeout={timeout_seconds}s")
     report_file = peer.root / "scan.json"
     log_file = peer.root / "scan.log"
     # The options of the enclosing test run, such as its retries, must not reach a scanned test command.
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
-    with report_file.open("wb") as report, log_file.open("wb") as log:
-        process = subprocess.Popen([*command, *arguments], stdout=report, stderr=log, cwd=peer.root, env=environment)
-    try:
-        exit_code = process.wait(_MAX_SCAN_SECONDS)
-    finally:
-        process.send_signal(signal.SIGTERM)
-        process.wait(_STOP_SECONDS)
+    environment = {key: value for key, value in os.environ.items() if not key.startswith("PYTEST_")}
+    with live_scan(name) as command, report_file.open("wb") as report, log_file.open("wb") as log:
+        process = subprocess.Popen(
+            [*command, *options, *arguments], stdout=report, stderr=log, cwd=peer.root, env=environment
+        )
+        try:
+            exit_code = process.wait(_MAX_SCAN_SECONDS)
+        finally:
+            process.send_signal(signal.SIGTERM)
+            process.wait(_STOP_SECONDS)
     assert exit_code in (_EXIT_PASSED, _EXIT_FINDINGS, _EXIT_INCONCLUSIVE), (
         f"exit code {exit_code}\n{log_file.read_text()}"
     )
@@ -81,25 +84,6 @@ def run_scan(
     )
     assert exit_code == (_EXIT_FINDINGS if result.findings else _EXIT_PASSED)
     return result
-
-
-def scan_shop(folder: Path, shop: SampleShop, *, repaired: bool, replays: bool = False) -> ScanResult:
-    """Scan all requests of a shop, with its own dependencies and peer. The scan starts the shop.
-
-    With `replays`, also assert that the replay of each finding reports it again, but not in the repaired shop.
-    """
-    with running_dependencies(folder) as ports, running_peer(folder) as peer:
-
-        def scan(*options: str, repaired: bool) -> ScanResult:
-            command = shop_command(shop.language, ports, repaired=repaired)
-            return run_scan(peer, *options, *command.url_options(shop.requests), "--", *command.arguments)
-
-        result = scan(repaired=repaired)
-        for finding in result.findings if replays else ():
-            replayed = scan(f"--replay={finding.replay}", repaired=repaired)
-            assert [each.fingerprint for each in replayed.findings] == [finding.fingerprint], f"not replayed: {finding}"
-            assert not scan(f"--replay={finding.replay}", repaired=True).findings, f"not repaired: {finding}"
-        return result
 
 
 def find_mistakes(result: ScanResult, weaknesses: Sequence[Weakness]) -> list[str]:

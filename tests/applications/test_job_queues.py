@@ -2,28 +2,25 @@
 
 Each case is scanned with the queue's default settings, which must leave jobs undone, and with the tuned ones, which
 must pass if there is a fix. The counts of each scan must equal those of the files that the producer and the jobs
-have written. The exit code is 0 if all of that holds, and 1 otherwise.
+have written.
 """
 
 from __future__ import annotations
 
-import argparse
-import contextlib
 import os
 import shlex
 import shutil
-import signal
 import sys
-import tempfile
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
+import pytest
 import yaml
+from tests.support.live_scans import live_scan
 
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.experiments.state.statuses import Verdict
@@ -31,9 +28,11 @@ from raftchaos.scan.history.jobs import ScannedWorker
 from raftchaos.scan.results.scan_result import ReportWithResult
 from tests.applications import dependencies
 from tests.applications.installation import install_from_npm, install_from_pypi
-from tests.applications.processes import Interrupted, ProcessGroup, SuiteError, interrupted
+from tests.applications.processes import ProcessGroup, scratch_processes
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.services.rabbitmq import rabbitmq
+
+pytestmark = [pytest.mark.servers, pytest.mark.timeout(3600)]  # The scan has a shorter limit of its own.
 
 _EXAMPLES = REPOSITORY_ROOT / "examples" / "workers"
 _RAFTCHAOS = Path(sys.executable).with_name("raftchaos")
@@ -82,6 +81,11 @@ class Case:
     trials: tuple[str, ...]
     has_fix: bool = True
     tuned_recovery_seconds: int = 30
+
+    @property
+    def name(self) -> str:
+        """The queue and the kind of its last trial, as in `rq-kill`."""
+        return f"{self.queue}-{self.trials[-1].split()[0]}"
 
 
 CASES = (
@@ -132,14 +136,6 @@ def _count_lines(folder: Path) -> JobCounts:
     )
 
 
-@contextlib.contextmanager
-def _scratch_processes() -> Iterator[ProcessGroup]:
-    with tempfile.TemporaryDirectory(prefix="raftchaos-job-queues-") as name, ProcessGroup(Path(name)) as processes:
-        shutil.copytree(_EXAMPLES, name, dirs_exist_ok=True, ignore=shutil.ignore_patterns("node_modules", ".*"))
-        processes.folder.chmod(0o711)  # PostgreSQL may run as another user.
-        yield processes
-
-
 def _start_server(server: str, processes: ProcessGroup) -> str:
     """Start a server, and return its URL."""
     if server == _RABBITMQ:
@@ -158,10 +154,12 @@ def _start_peer(processes: ProcessGroup, environment: dict[str, str]) -> str:
     return address
 
 
-def scan(queue: Queue, options: Sequence[str], *, is_tuned: bool) -> Outcome:
-    """Scan an example that has a server and a peer of its own. Raise `SuiteError` if that gives no report."""
-    with _scratch_processes() as processes:
+def scan(name: str, queue: Queue, options: Sequence[str], *, is_tuned: bool) -> Outcome:
+    """Scan an example that has a server and a peer of its own, and assert that this gives a report."""
+    with scratch_processes("job-queues") as processes:
         folder = processes.folder
+        shutil.copytree(_EXAMPLES, folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns("node_modules", ".*"))
+        folder.chmod(0o711)  # The copy has the permissions of the original, but PostgreSQL may run as another user.
         url = _start_server(queue.server, processes)
         # The home folder is private, so that the user's own logins and settings have no effect.
         environment = dict.fromkeys(("HOME", "XDG_CONFIG_HOME", "XDG_STATE_HOME", "XDG_RUNTIME_DIR"), str(folder))
@@ -176,68 +174,36 @@ def scan(queue: Queue, options: Sequence[str], *, is_tuned: bool) -> Outcome:
         worker = shlex.split(queue.worker.replace("$QUEUE_URL", url))
         if is_tuned:
             worker += shlex.split(queue.tuned_worker_options)
-        command = [_RAFTCHAOS, "scan", "--peer", peer, "--report", "scan.json", "--enqueue", producer]
-        output = processes.run(
-            [*command, "--done", "done.log", *options, "--", *worker],
-            environment,
-            timeout=_SCAN_TIMEOUT_SECONDS,
-            exit_codes=_EXIT_CODES_WITH_REPORT,
-        )
+        arguments = ["--peer", peer, "--report", "scan.json", "--enqueue", producer, "--done", "done.log", *options]
+        with live_scan(name) as command:
+            output = processes.run(
+                [*command, *arguments, "--", *worker],
+                environment,
+                timeout=_SCAN_TIMEOUT_SECONDS,
+                exit_codes=_EXIT_CODES_WITH_REPORT,
+            )
         output = (folder / "command.err").read_text() + output
-        if not (folder / "scan.json").exists():
-            raise SuiteError(f"The scan wrote no report:\n{output}")
+        assert (folder / "scan.json").exists(), output
         report = msgspec.json.decode((folder / "scan.json").read_bytes(), type=ReportWithResult)
         return Outcome(report, output, _count_lines(folder))
 
 
-def check(case: Case, *, is_tuned: bool) -> bool:
-    """Scan a case, print what happened, and return whether that is what the page says."""
+@pytest.mark.parametrize("settings", ["tuned", "default"])
+@pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
+def test_a_scan_agrees_with_the_guide_and_the_files(case: Case, settings: str) -> None:
+    is_tuned = settings == "tuned"
     options = [f"--trial={trial}" for trial in case.trials]
     if is_tuned:
         options.append(f"--recover-within={case.tuned_recovery_seconds}s")
-    title = f"{case.queue}, {'tuned' if is_tuned else 'default'} settings"
-    try:
-        outcome = scan(QUEUES[case.queue], options, is_tuned=is_tuned)
-    except SuiteError as error:
-        print(f"WRONG {title}: {error}", flush=True)
-        return False
-    worker = outcome.report.result.worker
-    assert worker is not None, "the scan is that of a worker"
+
+    report, output, counted = scan(f"queues/{case.name}-{settings}", QUEUES[case.queue], options, is_tuned=is_tuned)
+
+    print(output)
+    worker = report.result.worker
+    assert worker is not None
     if is_tuned and case.has_fix:
-        is_expected = outcome.report.verdict is Verdict.PASSED and not outcome.report.result.not_tested
+        assert report.verdict is Verdict.PASSED
+        assert not report.result.not_tested
     else:
-        is_expected = {result.trial.name for result in worker.trials if result.not_done} == set(case.trials)
-    reported = reported_counts(worker)
-    is_right = is_expected and reported == outcome.counted
-    lines = [f"{'ok' if is_right else 'WRONG'} {title}"]
-    lines += [f"  {result.trial.name}: {result.not_done} of {result.enqueued} not done" for result in worker.trials]
-    lines += [f"  reported: {reported}", f"  counted:  {outcome.counted}"]
-    if not is_right:
-        lines.append(outcome.output)
-    print("\n".join(lines), flush=True)
-    return is_right
-
-
-def main() -> int:
-    """Check the cases of the selected queues, and return the exit code."""
-    parser = argparse.ArgumentParser(prog="python -m tests.applications.job_queues", description=__doc__)
-    parser.add_argument("names", nargs="*", help=f"scan only these of {', '.join(QUEUES)}")
-    parser.add_argument("--jobs", type=int, default=4, help="number of scans that run at once")
-    arguments = parser.parse_args()
-    if unknown_names := set(arguments.names) - set(QUEUES):
-        parser.error(f"there is no queue {', '.join(sorted(unknown_names))}")
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, lambda *_: interrupted.set())
-    cases = [case for case in CASES if case.queue in (arguments.names or QUEUES)]
-    with ThreadPoolExecutor(arguments.jobs) as pool:
-        checks = [pool.submit(check, case, is_tuned=is_tuned) for case in cases for is_tuned in (True, False)]
-        try:
-            right_count = sum(future.result() for future in checks)
-        except Interrupted:
-            return 1
-    print(f"{right_count} of {len(checks)} scans agree with docs/guides/job-queues.md and with the files.")
-    return 0 if right_count == len(checks) else 1
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+        assert {result.trial.name for result in worker.trials if result.not_done} == set(case.trials)
+    assert reported_counts(worker) == counted

@@ -1,0 +1,48 @@
+"""Scans of real applications end with a verdict, report the known weaknesses, and replay each finding.
+
+Most findings have no independent truth, so a person must confirm them. `-rP` shows each scan's output, and the reports
+are kept in `build/applications`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from operator import attrgetter
+
+import pytest
+
+from tests.applications.application import REPETITION_CHECKS, Application, FlowApplication
+from tests.applications.catalog import FLOW_APPLICATIONS, REPETITION_APPLICATIONS, SCANNED_APPLICATIONS
+from tests.applications.processes import scratch_processes
+from tests.applications.scan import PreparedApplication, check_findings
+from tests.support.paths import REPOSITORY_ROOT
+
+pytestmark = [pytest.mark.servers, pytest.mark.timeout(2 * 3600)]  # Each scan and replay has a limit of its own.
+
+REPORTS = REPOSITORY_ROOT / "build" / "applications"
+
+
+def check_scan(application: Application | FlowApplication, group: str, options: Sequence[str], replays: bool) -> None:
+    """Scan an application, and assert that the scan reports its known weaknesses and that each finding replays."""
+    with scratch_processes(application.name) as processes:
+        prepared = PreparedApplication(application, processes, options)
+        name = f"{group}/{application.name}"
+        findings = prepared.scan(name, REPORTS / "reports" / f"{name}.json").findings
+        if isinstance(application, FlowApplication):
+            check_findings(application, findings)
+        if replays:
+            for finding in findings:
+                prepared.replay(finding)
+
+
+@pytest.mark.parametrize("application", [*FLOW_APPLICATIONS, *SCANNED_APPLICATIONS], ids=attrgetter("name"))
+def test_a_scan_with_all_checks(application: Application | FlowApplication, replays_findings: bool) -> None:
+    check_scan(application, "applications", [], replays_findings)
+
+
+@pytest.mark.parametrize("application", REPETITION_APPLICATIONS, ids=attrgetter("name"))
+def test_a_scan_with_repeated_requests(application: FlowApplication, replays_findings: bool) -> None:
+    """Run only the checks that send a request twice, or that delay or abort its transactions."""
+    # Synapse handles a room's messages one at a time, so most of its races cannot be tested.
+    options = ["--min-coverage=0", *(f"--check={name}" for name in REPETITION_CHECKS)]
+    check_scan(application, "repetitions", options, replays_findings)

@@ -1,0 +1,73 @@
+"""Acceptance tests of `raftchaos scan`: it reports the planted weaknesses of the sample shops, and nothing else."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from raftchaos.scan.results.scan_result import ScanResult
+from tests.support.processes.cluster_driver import PeerProcess
+from tests.support.requirements import require
+from tests.support.services.sample_shops.catalog import SHOPS, SampleShop
+from tests.support.services.sample_shops.deployment import JARS, running_dependencies, shop_command
+from tests.support.services.sample_shops.scans import find_mistakes, run_scan, running_peer
+
+pytestmark = [pytest.mark.servers, pytest.mark.timeout(3600)]  # Each scan and replay has a limit of its own.
+
+CHECKS_THAT_MAY_NEED_NO_TRIAL = ("duplicate_write", "latency_amplification")
+"""An idempotent write cannot be duplicated, and a request with few calls cannot amplify latency."""
+
+
+@dataclass(frozen=True)
+class Deployment:
+    """A shop with running dependencies and a peer."""
+
+    shop: SampleShop
+    ports: dict[str, int]
+    peer: PeerProcess
+
+    def scan(self, *options: str, repaired: bool, name: str | None = None) -> ScanResult:
+        """Scan all requests of the shop, which the scan starts."""
+        command = shop_command(self.shop.language, self.ports, repaired=repaired)
+        urls = command.url_options(self.shop.requests)
+        return run_scan(self.peer, *options, *urls, "--", *command.arguments, name=name)
+
+
+@pytest.fixture(params=SHOPS)
+def deployment(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deployment]:
+    if request.param == "java":
+        require(all(map(Path.exists, JARS)), "the packages libpostgresql-jdbc-java and libhikaricp-java")
+    with running_dependencies(tmp_path) as ports, running_peer(tmp_path) as peer:
+        yield Deployment(SHOPS[request.param], ports, peer)
+
+
+def test_a_weak_shop_has_exactly_the_planted_findings(deployment: Deployment, replays_findings: bool) -> None:
+    shop = deployment.shop
+
+    result = deployment.scan(repaired=False, name=f"shops/{shop.language}-weak")
+
+    assert find_mistakes(result, shop.weaknesses) == []
+    if replays_findings:
+        for finding in result.findings:
+            replay = f"--replay={finding.replay}"
+            replayed = deployment.scan(replay, repaired=False)
+            assert [each.fingerprint for each in replayed.findings] == [finding.fingerprint]
+            assert not deployment.scan(replay, repaired=True).findings
+
+
+def test_a_repaired_shop_has_no_finding(deployment: Deployment) -> None:
+    shop = deployment.shop
+
+    result = deployment.scan(repaired=True, name=f"shops/{shop.language}-repaired")
+
+    assert find_mistakes(result, ()) == []
+    # The absence of findings counts only if the scan has tried the checks that the weak version fails.
+    expected = {
+        (weakness.check, weakness.request)
+        for weakness in shop.weaknesses
+        if weakness.request and weakness.check not in CHECKS_THAT_MAY_NEED_NO_TRIAL
+    }
+    assert expected <= {(entry.check, entry.site.request) for entry in result.passed}
