@@ -11,7 +11,6 @@ from pathlib import Path
 
 import msgspec
 import yaml
-from tests.support.live_scans import live_scan
 
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.scan.results.scan_result import Finding, ReportWithResult, ScanResult
@@ -27,6 +26,7 @@ from tests.applications.application import (
 from tests.applications.client import PASSWORD
 from tests.applications.experiments import LEDGER_RECORD, Json
 from tests.applications.processes import START_TIMEOUT_SECONDS, ProcessGroup, ServerCommand, SuiteError
+from tests.support.live_scans import live_scan
 from tests.support.paths import REPOSITORY_ROOT
 
 _RAFTCHAOS = Path(sys.executable).with_name("raftchaos")

@@ -20,7 +20,6 @@ from typing import NamedTuple
 import msgspec
 import pytest
 import yaml
-from tests.support.live_scans import live_scan
 
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.experiments.state.statuses import Verdict
@@ -29,6 +28,7 @@ from raftchaos.scan.results.scan_result import ReportWithResult
 from tests.applications import dependencies
 from tests.applications.installation import install_from_npm, install_from_pypi
 from tests.applications.processes import ProcessGroup, scratch_processes
+from tests.support.live_scans import live_scan
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.services.rabbitmq import rabbitmq
 

@@ -16,11 +16,11 @@ from typing import Any
 
 import msgspec
 import psutil
-from tests.support.live_scans import live_scan
 
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from raftchaos.scan.results.scan_result import ReportWithResult
+from tests.support.live_scans import live_scan
 from tests.support.processes.cluster_driver import wait_until
 
 RAFTCHAOS = str(Path(sys.executable).with_name("raftchaos"))

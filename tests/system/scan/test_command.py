@@ -19,13 +19,13 @@ from typing import Any
 import mcp
 import psutil
 import pytest
-from tests.support.live_scans import live_scan
 
 from raftchaos.common.identity.unix_socket import remove_stale_socket
 from raftchaos.common.network.address import parse_address
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from raftchaos.scan.inputs.plan import StartProblem
+from tests.support.live_scans import live_scan
 from tests.support.processes.cluster_driver import PeerProcess, wait_until
 from tests.support.processes.http_traffic import Upstream, probe
 from tests.support.services import account_service, token_service

@@ -12,7 +12,6 @@ from pathlib import Path
 
 import psycopg
 import pytest
-from tests.support.live_scans import live_scan
 
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.scan.checks.swallowed_error import WorkAbandoned
@@ -20,6 +19,7 @@ from raftchaos.scan.inputs.plan import StartProblem
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.results.scan_result import LearnedWrite, ScanResult
 from tests.applications.installation import install_from_pypi
+from tests.support.live_scans import live_scan
 from tests.support.processes.cluster_driver import PeerProcess
 from tests.support.requirements import require_programs
 from tests.support.services.flow_shop import shop as shop_module

@@ -15,11 +15,11 @@ from pathlib import Path
 import msgspec
 import psutil
 import pytest
-from tests.support.live_scans import live_scan
 
 from raftchaos.scan.history.jobs import WorkerState, WorkerTrialResult
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.results.scan_result import ReportWithResult
+from tests.support.live_scans import live_scan
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.services import sample_worker
 from tests.support.services.real_servers import redis

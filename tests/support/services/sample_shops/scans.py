@@ -10,10 +10,10 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import msgspec
-from tests.support.live_scans import live_scan
 
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.results.scan_result import Finding, ReportWithResult, ScanResult
+from tests.support.live_scans import live_scan
 from tests.support.processes.cluster_driver import Cluster, PeerProcess
 from tests.support.services.sample_shops.catalog import PAYMENTS, SCAN_TIMEOUT_SECONDS, Weakness
 
