@@ -24,8 +24,8 @@ help:
 	@echo "make test         run unit tests, short simulations and a smoke test of real peers (three to eight minutes on two cores)"
 	@echo "make coverage     run the same tests, and report their line coverage in build/coverage"
 	@echo "make test-simulations run the tests that check many random seeds and simulated histories"
-	@echo "make simulate     simulate clusters in virtual time: SEEDS=1000 runs many, SEED=17 replays one with its trace"
-	@echo "make truths       check verdicts against simulated services with known behavior: N=1000 FIRST=1"
+	@echo "make simulate     simulate clusters in virtual time: SEEDS=1-1000 SECONDS=60"
+	@echo "make truths       check verdicts against simulated services with known behavior: SEEDS=1-1000"
 	@echo "make test-system  test real processes with kills and pauses: FOLDERS=cluster MARKERS=gate (about an hour for all)"
 	@echo "make test-wheel   build the wheel, and run the demo from it in an empty environment"
 	@echo "make applications check verdicts on six third-party applications: WORDS=gitea JOBS=2 BUSY=8 (about ten minutes)"
@@ -111,7 +111,7 @@ test-system-timing: $(READY)
 
 # Each service is tested twice, with its own peer. Use JOBS=4 on a busy machine, and WORDS=redis to select by name.
 verdicts: $(READY)
-	$(BIN)/python -m tests.system.verdicts --times 2 --jobs $(or $(JOBS),10) $(WORDS)
+	$(PYTEST) -v -n $(or $(JOBS),10) --dist worksteal --runs 2 tests/system/verdicts -k '$(WORDS)'
 
 # In these targets, WORDS is an expression for pytest's -k. Whatever JOBS is, at most one scan runs for each core.
 APPLICATION_PYTEST = $(PYTEST) -v $(if $(BUSY),--busy $(BUSY))
@@ -164,8 +164,7 @@ test-vm: $(READY)
 
 soak: $(READY)
 	RAFTCHAOS_DOCUMENTS=100000 $(PYTEST) -q -p no:cacheprovider --timeout 0 tests/unit/experiments/validation/test_generated_documents.py
-	$(BIN)/python -m tests.unit.cluster.consensus.random_faults --seeds 10000
-	$(BIN)/python -m tests.simulation --seeds 10000 --seconds 8 --again 10
+	$(PYTEST) -q -n auto --seeds 0-9999 tests/unit/cluster/consensus/test_safety.py tests/simulation/test_seeds.py
 	RAFTCHAOS_SOAK=1 $(PYTEST) -v -p no:cacheprovider --timeout 3600 tests/system
 
 # Needs root to create network namespaces. The random seed is printed; pass it as SEED=n to repeat a run.
@@ -174,11 +173,11 @@ torture: $(READY)
 	RAFTCHAOS_TORTURE_MINUTES=$(MINUTES) RAFTCHAOS_TORTURE_SEED=$(SEED) $(PYTEST) -q -s -p no:cacheprovider tests/system/torture/test_torture.py
 
 simulate: $(READY)
-	$(BIN)/python -m tests.simulation $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),100)) $(if $(SECONDS),--seconds $(SECONDS)) $(if $(FIRST),--first $(FIRST)) $(if $(AGAIN),--again $(AGAIN))
+	$(PYTEST) -q -n auto --seeds $(or $(SEEDS),1-100) --simulated-seconds $(or $(SECONDS),60) tests/simulation/test_seeds.py
 
 # The exit code is 1 if a verdict is wrong.
 truths: $(READY)
-	$(BIN)/python -m tests.verdicts $(or $(N),1000) --first $(or $(FIRST),1) --shrink
+	$(PYTEST) -q -n auto --seeds $(or $(SEEDS),1-1000) tests/verdicts -k 'not killed'
 
 mutants: $(READY)
 	$(BIN)/python -m tests.mutants

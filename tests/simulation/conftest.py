@@ -1,4 +1,4 @@
-"""The `--rewrite` option of the transcript tests."""
+"""The options of the simulation's tests."""
 
 from __future__ import annotations
 
@@ -6,5 +6,6 @@ import pytest
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add `--rewrite`, which stores the current output in every transcript. Review the diff afterwards."""
+    """Add the options. `--rewrite` stores the current output in every transcript, so review the diff afterwards."""
+    parser.addoption("--simulated-seconds", type=float, help="the duration of the failures in each of --seeds")
     parser.addoption("--rewrite", action="store_true", help="rewrite the transcripts in tests/simulation/testdata")

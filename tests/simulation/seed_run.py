@@ -37,14 +37,7 @@ class Report:
     digest: int
     violations: list[str]
     trace: list[str]
-    seconds: float
-    """The simulated duration."""
     counts: dict[str, int] = field(default_factory=dict)
-
-    @property
-    def failed(self) -> bool:
-        """Whether any invariant was violated."""
-        return bool(self.violations)
 
 
 class SeedRun:
@@ -105,7 +98,7 @@ class SeedRun:
                 **{f"deed {name.strip('_')}": count for name, count in sorted(self.nemesis.action_counts.items())},
                 **{f"log {kind}": count for kind, count in sorted(checks.state.kinds.items())},
             }
-        return Report(self.seed, self.world.digest, self.world.violations, self.world.trace, self.world.now, counts)
+        return Report(self.seed, self.world.digest, self.world.violations, self.world.trace, counts)
 
     # ---- recovery
 

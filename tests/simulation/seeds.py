@@ -1,4 +1,4 @@
-"""The entry points with which worker processes run seeds."""
+"""The entry point with which tests and their worker processes run a seed."""
 
 from __future__ import annotations
 
@@ -24,11 +24,3 @@ def run_seed(seed: int, seconds: float) -> Report:
         gc.freeze()
         gc.set_threshold(*old_threshold)
         logging.disable(logging.NOTSET)
-
-
-def run_seed_briefly(seed: int, seconds: float) -> Report:
-    """Run one seed, and keep its trace only if it fails."""
-    report = run_seed(seed, seconds)
-    if not report.failed:
-        report.trace = []
-    return report

@@ -1,34 +1,52 @@
-"""Test twenty seeds; `.ci/run` runs more. Repeat a failing one with `make simulate SEED=n SECONDS=8`."""
+"""Simulated clusters violate no invariant under random failures.
+
+`--seeds 1-1000` runs other seeds, and `--simulated-seconds 60` longer ones. A seed gives the same trace in any process,
+and `--seeds 17 -s` prints all of it.
+"""
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
+import multiprocessing
 from collections import Counter
-from pathlib import Path
+from collections.abc import Iterator
+from multiprocessing.pool import Pool
 
 import pytest
 
+from tests.simulation.seed_run import Report
 from tests.simulation.seeds import run_seed
 
 SEEDS = 20
 BATCH = 10
 QUICK_SEEDS = (1, 2, 3, 10, 13, 14, 20)  # `make test` runs these, which reach code that no other test does.
 SECONDS = 8.0  # The failure phase. With the recovery, a seed lasts about 13 simulated seconds.
-ROOT = Path(__file__).parents[2]
+FURTHER_SEEDS = range(SEEDS + 1, 61)
+REPEAT_EVERY = 10
+SEEDS_PER_PROCESS = 400  # A finished seed stays in memory, so its process is replaced after this many.
+TRACE_TAIL_LINES = 120
 
 
-def run_without_violation(seed: int) -> Counter[str]:
-    """Run a seed, check that it violates no invariant, and return the counts of what happened."""
-    report = run_seed(seed, SECONDS)
-    assert not report.violations, "\n".join([*report.trace[-60:], f"seed {seed}: {report.violations}"])
-    return Counter(report.counts)
+def single_worker() -> Iterator[Pool]:
+    """Yield a pool of one process, which has its own hash seed and its own memory addresses."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delenv("PYTHONHASHSEED", raising=False)
+        with multiprocessing.get_context("spawn").Pool(1, maxtasksperchild=SEEDS_PER_PROCESS) as pool:
+            yield pool
+
+
+worker = pytest.fixture(single_worker, scope="module", name="worker")
+other_worker = pytest.fixture(single_worker, scope="module", name="other_worker")
+
+
+def assert_no_violation(report: Report) -> None:
+    """Fail with the end of the trace if a seed has violated an invariant."""
+    trace = report.trace[-TRACE_TAIL_LINES:]
+    assert not report.violations, "\n".join([*trace, f"seed {report.seed}: {report.violations}"])
 
 
 @pytest.mark.parametrize("seed", QUICK_SEEDS)
 def test_a_seed_violates_no_invariant(seed: int) -> None:
-    run_without_violation(seed)
+    assert_no_violation(run_seed(seed, SECONDS))
 
 
 @pytest.mark.simulation
@@ -37,20 +55,33 @@ def test_no_invariant_is_violated(first: int) -> None:
     """The counts show that the runs are not trivial: faults are injected and tasks are accepted."""
     counts: Counter[str] = Counter()
     for seed in range(first, first + BATCH):
-        counts.update(run_without_violation(seed))
+        report = run_seed(seed, SECONDS)
+        assert_no_violation(report)
+        counts.update(report.counts)
     assert counts["injections"] > 40
     assert counts["accepted"] > 20
     assert counts["answers"] > 100
 
 
 @pytest.mark.simulation
+@pytest.mark.timeout(900)
+@pytest.mark.seeds(FURTHER_SEEDS)
+def test_a_further_seed_violates_no_invariant(
+    seed: int, worker: Pool, other_worker: Pool, pytestconfig: pytest.Config
+) -> None:
+    """Every tenth seed runs again in another process, and must give the same trace."""
+    arguments = (seed, pytestconfig.getoption("simulated_seconds") or SECONDS)
+
+    report = worker.apply(run_seed, arguments)
+
+    if pytestconfig.getoption("capture") == "no":
+        print(*report.trace, sep="\n")
+    assert_no_violation(report)
+    if seed % REPEAT_EVERY == 1:
+        assert other_worker.apply(run_seed, arguments).digest == report.digest
+
+
+@pytest.mark.simulation
 @pytest.mark.parametrize("seed", [41, 111])
-def test_a_seed_gives_the_same_trace_in_another_process(seed: int) -> None:
-    """The other process has a different hash seed and different memory addresses."""
-    command = [sys.executable, "-m", "tests.simulation", "--digests", "--seeds", "1"]
-    command += ["--first", str(seed), "--seconds", str(SECONDS)]
-    environment = {**os.environ, "PYTHONHASHSEED": str(seed), "PYTHONPATH": str(ROOT)}
-    process = subprocess.run(
-        command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=100, check=True
-    )
-    assert process.stdout.split() == [str(seed), str(run_seed(seed, SECONDS).digest)]
+def test_a_seed_gives_the_same_trace_in_another_process(seed: int, worker: Pool) -> None:
+    assert worker.apply(run_seed, (seed, SECONDS)).digest == run_seed(seed, SECONDS).digest

@@ -1,6 +1,6 @@
 """Regression cases: the simplest situation that once got a wrong verdict, with the right verdicts.
 
-`python -m tests.verdicts N --shrink` prints situations in this form.
+A seed that fails in `test_verdicts.py` prints its situation in this form.
 """
 
 from __future__ import annotations

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from typing import NamedTuple
 
 from raftchaos.common.errors import InvalidDocument
@@ -23,8 +22,6 @@ class Outcome(NamedTuple):
     expectation: Expectation
     verdict: str
     explanation: Explanation
-    cpu: float = 0
-    """The CPU time of the simulation, in seconds."""
 
     @property
     def wrong(self) -> bool:
@@ -43,16 +40,15 @@ class Outcome(NamedTuple):
         return self.expectation.truth, self.verdict, " ".join(reason.code for reason in nested)
 
 
-def outcome_of(truth: Truth, seed: int = 0, cpu: float = 0) -> Outcome:
+def outcome_of(truth: Truth, seed: int = 0) -> Outcome:
     """Pair the verdict of a simulation with the oracle's expectation."""
-    return Outcome(seed, expected_verdicts(truth), truth.verdict, truth.explanation, cpu)
+    return Outcome(seed, expected_verdicts(truth), truth.verdict, truth.explanation)
 
 
 def evaluate_seed(seed: int, leader_killed: str = "", *, has_jitter: bool = True) -> Outcome | None:
     """Simulate and evaluate a seed. Return None if raftchaos refuses the generated experiment."""
-    began = time.process_time()
     try:
         truth = simulate(generate_situation(seed, leader_killed), seed, has_jitter=has_jitter)
     except InvalidDocument:
         return None
-    return outcome_of(truth, seed, time.process_time() - began)
+    return outcome_of(truth, seed)

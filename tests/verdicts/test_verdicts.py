@@ -6,10 +6,12 @@ import pytest
 
 from raftchaos.experiments.reasons.observations import ResultsMissing
 from tests.support.reasons import about_seconds, reasons_of_type
+from tests.verdicts.drawing import PHASES, generate_situation
 from tests.verdicts.known import OPEN, OPEN_SEEDS, REGRESSIONS, SEED_REGRESSIONS
 from tests.verdicts.oracle import expected_verdicts
 from tests.verdicts.play import simulate
 from tests.verdicts.seeds import evaluate_seed
+from tests.verdicts.shrinking import format_situation, shrink
 
 QUICK_SEEDS = (59, 62, 64, 78, 84, 102, 111, 146, 153)
 """The generated situations that `make test` checks. They reach code that the written cases do not."""
@@ -44,11 +46,29 @@ def test_an_outage_in_which_the_asking_node_is_lost_is_no_hiccup() -> None:
     assert (missing.gap_ms, missing.errors is not None) == (about_seconds(4), True)
 
 
-@pytest.mark.parametrize("seed", QUICK_SEEDS)
+def check_seed(seed: int, leader_killed: str = "") -> None:
+    """Print the outcome of a seed. If its verdict is wrong, fail with the simplest situation that has this error."""
+    outcome = evaluate_seed(seed, leader_killed)
+    if outcome is None:
+        return
+    situation = generate_situation(seed, leader_killed)
+    print(format_situation(situation), outcome.expectation.truth, f"{outcome.verdict}: {outcome.reason}", sep="\n")
+    if seed in OPEN_SEEDS and not leader_killed:
+        assert outcome.wrong, "the verdict is right now, so remove the seed from OPEN_SEEDS"
+    elif outcome.wrong:
+        pytest.fail(f"wrongly {outcome.verdict}, as is {format_situation(shrink(situation, seed))}")
+
+
+@pytest.mark.seeds(QUICK_SEEDS)
 def test_a_generated_situation_gets_a_right_verdict(seed: int) -> None:
-    outcome = evaluate_seed(seed)
-    if outcome is not None:
-        assert outcome.wrong == (seed in OPEN_SEEDS), outcome.reason
+    check_seed(seed)
+
+
+@pytest.mark.simulation
+@pytest.mark.seeds(range(1, 4))
+@pytest.mark.parametrize("phase", PHASES)
+def test_the_verdict_is_right_although_the_leader_is_killed(seed: int, phase: str) -> None:
+    check_seed(seed, phase)
 
 
 @pytest.mark.simulation

@@ -1,8 +1,8 @@
 """The verdict table in `table/*.yaml`: services with known behavior, and the verdicts that are correct for them.
 
-To add an entry, write down the expected behavior first, and then compare it with a real run. `python -m
-tests.system.verdicts --measure NAME` checks that customers see what the entry says. Without `--measure`, it checks the
-verdict. An entry has these fields:
+To add an entry, write down the expected behavior first, and then compare it with a real run. `pytest
+tests/system/verdicts --measure -k WORD` checks that customers see what the entry says. Without `--measure`, it checks
+the verdict. An entry has these fields:
 
 | field | meaning |
 |---|---|

@@ -1,18 +1,12 @@
 """Virtual clusters under random partitions, crashes, full disks, restores and membership changes.
 
-    python -m tests.unit.cluster.consensus.random_faults [--seeds 1000] [--first 0]
-
 These clusters are Raft alone, so a seed takes a fraction of the time of one in `tests/simulation`, which runs whole
 peers. A failing seed is the complete reproduction.
 """
 
 from __future__ import annotations
 
-import argparse
 import copy
-import logging
-import tempfile
-import traceback
 from collections import Counter
 from pathlib import Path
 
@@ -178,27 +172,3 @@ def run_seed(seed: int, folder: Path) -> Counter[str]:
         faults = RandomFaults(cluster)
         faults.run()
         return faults.counts
-
-
-def main() -> int:
-    """Run many seeds, and return 1 if any has failed."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--seeds", type=int, default=1000, help="how many seeds to run")
-    parser.add_argument("--first", type=int, default=0, help="the first seed")
-    options = parser.parse_args()
-    logging.disable(logging.ERROR)
-    totals: Counter[str] = Counter()
-    failed = []
-    with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
-        for seed in range(options.first, options.first + options.seeds):
-            try:
-                totals += run_seed(seed, Path(folder))
-            except Exception:  # noqa: BLE001 - It is printed, and the other seeds still run.
-                failed.append(seed)
-                print(f"seed {seed}: {traceback.format_exc(limit=-3)}", flush=True)
-    print(f"{options.seeds} seeds, failed: {failed}; {dict(totals)}")
-    return 1 if failed else 0
-
-
-if __name__ == "__main__":
-    raise SystemExit(main())

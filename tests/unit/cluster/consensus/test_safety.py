@@ -1,4 +1,4 @@
-"""Raft's guarantees under random faults. `random_faults` can run many more seeds."""
+"""Raft's guarantees under random faults. `--seeds 0-9999` runs many more seeds."""
 
 from __future__ import annotations
 
@@ -9,11 +9,16 @@ import pytest
 
 from tests.unit.cluster.consensus.random_faults import run_seed
 
+QUICK_SEEDS = (0, 9, 26)
+"""These seeds reach code that no other test does."""
 
-@pytest.mark.parametrize("seed", [0, 9, 26])
+
+@pytest.mark.seeds(QUICK_SEEDS)
 def test_a_seed_loses_no_applied_command(seed: int, tmp_path: Path) -> None:
-    """`run_seed` checks the guarantees. These seeds reach code that no other test does."""
-    assert run_seed(seed, tmp_path)["commands applied"] > 0
+    """`run_seed` checks the guarantees. The faults of an arbitrary seed may prevent every command."""
+    counts = run_seed(seed, tmp_path)
+    if seed in QUICK_SEEDS:
+        assert counts["commands applied"] > 0
 
 
 @pytest.mark.simulation

@@ -1,0 +1,10 @@
+"""The option that tests the verdict table itself."""
+
+from __future__ import annotations
+
+import pytest
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add `--measure`."""
+    parser.addoption("--measure", action="store_true", help="compare the services with the table, not the verdicts")
