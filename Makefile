@@ -180,7 +180,7 @@ truths: $(READY)
 	$(PYTEST) -q -n auto --seeds $(or $(SEEDS),1-1000) tests/verdicts -k 'not killed'
 
 mutants: $(READY)
-	$(BIN)/python -m tests.mutants
+	$(PYTEST) -q -n auto tests/mutants
 
 lint: $(READY)
 	$(BIN)/ruff check .
