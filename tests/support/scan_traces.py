@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Sequence
 from typing import Any
 
@@ -86,9 +87,12 @@ def traits(name: str) -> RequestTraits:
     return RequestTraits(name, name.startswith(("POST", "PUT")), kind)
 
 
-def profile(name: str, calls: Sequence[Call], status: int = 200) -> RequestProfile:
-    """Return the profile of a request that always makes these calls."""
-    samples = [sample(calls, status)] * 4
+def profile(name: str, calls: Sequence[Call], status: int = 200, later: Sequence[Call] = ()) -> RequestProfile:
+    """Return the profile of a request that always makes these calls, and the `later` ones after its response."""
+    send = sample([*calls, *later], status)
+    if later:
+        send = dataclasses.replace(send, responded_at=send.calls[len(calls) - 1].ended_at)
+    samples = [send] * 4
     return with_effect(learn_profile(traits(name), samples, Background()), samples, Background())
 
 

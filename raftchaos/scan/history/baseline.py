@@ -37,7 +37,7 @@ _RECORD_OF_ATTEMPTS: Final = re.compile(
 """The words for a table or a counter that may rightly grow with each attempt. They turn a finding into a note."""
 _ROW_METADATA: Final = re.compile(
     r"(last_?)?(updated|modified|changed)\w*|last_?(seen|login|used|activ|access)\w*|(lock_|row_)?version|__v"
-    r"|\w*(attempt|retry|retries|tries|deliver(y|ies)|received|seen)(s|_?count)?",
+    r"|\w*(attempt|retry|(?<!en)tries|deliver(y|ies)|received|seen)(s|_?count)?",
     re.IGNORECASE,
 )
 """The columns that say when or how often a row was written, rather than what it holds."""

@@ -6,9 +6,10 @@ from typing import Any
 
 import pytest
 
-from raftchaos.scan.checks import accepted_work, shutdown
+from raftchaos.experiments.results.scan_report import Criticality
+from raftchaos.scan.checks import accepted_work, readiness, shutdown
 from raftchaos.scan.checks.framework.check import Weakness
-from raftchaos.scan.history.deployments import DeploymentTrial, RestartHistory, StopHistory
+from raftchaos.scan.history.deployments import DeploymentTrial, ReadinessHistory, RestartHistory, StopHistory
 from raftchaos.scan.model.cases import NotApplicable, NotTested, Site
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestProfile
@@ -67,3 +68,14 @@ def test_liveness_is_not_taken_for_readiness(paths: list[str], endpoints: list[s
 )
 def test_development_servers_are_recognized(header: str | None, command: str, name: str | None) -> None:
     assert find_development_server(header, [command.split()]) == name
+
+
+@pytest.mark.parametrize(("status", "expected"), [(503, PASSED), (200, Weakness)])
+def test_a_service_is_not_ready_without_a_required_dependency(status: int, expected: type) -> None:
+    history = ReadinessHistory(
+        trial=DeploymentTrial(Site(), "GET /cart", Criticality.REQUIRED),
+        readiness=Outcome(OutcomeKind.GOOD if status == 200 else OutcomeKind.BAD_STATUS, status),
+        outcome=Outcome(OutcomeKind.BAD_STATUS, 500),
+        waited_seconds=10,
+    )
+    assert isinstance(readiness.judge(history, ScanSettings()), expected)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -12,98 +11,25 @@ from msgspec import structs
 from raftchaos.experiments.report.scan.details import copies_lines
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.probes.spec.http_requests import SequenceRequest
-from raftchaos.proxy.results.calls import Assignment, Call, CallOutcome, CallProtocol, Change, ValueKind, WriteOperation
+from raftchaos.proxy.results.calls import Call, CallOutcome, CallProtocol, Change, WriteOperation
 from raftchaos.scan.checks import late_commit, race_condition, redelivery, unsafe_retry
-from raftchaos.scan.checks.framework.check import Check, Judgment, Weakness
+from raftchaos.scan.checks.framework.check import Weakness
 from raftchaos.scan.engine.coverage import fingerprint
 from raftchaos.scan.evidence.copies_timeline import copies_timeline
 from raftchaos.scan.history.anomalies import AnomalyKind
-from raftchaos.scan.history.baseline import Baseline, SerialRun
+from raftchaos.scan.history.baseline import Baseline
 from raftchaos.scan.history.copies import Hold, SecondCopy
-from raftchaos.scan.history.requests import History, Response
 from raftchaos.scan.history.totals import Measure, Quantity
 from raftchaos.scan.inputs.declared_requests import has_delivery_id
 from raftchaos.scan.model.cases import NotTested
 from raftchaos.scan.model.former_names import current_fingerprint
-from raftchaos.scan.model.outcomes import Outcome
-from raftchaos.scan.model.profiles import Background
-from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning import repetitions
-from tests.support.scan_traces import RESET, bad, call, good, in_sequence, knowledge_of, profile, sql_transaction
+from tests.support.repeated_requests import ORDER, READ, SHIPMENT, Service, anomalies, charge, write
+from tests.support.scan_traces import RESET, call, knowledge_of, profile, sql_transaction
 
-READ = call("postgresql", "SELECT carts")
 MAIL = structs.replace(call("redis", "LPUSH"), proxy="smtp", protocol=CallProtocol.SMTP, name="MAIL")
 JOB = call("redis", "LPUSH")
 SET_KEY = call("redis", "SET", change=Change(WriteOperation.UPSERT, "cart"))
-
-
-def write(name: str, **values: int | str) -> Call:
-    """Return a statement such as "UPDATE carts" that changes one row. The value "+" is an increment."""
-    operation, table = name.split()
-    kinds = {int: ValueKind.NUMBER, str: ValueKind.CONSTANT}
-    assignments = tuple(
-        Assignment(column, ValueKind.INCREMENT if value == "+" else kinds[type(value)], str(value))
-        for column, value in values.items()
-    )
-    return call("postgresql", name, rows_changed=1, change=Change(WriteOperation[operation], table, "row", assignments))
-
-
-def charge(key: str = "") -> Call:
-    return call("payments", "POST /charges", idempotency_key_digest=key)
-
-
-def outcome_of(status: int) -> Outcome:
-    return good() if status == 200 else bad(status)
-
-
-class Service:
-    """A request whose two copies in sequence make the given calls."""
-
-    def __init__(self, first: Sequence[Call], second: Sequence[Call] = (), second_status: int = 200) -> None:
-        self.profile = replace(profile("POST /checkout", first), has_delivery_id=True)
-        self.baseline = Baseline.of(self.profile, [self.profile], Background())
-        self.serial = self.history(next(repetitions.redeliveries(self.profile)), first, second, (200, second_status))
-        self.baseline.runs = [SerialRun.of(self.serial)] * 2
-        self.is_replay = False
-
-    def history(self, trial: Trial, first: Sequence[Call], second: Sequence[Call], statuses: Sequence[int]) -> History:
-        trace = in_sequence([*first, READ, *second])
-        second_sent_at = trace[len(first)].started_at
-        copies = (
-            Response(trial.request, outcome_of(statuses[0]), 2.0),
-            Response(trial.request, outcome_of(statuses[1]), 0.5, second_sent_at),
-        )
-        return History(trial, copies[0].outcome, 2.0, True, trace, trace=trace, copies=copies)
-
-    def judge(self, check: Check, history: History) -> Judgment:
-        knowledge = knowledge_of(self.profile)
-        knowledge.is_replay = self.is_replay
-        knowledge.baselines[self.profile.name] = self.baseline
-        return check.judge(history, self.profile, knowledge)
-
-    def race_history(self, held: Call, second: Sequence[Call], statuses: Sequence[int] = (200, 200)) -> History:
-        history = self.history(next(repetitions.races(self.profile)), [READ, held], second, statuses)
-        trace = list(history.trace)
-        trace[1] = structs.replace(trace[1], fault_ids=("latency-1",), ended_at=1.1)
-        return replace(history, calls=tuple(trace), trace=tuple(trace), hold=Hold(1.0, SecondCopy.ENDED))
-
-    def race(self, held: Call, second: Sequence[Call], statuses: Sequence[int] = (200, 200)) -> Judgment:
-        return self.judge(race_condition.CHECK, self.race_history(held, second, statuses))
-
-    def retry(self, first: Sequence[Call], second: Sequence[Call], status: int = 200) -> Judgment:
-        """Judge a retry after the last of the `first` calls was reset."""
-        trial = next(trial for trial in repetitions.retries(self.profile) if trial.call == first[-1].name)
-        interrupted = [*first[:-1], structs.replace(first[-1], **RESET)]
-        return self.judge(unsafe_retry.CHECK, self.history(trial, interrupted, second, (503, status)))
-
-
-def anomalies(judgment: Judgment) -> list[tuple[AnomalyKind, str]]:
-    assert isinstance(judgment, Weakness), judgment
-    return [(anomaly.kind, anomaly.quantity.name) for anomaly in judgment.evidence.anomalies]
-
-
-ORDER = write("INSERT orders")
-SHIPMENT = write("INSERT shipments")
 
 
 def test_a_copy_is_held_only_where_it_has_read_or_committed_something() -> None:

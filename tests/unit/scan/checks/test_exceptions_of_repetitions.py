@@ -1,0 +1,129 @@
+"""The exceptions of the checks of repeated requests: each with a sound service that needs it, and a weak one."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from msgspec import structs
+
+from raftchaos.proxy.results.calls import Call, CallKind, Change, WriteOperation
+from raftchaos.scan.checks import redelivery, unsafe_retry
+from raftchaos.scan.history.anomalies import AnomalyKind
+from raftchaos.scan.history.baseline import Baseline
+from raftchaos.scan.model.cases import NotTested
+from tests.support.repeated_requests import ORDER, READ, SHIPMENT, Service, anomalies, charge, write
+from tests.support.scan_traces import REJECTED, call, knowledge_of, sql_transaction
+
+
+def balance(amount: int) -> Call:
+    return write("UPDATE accounts", balance=amount)
+
+
+def test_a_debit_may_be_repeated_once_it_has_been_refunded() -> None:
+    calls = [READ, balance(90), ORDER]
+    service = Service(calls)
+    assert service.retry(calls, calls, cleanup=[balance(100)]) is None
+    assert anomalies(service.retry(calls, [READ, balance(80), ORDER])) == [(AnomalyKind.DUPLICATE, "accounts")]
+
+
+def test_an_entry_of_a_ledger_may_be_repeated_once_it_has_been_reversed() -> None:
+    entry = write("INSERT entries")
+    service = Service([entry, ORDER])
+    assert isinstance(service.retry([entry, ORDER], [entry, ORDER], cleanup=[entry]), NotTested)
+    assert anomalies(service.retry([entry, ORDER], [entry, ORDER])) == [(AnomalyKind.DUPLICATE, "entries")]
+
+
+def test_a_failed_attempt_may_leave_a_row_that_was_never_confirmed() -> None:
+    calls = [write("INSERT payments", state="pending"), charge(), write("UPDATE payments", state="paid")]
+    assert isinstance(Service(calls).retry(calls[:2], calls), NotTested)
+
+
+def test_a_retry_must_set_the_final_state() -> None:
+    calls = [ORDER, write("UPDATE carts", state="ordered")]
+    assert anomalies(Service(calls).retry(calls, [])) == [(AnomalyKind.MISSING, "carts")]
+
+
+def test_work_that_follows_the_response_may_only_be_slow() -> None:
+    assert isinstance(Service([ORDER], later=[SHIPMENT]).retry([ORDER], [ORDER]), NotTested)
+
+
+def test_a_failed_attempt_may_leave_a_row_that_is_normally_deleted_again() -> None:
+    calls = [write("INSERT uploads"), ORDER, write("DELETE uploads")]
+    assert Service(calls).retry(calls[:2], calls) is None
+
+
+def test_a_retry_must_not_succeed_merely_because_its_key_was_claimed() -> None:
+    claim = call("redis", "SET", rows_changed=1, change=Change(WriteOperation.INSERT, "key", ttl_seconds=86_400.0))
+    assert anomalies(Service([claim, ORDER]).retry([claim, ORDER], [])) == [(AnomalyKind.MISSING, "orders")]
+
+
+def test_a_retry_may_be_rejected_because_its_token_was_used_up() -> None:
+    calls = [write("DELETE tokens"), ORDER]
+    assert Service(calls).retry(calls, [], status=403) is unsafe_retry.RETRY_REJECTED
+
+
+def test_a_second_delivery_that_finds_the_service_unavailable_does_not_pass() -> None:
+    service = Service([ORDER], second_status=503)
+    assert service.judge(redelivery.CHECK, service.serial) is redelivery.SECOND_DELIVERY_FAILED
+
+
+def test_requests_that_differ_only_in_their_data_share_a_finding() -> None:
+    service = Service([ORDER])
+    first = service.profile
+    service.profile = replace(first, name="POST /checkout (2)")
+    baseline = Baseline.of(service.profile, [first, service.profile], knowledge_of().background)
+    service.baseline = replace(baseline, runs=service.baseline.runs)
+    assert service.race(ORDER, [ORDER]).cause == "POST /checkout"
+
+
+@pytest.mark.parametrize("reads_again", [True, False])
+def test_two_copies_may_write_the_same_total_only_after_a_fresh_read(reads_again: bool) -> None:
+    item = write("INSERT items")
+
+    def copy(total: int) -> list[Call]:
+        update = write("UPDATE carts", total=total)
+        return [item, READ, update] if reads_again else [READ, item, update]
+
+    # All runs add to the same cart, so they do not agree on its final total.
+    service = Service(copy(1), copy(2))
+    service.baseline.runs += Service(copy(3), copy(4)).baseline.runs
+    judgment = service.race(item, copy(6), after_release=copy(6)[copy(6).index(item) + 1 :])
+    assert judgment is None if reads_again else anomalies(judgment) == [(AnomalyKind.LOST_UPDATE, "carts")]
+
+
+def test_the_retry_of_a_transaction_must_not_build_on_objects_that_the_first_attempt_has_changed() -> None:
+    service = Service(sql_transaction(READ, balance(90), "COMMIT"))
+    aborted = sql_transaction(READ, structs.replace(balance(90), **REJECTED), "ROLLBACK")
+    assert service.conflict(aborted + sql_transaction(READ, balance(90), "COMMIT")) is None
+    judgment = service.conflict(aborted + sql_transaction(balance(80), "COMMIT"))
+    assert anomalies(judgment) == [(AnomalyKind.DUPLICATE, "accounts")]
+
+
+def test_only_a_savepoint_shows_that_a_part_of_a_transaction_is_optional() -> None:
+    rejected = structs.replace(SHIPMENT, **REJECTED)
+    to_savepoint = call("postgresql", "ROLLBACK", kind=CallKind.CONTROL)
+    service = Service(sql_transaction(ORDER, "SAVEPOINT", SHIPMENT, "COMMIT"))
+    assert isinstance(
+        service.conflict(sql_transaction(ORDER, "SAVEPOINT", rejected, to_savepoint, "COMMIT")), NotTested
+    )
+
+    service = Service(sql_transaction(ORDER, SHIPMENT, "COMMIT"))
+    judgment = service.conflict(sql_transaction(ORDER, rejected, "ROLLBACK") + sql_transaction(SHIPMENT, "COMMIT"))
+    assert anomalies(judgment) == [(AnomalyKind.MISSING, "orders")]
+
+
+@pytest.mark.parametrize(("condition", "may_expire"), [("key = ? AND created_at > ?", True), ("key = ?", False)])
+def test_a_claim_may_block_retries_if_they_look_at_its_age(condition: str, may_expire: bool) -> None:
+    lookup = call("postgresql", "SELECT claims", statement=f"SELECT state FROM claims WHERE {condition}")
+    calls = [lookup, write("INSERT claims"), ORDER]
+    judgment = Service(calls).retry(calls, [lookup], status=409)
+    assert judgment is unsafe_retry.MAY_BE_LEASE if may_expire else anomalies(judgment)
+
+
+def test_a_replay_passes_although_the_job_of_a_failed_attempt_was_never_sent() -> None:
+    calls = [ORDER, call("redis", "LPUSH")]
+    service = Service(calls, calls)
+    assert isinstance(service.retry(calls, calls), NotTested)
+    service.is_replay = True
+    assert service.retry(calls, calls) is None
