@@ -176,14 +176,7 @@ def _describe_notice(notice: ScanNotice) -> str:
         case plan.FlowNotRun(flow):
             return f"note: a dry run does not run the flow `{flow}`, because it would write."
         case plan.ApplicationIgnored(file):
-            return f"note: the command does not start the application of {file}, so it is scanned as a test command."
-        case plan.PluginNotLoaded():
-            return (
-                "note: pytest did not load the scan's plug-in, so its fixtures get faults too. "
-                "Use a command that passes on PYTHONPATH and PYTEST_PLUGINS."
-            )
-        case plan.TeardownFailed(test):
-            return f"note: the teardown of {test} failed, and may have left data behind."
+            return f"note: the command does not start the application of {file}, so it is scanned as a batch job."
         case ComposeStep():
             return STEP_DESCRIPTIONS[notice]
         case _:

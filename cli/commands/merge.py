@@ -60,6 +60,7 @@ def _read_shard(file: Path) -> ReportWithResult:
     import msgspec
 
     from raftchaos.experiments.results.scan_report import FORMAT_VERSION
+    from raftchaos.scan.model.cases import Gap
     from raftchaos.scan.results.scan_result import ReportWithResult
 
     try:
@@ -72,4 +73,6 @@ def _read_shard(file: Path) -> ReportWithResult:
         raise UsageError(f"{file} has the format {report.format_version}, expected {FORMAT_VERSION}", hint=_HINT)
     if report.result.shard is None:
         raise UsageError(f"{file} is the report of a whole scan, expected that of a shard", hint=_HINT)
+    if unknown_reasons := {case.reason for case in report.result.not_tested if not case.explanation} - set(Gap):
+        raise UsageError(f"{file} has the reason {min(unknown_reasons)!r}, which this version lacks", hint=_HINT)
     return report

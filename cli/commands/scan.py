@@ -352,7 +352,7 @@ class _ScanCommand(CommandWithConfig):
 @click.option(
     "--dry-run",
     is_flag=True,
-    help="Only show the requests and the targets. Sends no request that writes, and runs no flow.",
+    help="Only show the requests and the targets. Sends no request that writes, and runs no flow. A batch job runs.",
 )
 @click.option(
     "--verbose", is_flag=True, help="Also print full timelines, the code of fixes, and all that was not tested."
@@ -369,9 +369,8 @@ def command(**values: Any) -> int:
     A flow is any program that sends HTTP requests to the service, such as filling a cart and paying. It runs again for
     each trial, in which only one of its requests gets faults.
 
-    Without requests, COMMAND runs tests. With pytest, each test is a request, and fixtures get no faults. Any other
-    command is run again for each trial. Without COMMAND, the scan repeats the saved one, or else uses the configured
-    proxies of a service that is already running.
+    Without requests, COMMAND is a batch job, such as a nightly import, which runs again for each trial. Without
+    COMMAND, the scan repeats the saved one, or else uses the configured proxies of a service that is already running.
 
     With --compose, a service of your unchanged Compose project takes the place of COMMAND. Further ones are its
     workers.
@@ -388,7 +387,7 @@ def command(**values: Any) -> int:
       raftchaos scan --flow ./checkout.sh -- gunicorn --threads 4 shop:app
       raftchaos scan --openapi http://localhost:8000/openapi.json -- uvicorn shop:app
       raftchaos scan --compose shop --url http://localhost:8080/cart
-      raftchaos scan -- pytest tests/integration/test_checkout.py
+      raftchaos scan -- python import_orders.py
       raftchaos scan --enqueue ./enqueue.py --done done.log -- celery -A shop worker
     """
     from raftchaos.cli.files import check_report
@@ -531,6 +530,7 @@ def _compose_options(options: _Options) -> ComposeOptions | None:
 
 
 def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanPlan:
+
     from raftchaos.cli.local_peer import project_secret_dir
     from raftchaos.cli.onboarding.recorded import parse_header
     from raftchaos.experiments.results.scan_report import Severity

@@ -8,7 +8,7 @@
 | concept   | what it is                                                             | where             |
 |-----------|------------------------------------------------------------------------|-------------------|
 | target    | The program under test, which the scan starts, watches and stops.      | `targets`         |
-| workload  | Its work: HTTP requests, flows, a command, or jobs.                    | `workloads`       |
+| workload  | Its work: HTTP requests, flows, a batch job, or queued jobs.           | `workloads`       |
 | trial     | Some of that work under chosen faults.                                 | `model.trials`    |
 | procedure | A way to carry out a trial, such as holding a call.                    | `procedures`      |
 | history   | What happened in one trial.                                            | `history`         |

@@ -21,7 +21,7 @@ _DISPATCHERS: Final = (
     *("flask.app", "quart.app", "werkzeug.serving", "django.core.handlers", "django.views", "rest_framework.views"),
     *("django.utils.deprecation", "socketserver", "wsgiref", "tornado.web", "gevent.pywsgi", "asyncio.runners"),
     *("aiohttp.web_app", "aiohttp.web_middlewares", "aiohttp_session", "sanic", "falcon", "io.undertow"),
-    *("pytest", "_pytest", "express", "router", "koa", "koa-compose", "fastify", "hono", "next", "@nestjs/core"),
+    *("express", "router", "koa", "koa-compose", "fastify", "hono", "next", "@nestjs/core"),
     *("org.apache.catalina", "org.eclipse.jetty.servlet", "org.springframework.web.servlet", "com.sun.net.httpserver"),
 )
 """The modules that pass a request to a handler. Code that calls one, such as a middleware, does not make the call."""

@@ -14,6 +14,7 @@ from raftchaos.experiments.spec.application import ApplicationSpec
 from raftchaos.scan.checks.framework.check import BaseCheck
 from raftchaos.scan.compose.options import ComposeOptions, ComposeStep
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest
+from raftchaos.scan.inputs.known_test_runners import refuse_test_runner
 from raftchaos.scan.inputs.openapi import OperationOptions
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT, ScanSettings, WorkerSettings
@@ -34,7 +35,7 @@ class ApplicationFile:
     spec: ApplicationSpec
     file: Path
     is_default: bool = False
-    """Whether it was merely found in the project. The command may then be a test command that is unrelated to it."""
+    """Whether it was merely found in the project. The command may then be a batch job that is unrelated to it."""
 
 
 @dataclass(frozen=True)
@@ -70,7 +71,7 @@ class ScanPlan:
     worker: WorkerPlan | None = None
     """The jobs of the command, if that is a worker. The plan then has no requests."""
     command: tuple[str, ...] = ()
-    """The command that starts the service or the worker. If the plan has neither requests nor jobs, it runs tests."""
+    """The command that starts the service or the worker. If the plan has neither of these, it is a batch job."""
     compose: ComposeOptions | None = None
     """The Compose service that takes the place of a command."""
     has_stop_signal: bool = False
@@ -107,6 +108,12 @@ class ScanPlan:
     """Whether findings get source locations, for which Python and Node.js load a small file of raftchaos."""
     is_dry_run: bool = False
     """Whether the scan ends once it knows its targets. It then starts no task, and sends no request that writes."""
+
+    def __post_init__(self) -> None:
+        """Raise `UsageError` for a test runner that would be scanned as a batch job."""
+        has_named_application = self.application is not None and not self.application.is_default
+        if not (self.requests or self.flows or self.openapi or has_named_application or self.worker):
+            refuse_test_runner(self.command)
 
     @property
     def has_requests(self) -> bool:
@@ -180,21 +187,9 @@ class FlowNotRun:
 
 @dataclass(frozen=True)
 class ApplicationIgnored:
-    """The command does not start the project's application, and is scanned as a test command."""
+    """The command does not start the project's application, and is scanned as a batch job."""
 
     file: Path
-
-
-@dataclass(frozen=True)
-class PluginNotLoaded:
-    """The command names pytest, but has not run the scan's plug-in. It is scanned as a whole."""
-
-
-@dataclass(frozen=True)
-class TeardownFailed:
-    """The fixtures of a test could not clean up, for example because a fault had broken their connection."""
-
-    test: str
 
 
 ScanNotice = (
@@ -204,8 +199,6 @@ ScanNotice = (
     | RequestLeftOut
     | FlowNotRun
     | ApplicationIgnored
-    | PluginNotLoaded
-    | TeardownFailed
     | ComposeStep
 )
 """Something that the user should know about the command or the service of a scan."""
@@ -220,14 +213,14 @@ class StartProblem(StrEnum):
     NO_WORKING_REQUEST = "noWorkingRequest"
     FLOW_FAILS = "flowFails"
     FLOW_NOT_REPEATABLE = "flowNotRepeatable"
-    TESTS_FAIL = "testsFail"
+    BATCH_JOB_FAILS = "batchJobFails"
     JOBS_NOT_DONE = "jobsNotDone"
     JOBS_REPEATED = "jobsRepeated"
     NO_DEPENDENCY = "noDependency"
 
 
 class ScanNotStarted(RaftchaosError):
-    """The service or the test command cannot be scanned. No fault was injected, and there is no verdict."""
+    """The service or the batch job cannot be scanned. No fault was injected, and there is no verdict."""
 
     spec = ErrorSpec("scan-not-started", 409, 4, True, "")
 

@@ -75,7 +75,7 @@ class Health:
         self._is_broken = False
         self._restarts = 0
         self.has_restarted = False
-        self._runs_tests = all(request.kind is RequestKind.COMMAND for request in requests.values())
+        self._is_batch_job = any(request.kind is RequestKind.COMMAND for request in requests.values())
         self._last_request = ""
         self._last_recovery = Recovery()
         self.was_ever_down = False
@@ -87,7 +87,8 @@ class Health:
 
     def note_faults(self, trial: Trial) -> None:
         """Record that the faults of a trial are about to be injected."""
-        self._may_have_opened_breaker |= trial.stage is not Stage.SINGLE_FAILURE
+        if not self._is_batch_job:  # Each of its runs is a new process, with closed circuit breakers.
+            self._may_have_opened_breaker |= trial.stage is not Stage.SINGLE_FAILURE
         for profile in self._knowledge.working_profiles:
             self._disturbances.setdefault(profile.name, set()).update(trial.dependencies)
 
@@ -107,7 +108,7 @@ class Health:
         profile = self._knowledge.profiles[name]
         is_slow = recovery.seconds > self._knowledge.settings.recovery_seconds and not recovery.skips_dependency
         may_be_long_flow = not profile.is_concurrent and not recovery.failed_requests
-        is_excused = self._may_have_opened_breaker and recovery.is_complete and not profile.is_command
+        is_excused = self._may_have_opened_breaker and recovery.is_complete
         return is_slow and is_excused and not may_be_long_flow and not recovery.is_rate_limited
 
     async def find_damage(self, names: Iterable[str]) -> tuple[str, Recovery] | None:
@@ -140,11 +141,10 @@ class Health:
             names = list(dict.fromkeys([event.request, *names]))
         else:
             return
-        if self._service is None or (self._restarts >= _MAX_RESTARTS and not self._runs_tests):
+        if self._service is None or self._restarts >= _MAX_RESTARTS:
             raise ScanStopped(self._why_broken())
         self._restarts += 1
-        if not self._runs_tests:
-            self._on_event(event)
+        self._on_event(event)
         await self.restart()
         await self.wait_for_start(names)
 
@@ -197,8 +197,8 @@ class Health:
 
     def _why_broken(self) -> Gap:
         """Return the reason to end the scan if the service stays as it was last seen."""
-        if self._runs_tests:
-            return Gap.TESTS_FAIL
+        if self._is_batch_job:
+            return Gap.BATCH_JOB_FAILS
         recovery = self._last_recovery
         keeps_failing = not recovery.succeeds and recovery.exit_code is None
         # An expired token, or a stock that the scan has used up, looks the same as damage.
@@ -213,12 +213,10 @@ class Health:
 
     def _recovery_seconds(self, name: str) -> float:
         seconds = self._knowledge.settings.recovery_seconds
-        # No check judges the recovery of tests, whose fixtures often keep a broken connection.
-        expects_damage = self._runs_tests or self.fatal_dependencies & self._disturbances.get(name, set())
+        expects_damage = self.fatal_dependencies & self._disturbances.get(name, set())
         if self._service is not None and expects_damage:
             return _KNOWN_DAMAGE_FACTOR * seconds
-        has_breaker = self._may_have_opened_breaker and not self._knowledge.profiles[name].is_command
-        return CIRCUIT_BREAKER_FACTOR * seconds if has_breaker else seconds
+        return CIRCUIT_BREAKER_FACTOR * seconds if self._may_have_opened_breaker else seconds
 
     async def _probe(self, name: str, limit: float, good_responses: int) -> Recovery:
         """Measure how a request and its later work recover, and remember whether the service needs a restart."""
@@ -263,7 +261,7 @@ class Health:
                 failures += 1
                 last_failure = outcome
                 good_responses = _GOOD_RESPONSES_AFTER_FAILURE
-            is_expensive = profile.is_command or (not profile.is_concurrent and not failures)
+            is_expensive = self._is_batch_job or (not profile.is_concurrent and not failures)
             is_unusual = not streak or bool(unused) or skipped_work is not None
             has_recovered = streak >= (1 if is_expensive else good_responses) and not is_unusual
             # Only an outcome that would be a finding is worth the long wait for a circuit breaker.
@@ -316,7 +314,7 @@ class Health:
     def _note_recovery(self, name: str, recovery: Recovery) -> None:
         self._last_request = name
         self._last_recovery = recovery
-        if not (self._runs_tests or recovery.is_rate_limited):
+        if not (self._is_batch_job or recovery.is_rate_limited):
             self.was_ever_down |= not recovery.succeeds or recovery.exit_code is not None
         if recovery.skipped_work is not None and self._service is None:
             self._changed_requests.add(name)

@@ -10,7 +10,7 @@ from typing import Final, Self, TypeVar
 from raftchaos.scan.history.requests import Response
 from raftchaos.scan.model.outcomes import ClientFailure, Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestKind
-from raftchaos.scan.procedures.request import FlowStep, HasFixtures, ResponseListener, ScanRequest, Sendable
+from raftchaos.scan.procedures.request import FlowStep, ResponseListener, ScanRequest, Sendable
 from raftchaos.scan.proxies.tracer import Tracer, now
 
 _Result = TypeVar("_Result")
@@ -74,9 +74,9 @@ class Sends:
                 await self._tracer.refresh()
 
 
-async def set_up_fixtures(request: ScanRequest, tracer: Tracer) -> bool:
-    """Run a test's fixtures or the earlier steps of a flow, if there are any. Return whether that succeeded."""
-    if not isinstance(request, HasFixtures):
+async def run_earlier_steps(request: ScanRequest, tracer: Tracer) -> bool:
+    """Run the flow up to the request, if that is a step of one. Return whether that succeeded."""
+    if not isinstance(request, FlowStep):
         return True
     return await _while_tracing(request.set_up(tracer.expected_work.expect), tracer)
 
@@ -114,7 +114,7 @@ async def _while_tracing(work: Coroutine[None, None, _Result], tracer: Tracer) -
 
 async def send_once(tracer: Tracer, request: ScanRequest, timeout: float) -> Response:
     """Set up and send a request, and read the trace until it has ended, or has given up after `timeout` seconds."""
-    await set_up_fixtures(request, tracer)
+    await run_earlier_steps(request, tracer)
     async with Sends(tracer) as sends:
         send = sends.start(request, timeout)
         await sends.wait([send], math.inf)

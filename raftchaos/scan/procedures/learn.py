@@ -168,7 +168,7 @@ async def _sample_in_turns(
             if not samples[request.name]:
                 on_event(LearningStarted(request.name))
                 await request.prepare()
-            # A command may be a whole test suite, so only the budget limits its time.
+            # No client waits for a batch job, so only the budget limits its time.
             timeout = settings.budget_seconds if request.kind is RequestKind.COMMAND else settings.timeout_seconds
             samples[request.name].append(await sampler.take(request, timeout, _MAX_JITTER_SECONDS))
     return samples

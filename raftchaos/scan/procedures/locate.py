@@ -13,7 +13,7 @@ from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfi
 from raftchaos.scan.model.trials import Stage, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.procedures.in_flight import Sends, set_up_fixtures, tear_down_flows
+from raftchaos.scan.procedures.in_flight import Sends, run_earlier_steps, tear_down_flows
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.proxies.tracer import Tracer, now
 from raftchaos.scan.source_lines.inspector import Inspector
@@ -86,7 +86,7 @@ class Locator:
         return ()
 
     async def _hold(self, trial: Trial, before: Sequence[Stack]) -> Snapshots | None:
-        if not await set_up_fixtures(self._request, self._tracer):
+        if not await run_earlier_steps(self._request, self._tracer):
             return None
         await self._tracer.wait_for_later_work()
         self._tracer.forget()

@@ -36,7 +36,7 @@ class IdenticalCopies:
 
 
 class ScanRequest(Protocol):
-    """Something that makes a service call its dependencies: an HTTP request, a command or a test."""
+    """Something that makes a service call its dependencies: an HTTP request or a batch job."""
 
     @property
     def name(self) -> str:
@@ -56,7 +56,7 @@ class ScanRequest(Protocol):
 
     @property
     def unique_values(self) -> Collection[str]:
-        """The values that the next send will have, and that no earlier one had. Fixtures must be set up."""
+        """The values that the next send will have, and that no earlier one had. A step must be set up."""
 
     async def prepare(self) -> None:
         """Do what must precede the request, such as logging in.
@@ -85,13 +85,13 @@ class Repeatable(Protocol):
     async def identical_copies(self, on_response: ResponseListener) -> IdenticalCopies:
         """Fix the values of the next send, and return the means to send it several times.
 
-        A flow continues with the first good response. `on_response` is the same as for `HasFixtures.set_up`.
+        A flow continues with the first good response. `on_response` is the same as for `FlowStep.set_up`.
         """
 
 
 @runtime_checkable
-class HasFixtures(Protocol):
-    """A request that needs a set-up before every single send. It is not concurrent."""
+class FlowStep(ScanRequest, Protocol):
+    """A request of a flow. The earlier steps are its set-up, and the flow stays paused after its send."""
 
     async def set_up(self, on_response: ResponseListener) -> bool:
         """Clean up after the previous send, and set up the next. Return False if that send is bound to fail.
@@ -99,11 +99,6 @@ class HasFixtures(Protocol):
         Args:
             on_response: Receives the response to each other request that this sends.
         """
-
-
-@runtime_checkable
-class FlowStep(ScanRequest, HasFixtures, Protocol):
-    """A request of a flow. The earlier steps are its set-up, and the flow stays paused after its send."""
 
     async def tear_down(self, on_response: ResponseListener, *, may_repeat: bool = True) -> ClientFailure | None:
         """Let the paused flow end, and return when it has failed after a response that had seemed good, if it has.

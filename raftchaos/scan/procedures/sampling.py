@@ -15,7 +15,7 @@ from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.writes import may_manage_queue, stored_writes
 from raftchaos.scan.model.profiles import CallKey, RequestKind, Sample, call_key
-from raftchaos.scan.procedures.in_flight import Sends, set_up_fixtures
+from raftchaos.scan.procedures.in_flight import Sends, run_earlier_steps
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.proxies.tracer import Tracer, now
 
@@ -58,7 +58,7 @@ class Sampler:
             learns: Whether the send is a normal one, which counts for the request's later work.
         """
         tracer = self._tracer
-        await set_up_fixtures(request, tracer)
+        await run_earlier_steps(request, tracer)
         await tracer.wait_for_later_work()
         await asyncio.sleep(random.uniform(0.0, max_jitter_seconds))
         await tracer.look_for(request.unique_values)

@@ -26,7 +26,7 @@ from raftchaos.scan.procedures.cached_responses import CachedResponses
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.hold import HeldCalls
 from raftchaos.scan.procedures.idle import IdleService
-from raftchaos.scan.procedures.in_flight import Send, Sends, send_once, set_up_fixtures, tear_down_flows
+from raftchaos.scan.procedures.in_flight import Send, Sends, run_earlier_steps, send_once, tear_down_flows
 from raftchaos.scan.procedures.learn import WarmUp
 from raftchaos.scan.procedures.repeated_failures import fail_repeatedly
 from raftchaos.scan.procedures.repetition import Repetition
@@ -148,7 +148,7 @@ class TrialRunner:
         self.recovered_step = None
         if upcoming.request != name or not upcoming.sends_once:
             return False
-        if not await set_up_fixtures(self._requests[name], self._tracer) or self._health.exit_code() is not None:
+        if not await run_earlier_steps(self._requests[name], self._tracer) or self._health.exit_code() is not None:
             return False
         self._health.note_success(name)
         return True
@@ -226,13 +226,11 @@ class TrialRunner:
                 self._health.note_faults(trial)
 
     async def _set_up(self, trial: Trial) -> None:
-        """Run the fixtures or the earlier steps. A flow may still meet a connection that the last trial has broken."""
+        """Run the earlier steps of a flow, which may still meet a connection that the last trial has broken."""
         request = self._requests[trial.request]
         for _ in range(_MAX_FLOW_ATTEMPTS):
-            if await set_up_fixtures(request, self._tracer):
+            if await run_earlier_steps(request, self._tracer):
                 return
-            if request.kind is RequestKind.COMMAND:
-                raise ScanStopped(Gap.TESTS_FAIL)
             self._health.note_faults(trial)
             await self._health.ensure([trial.request])
         raise ScanStopped(Gap.FLOW_FAILS)
@@ -263,8 +261,8 @@ class TrialRunner:
 
     async def _recover(self, history: History) -> Recovery:
         trial = history.trial
-        is_whole_command = self._knowledge.profiles[trial.request].is_command and not self._health.can_restart
-        if history.outcome.is_good and (is_whole_command or not trial.dependencies):
+        is_batch_job = self._knowledge.profiles[trial.request].is_command
+        if history.outcome.is_good and (is_batch_job or not trial.dependencies):
             self._health.note_success(trial.request)
             return Recovery()
         return await self._health.recover(trial.request)

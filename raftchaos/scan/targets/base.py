@@ -11,7 +11,7 @@ from typing import Protocol, runtime_checkable
 
 
 class Target(Protocol):
-    """A service or a test runner that the scan can watch and restart."""
+    """A service that the scan can watch and restart."""
 
     def exit_code(self) -> int | None:
         """Return the exit code, or the negated number of the fatal signal, or None while the service is running."""

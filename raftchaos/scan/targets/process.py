@@ -1,4 +1,4 @@
-"""The user's command during a scan: either the service, or a test command."""
+"""The user's command during a scan: a service, a worker or a batch job."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ _STOP_GRACE_SECONDS: Final = 1.0
 
 
 def public_name(command: Sequence[str]) -> str:
-    """Return the program and the arguments that name files, such as tests. Any other argument may be a secret."""
+    """Return the program and the arguments that name files or tests. Any other argument may be a secret."""
     program, *arguments = command
     if program == "env":
         program = next((word for word in arguments if "=" not in word and not word.startswith("-")), program)
@@ -198,14 +198,14 @@ class LoggedCommand(LoggedProgram):
     async def _start_first_instance(self, options: ProcessOptions) -> SupervisedProcess:
         return await start_process(self.arguments, options)
 
-    async def start(self, variables: Mapping[str, str] | None = None) -> SupervisedProcess:
-        """Start the command with more environment variables, after stopping what is left of its previous instance.
+    async def start(self) -> SupervisedProcess:
+        """Start the command, after stopping what is left of its previous instance.
 
         Raises:
             UsageError: The command does not exist or is not executable.
         """
         self._environment.clear()
-        self._environment.update(os.environ, **(variables or {}))
+        self._environment.update(os.environ)
         self._environment.update(self.adjust_environment(self._environment))
         if self._process is not None:
             await self.stop()

@@ -61,8 +61,8 @@ _GAPS: Final = {
     Gap.COLD_CALL: "only some sends make the call, such as the first after a start. If a cache is the reason, "
     "turn it off, or vary the request with `${unique}`",
     Gap.UNATTRIBUTED_CALL: "the calls may be background traffic. Stop pollers and other clients during the scan",
-    Gap.NOT_SAMPLED: "these trials are slow, so a test or a step of a flow gets them at only three calls to each "
-    "dependency. A request that can be repeated gets all with `--url`",
+    Gap.NOT_SAMPLED: "these trials are slow, so a step of a flow or a batch job gets them at only three calls to "
+    "each dependency. A request that can be repeated gets all with `--url`",
     Gap.NOT_PLANNED: "the check planned nothing. Let its `plan` yield a trial or a reason",
     Gap.NO_OUTCOME: "the request was still waiting when the fault ended. Shorten its timeouts and retries",
     Gap.CALL_GONE: "the call no longer occurs. Scan again without `--replay`",
@@ -88,13 +88,12 @@ _GAPS: Final = {
     Gap.REQUEST_REJECTED: "the service began to reject a request with a 4xx status. Check whether its token has "
     "expired, the scan has used up a quota or a stock, or a failed or repeated step has left data behind",
     Gap.UNEXPLAINED_DAMAGE: "the service broke, but not again in the same trial. Scan the requests one at a time",
-    Gap.TESTS_FAIL: "the tests no longer passed without faults. Remove the data that they have left behind",
+    Gap.BATCH_JOB_FAILS: "the batch job no longer worked without faults. Remove what a failed run has left behind",
     Gap.IRREGULAR_STEP: "the flow does not send it in every run, or it takes longer than `--timeout`",
     Gap.FLOW_FAILS: "a flow often failed without faults. Let each run create its own data",
     Gap.INVARIANT_FAILS: "`--verify` fails without faults. Correct it, restore the data, or look for a race "
     "between concurrent requests",
     Gap.INVARIANT_BROKEN: "`--verify` kept failing after a trial. Fix the cause, restore the data, and scan again",
-    Gap.TEST_SKIPPED: "pytest skips the test, or expects it to fail",
     Gap.WRITES_NOT_ALLOWED: "requests that write are sent only with `--allow-writes`",
     Gap.CANNOT_BUILD: "the OpenAPI document has no usable example. Give one with `--url` or `--path-value`",
     Gap.NOT_REPEATABLE: (
@@ -284,7 +283,7 @@ def call_rows(result: ScanResult) -> tuple[tuple[str, str, str], ...]:
 def describe_destinations(destinations: Sequence[UntouchedDestination]) -> tuple[str, ...]:
     """Return sentences about the destinations that got no faults, beginning with those that the user can allow.
 
-    The command's own ports share one sentence, because a test command may listen on a new one in every run.
+    The command's own ports share one sentence, because a batch job may listen on a new one in every run.
     """
     own_ports = [destination for destination in destinations if destination.reason == UntouchedReason.OWN_PROCESS]
     others = [destination for destination in destinations if destination.reason != UntouchedReason.OWN_PROCESS]

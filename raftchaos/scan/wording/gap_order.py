@@ -71,7 +71,6 @@ REASONS: Final[dict[Importance, tuple[str, ...]]] = {
         Gap.NOT_SAMPLED,
         Gap.SHARED_CALL,
         Gap.SIMILAR_FINDING,
-        Gap.TEST_SKIPPED,
         Gap.TOO_MANY_CALLS,
     ),
 }

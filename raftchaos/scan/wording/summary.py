@@ -47,7 +47,7 @@ _EARLY_ENDINGS: Final = {
     Gap.STORED_DAMAGE: "ended early, because a request no longer worked as before, even after a restart",
     Gap.REQUEST_REJECTED: "ended early, because the service kept rejecting a request with a 4xx status",
     Gap.UNEXPLAINED_DAMAGE: "saw the service exit or stay broken, but found no fault that does so again",
-    Gap.TESTS_FAIL: "ended, because the tests no longer passed without faults",
+    Gap.BATCH_JOB_FAILS: "ended, because the batch job no longer worked without faults",
     Gap.FLOW_FAILS: "ended, because a flow often failed without faults",
     Gap.INVARIANT_FAILS: "injected no fault, because --verify fails even without one",
     Gap.INVARIANT_BROKEN: "ended early, because --verify kept failing after a trial",

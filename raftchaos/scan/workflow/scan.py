@@ -41,7 +41,6 @@ from raftchaos.scan.inputs.path_values import EarlierResponse
 from raftchaos.scan.inputs.plan import (
     ApplicationIgnored,
     FlowNotRun,
-    PluginNotLoaded,
     RequestLeftOut,
     RequestStillFails,
     ScanNotice,
@@ -75,6 +74,7 @@ from raftchaos.scan.wording.sentences import describe_outcome
 from raftchaos.scan.wording.summary import build_scan_report
 from raftchaos.scan.workflow.dependencies import DependencyProxies, NamedSession, select_proxies
 from raftchaos.scan.workflow.phases import ServicePhases
+from raftchaos.scan.workloads.batch_job import BatchJob, BatchJobFailed
 from raftchaos.scan.workloads.flows.runner import StepRequest
 from raftchaos.scan.workloads.flows.service import ServiceFlows
 from raftchaos.scan.workloads.http import readiness
@@ -88,8 +88,6 @@ from raftchaos.scan.workloads.http.service import (
 from raftchaos.scan.workloads.jobs import JobWorkload
 from raftchaos.scan.workloads.producer import create_job_tracker
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
-from raftchaos.scan.workloads.suites.command import CommandSuite, SuiteFailed
-from raftchaos.scan.workloads.suites.pytest_suite import PytestSuite, is_pytest
 
 _WAITING_NOTICE_SECONDS: Final = 5.0
 """Most services are ready sooner, so that their users see no notice."""
@@ -112,7 +110,7 @@ class Scan:
         self.end_error: RaftchaosError | None = None
         """The reason why the task has no result, such as a halt. `result` is available all the same."""
         self.workload_error: RaftchaosError | None = None
-        """The failure of the tests, of a worker's producer or of its source of completions that has ended the scan."""
+        """The failure that has ended the scan: of a batch job, a worker's producer or its source of completions."""
         self.request_names: list[str] = []
         """The names of the requests that work without faults."""
         self.log_file: Path | None = None
@@ -142,14 +140,13 @@ class Scan:
         self.failing_requests: list[ScannedRequest] = []
         self._proxies = DependencyProxies((), (), None)
         self._on_notice: Callable[[ScanNotice], None] = lambda _: None
-        self._suite: CommandSuite | PytestSuite | None = None
+        self._batch_job: BatchJob | None = None
         self._compose: ComposeService | None = None
         self._inspector: Inspector | None = None
         self._flows: ServiceFlows | None = None
         self._step_names: list[str] = []
         self._has_unsent_requests = False
         self._started_at = datetime.now(UTC)
-        self._suite_cleanup = contextlib.AsyncExitStack()
         self._document = _read_openapi_file(plan.openapi) if isinstance(plan.openapi, Path) else None
         self._origins = self._find_origins()
         create_http_requests(self._declared, self._application, plan.secret_dir)
@@ -192,7 +189,7 @@ class Scan:
         However it ends, its faults are reverted and its command is stopped.
 
         Raises:
-            ScanNotStarted: The service or the test command does not work without faults, or has no dependency.
+            ScanNotStarted: The service or the batch job does not work without faults, or has no dependency.
             UsageError: The command cannot be started, or the OpenAPI document is unusable.
             RaftchaosError: The peer does not respond, or refuses the task.
         """
@@ -223,15 +220,13 @@ class Scan:
             self.task_id = session.task_id
             if plan.worker is None:
                 service = self._select_requests(await self._prepare(command))
-                # The start of pytest is a part of a test's set-up, which has its own limit.
-                startup_seconds = plan.start_timeout if self._suite is None else plan.settings.timeout_seconds
-                settings = dataclasses.replace(plan.settings, startup_seconds=startup_seconds)
+                settings = dataclasses.replace(plan.settings, startup_seconds=plan.start_timeout)
                 shard = self._shard or WHOLE_SCAN
                 self._requests = RequestWorkload(self._trial_session(session), service, settings, on_event, shard)
                 result = await self._run_engine(session, self._service_phases(self._requests, on_event))
                 if result.stopped_by is not Gap.CANCELLED:
                     await self._flows.finish(service.target)
-                keeps_log = self._suite is None and service.target is not None and bool(result.findings)
+                keeps_log = service.target is not None and bool(result.findings)
             else:
                 assert command is not None, "a worker has a command"
                 local_command = command if isinstance(command, ScannedCommand) else None
@@ -280,7 +275,6 @@ class Scan:
         if uses_hooks:
             stack.enter_context(self._inspector.hooks_installed())
         await stack.enter_async_context(command)
-        await stack.enter_async_context(self._suite_cleanup)
         return command
 
     def report(self) -> ScanReport:
@@ -319,7 +313,7 @@ class Scan:
 
     def _service_phases(self, workload: RequestWorkload, on_event: Callable[[ScanEvent], None]) -> ServicePhases:
         checks = self._selection.checks
-        if self._suite is not None and self._replay is None:  # Tests are not deployed.
+        if self._batch_job is not None and self._replay is None:  # A batch job is not deployed.
             checks = tuple(check for check in checks if isinstance(check, Check))
         return ServicePhases(
             workload,
@@ -348,7 +342,7 @@ class Scan:
             self._compose.capture.supervision.failure.add_done_callback(lambda _: engine.cancel())
         try:
             await asyncio.wait([trials])
-            result = await self._verify_suite(trials.result())
+            result = await self._verify_batch_job(trials.result())
             if not result.is_replay:
                 result = replace(result, left_out_services=await self._find_left_out_services())
         except asyncio.CancelledError:
@@ -365,15 +359,15 @@ class Scan:
             return ()
         return await asyncio.to_thread(find_other_clients, self.addresses())
 
-    async def _verify_suite(self, result: ScanResult) -> ScanResult:
-        """Run the tests once more without faults, since any trial may have left data behind that breaks them."""
-        if self._suite is None or result.stopped_by is Gap.CANCELLED:
+    async def _verify_batch_job(self, result: ScanResult) -> ScanResult:
+        """Run a batch job once more without faults, since any trial may have left data behind that breaks it."""
+        if self._batch_job is None or result.stopped_by is Gap.CANCELLED:
             return result
         try:
-            await self._suite.verify()
-        except SuiteFailed as failure:
-            self.workload_error = RaftchaosError(f"the tests no longer pass without faults: {failure}")
-            return replace(result, stopped_by=Gap.TESTS_FAIL)
+            await self._batch_job.verify(self._plan.settings.budget_seconds)
+        except BatchJobFailed as failure:
+            self.workload_error = RaftchaosError(f"after the trials, and without any fault, {failure}")
+            return replace(result, stopped_by=Gap.BATCH_JOB_FAILS)
         return result
 
     async def _finish(self, session: ScanSession, result: ScanResult) -> ScanResult:
@@ -434,9 +428,9 @@ class Scan:
         elif self._plan.has_requests:
             service = await self._prepare_service(command)
         else:
-            service = await self._prepare_tests(command)
+            service = await self._prepare_batch_job(command)
         give_up_at = now() + _FIRST_CONNECTION_SECONDS
-        while not self._proxies.current() and self._suite is None and now() < give_up_at:  # noqa: ASYNC110
+        while not self._proxies.current() and self._batch_job is None and now() < give_up_at:  # noqa: ASYNC110
             await asyncio.sleep(_FIRST_CONNECTION_SECONDS / 20)
         # The requests that a dry run leaves out may be the only ones that use a dependency.
         if not self._proxies.current() and not (self._plan.is_dry_run and self._has_unsent_requests):
@@ -483,14 +477,14 @@ class Scan:
         return service
 
     async def _prepare_service(self, command: ScannedCommand) -> Service:
-        """Start the service. If the application was only found by default, the command may turn out to run tests."""
+        """Start the service. If the application was only found by default, the command may turn out to be a job."""
         application = self._plan.application
         default_file = application.file if application is not None and application.is_default else None
         if self._origins and all(await asyncio.gather(*map(readiness.is_running, self._origins))):
             if default_file is None:
                 raise already_running_error(self._origins[0])
             self._on_notice(ApplicationIgnored(default_file))
-            return await self._prepare_tests(command)
+            return await self._prepare_batch_job(command)
         service = await command.start_and_wait_for(lambda: self._prepare_http_service(command))
         exit_code = command.exit_code()
         if exit_code is None:
@@ -498,34 +492,21 @@ class Scan:
             return service
         if exit_code == 0 and default_file is not None:
             self._on_notice(ApplicationIgnored(default_file))
-            return await self._prepare_tests(command)
-        raise exited_error(command, exit_code, "; to scan tests, name no requests")
+            return await self._prepare_batch_job(command)
+        raise exited_error(command, exit_code, "; to scan a batch job, name no requests")
 
-    async def _prepare_tests(self, command: ScannedCommand) -> Service:
-        self._suite = await self._open_suite(command)
+    async def _prepare_batch_job(self, command: ScannedCommand) -> Service:
+        self._batch_job = BatchJob(command)
         try:
-            service = await self._suite.run_without_faults()
-        except SuiteFailed as failure:
+            await self._batch_job.verify(self._plan.settings.budget_seconds)
+        except BatchJobFailed as failure:
             raise ScanNotStarted.because(
-                StartProblem.TESTS_FAIL,
+                StartProblem.BATCH_JOB_FAILS,
                 f"without any fault, {failure}",
-                hint="a test command must pass; if the command starts a service, name its requests with --url",
+                hint="a batch job must exit with 0; if the command starts a service, name its requests with --url",
             ) from None
-        if is_pytest(command.arguments) and isinstance(self._suite, CommandSuite):
-            self._on_notice(PluginNotLoaded())
-        self.request_names = [request.name for request in service.requests]
-        self.skipped_requests += service.skipped_requests
-        return service
-
-    async def _open_suite(self, command: ScannedCommand) -> CommandSuite | PytestSuite:
-        budget_seconds = self._plan.settings.budget_seconds
-        if is_pytest(command.arguments):
-            suite = PytestSuite(command, budget_seconds, self._on_notice)
-            self._suite_cleanup.push_async_callback(suite.process.stop)
-            if await suite.collect(self._replay):
-                return suite
-            await suite.process.stop()
-        return CommandSuite(command, budget_seconds)
+        self.request_names = [self._batch_job.name]
+        return Service([self._batch_job])
 
     async def _prepare_requests(self, command: ScannedProgram | None) -> list[HttpScanRequest]:
         """Wait for the service, send each request once, and return those that work."""
@@ -668,6 +649,8 @@ class Scan:
         hint = "choose requests that use a database, a cache or another service"
         if self._plan.worker is not None:
             hint = "stop any other worker of this queue"
+        elif self._batch_job is not None:
+            hint = "give the batch job something to do in each run"
         if self._compose is None:
             hint += "; for a service in Docker Compose, use --compose SERVICE"
         if untouched:

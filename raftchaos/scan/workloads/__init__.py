@@ -1,5 +1,6 @@
 """The work that a target does during a scan. `base` is the interface that the engine drives.
 
-- `requests` scans anything that is sent and then succeeds or fails: the requests of `http`, or the tests of `suites`.
+- `requests` scans anything that is sent and then succeeds or fails: the requests of `http`, the steps of `flows`, or a
+  `batch_job`.
 - `jobs` scans a worker, whose jobs come from the user's `producer`.
 """

@@ -1,4 +1,4 @@
-"""The workload of a service that answers requests. A test, or a whole test command, counts as a request."""
+"""The workload of a service that answers requests. A batch job counts as a request."""
 
 from __future__ import annotations
 
@@ -196,7 +196,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
             gap = Gap.SHARED_CALL
         items = check.plan(profile, call, self._knowledge)
         if not profile.is_concurrent:
-            # A second send would run fixtures or earlier steps under the faults.
+            # A second send would run the earlier steps of a flow, or a whole batch job, under the faults.
             items = [Gap.NOT_CONCURRENT if _needs_independent_sends(item) else item for item in items]
         return [item if gap is None or isinstance(item, NotApplicable) else gap for item in items]
 

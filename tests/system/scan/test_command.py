@@ -266,10 +266,10 @@ def test_nested_path_parameters_are_filled_from_earlier_responses(project: Proje
     assert not plan["notTested"]
 
 
-def test_a_command_that_does_not_start_the_application_is_a_test_command(project: Project, peer: str) -> None:
+def test_a_command_that_does_not_start_the_application_is_a_batch_job(project: Project, peer: str) -> None:
     project.write_application()
-    test = f"import socket; socket.create_connection(('127.0.0.1', {project.dependency_port}))"
-    plan = project.scan(peer, "--dry-run", "--", sys.executable, "-c", test, code=0)
+    job = f"import socket; socket.create_connection(('127.0.0.1', {project.dependency_port}))"
+    plan = project.scan(peer, "--dry-run", "--", sys.executable, "-c", job, code=0)
     assert plan["requests"] == [Path(sys.executable).name]
     assert len(plan["targets"]) == 1
 
@@ -500,60 +500,21 @@ def test_a_halt_also_reaches_a_scan_whose_peer_has_other_ports(project: Project)
         assert address != project.peer_address
 
 
-SUITE_WITH_LEFTOVERS = """
-import contextlib, os, urllib.request, pytest
+JOB_WITH_LOCK = """
+import os, sys, urllib.request
 
-def call(path):
-    urllib.request.urlopen(f"http://127.0.0.1:{os.environ['PORT']}/?{path}", timeout=0.5).close()
-
-def create_table():
-    os.mkdir("table")
-    call("create")
-    yield
-    call("drop")
-    os.rmdir("table")
-
-table = pytest.fixture(create_table, name="table")
-
-def test_reads(table): call("read")
-def test_computes(table): pass
-def test_later(): pytest.skip()
-def test_without_fixture(): list(create_table())
+os.mkdir("lock")
+urllib.request.urlopen(f"http://127.0.0.1:{sys.argv[1]}/", timeout=0.5).close()
+os.rmdir("lock")
 """
 
 
-def suite_command(project: Project, selection: str, *variables: str) -> list[str]:
-    (project.folder / "test_it.py").write_text(SUITE_WITH_LEFTOVERS)
-    variables += (f"PORT={project.dependency_port}", "PYTEST_ADDOPTS=", "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1")
-    return ["env", *variables, sys.executable, "-m", "pytest", "--tb=line", "test_it.py", "-k", selection]
-
-
-def test_each_test_of_pytest_is_a_request_and_its_fixtures_get_no_fault(project: Project, peer: str) -> None:
-    report = project.scan(peer, "--", *suite_command(project, "not without_fixture"), code=4)
-    assert "--min-coverage" in report["summary"]  # Most checks need concurrent requests.
-    result = report["result"]
-    needs = {request["name"]: request["dependencies"][0]["criticality"] for request in result["requests"]}
-    assert needs == {"test_it.py::test_reads": "required", "test_it.py::test_computes": "unused"}
-    skipped = {case["site"]["request"] for case in result["cases"] if case.get("reason") == "test_skipped"}
-    assert skipped == {"test_it.py::test_later"}
-    assert not (project.folder / "table").exists()
-
-
-@pytest.mark.parametrize("variables", [(), ("PYTHONPATH=",)], ids=["single tests", "whole command"])
-def test_tests_that_a_trial_has_broken_are_quoted(project: Project, peer: str, variables: tuple[str, ...]) -> None:
-    report = project.scan(peer, "--timeout=1s", "--", *suite_command(project, "without_fixture", *variables), code=4)
-    assert report["result"]["stoppedBy"] == "tests_fail"
+def test_a_batch_job_that_a_trial_has_broken_is_quoted_and_cannot_be_scanned_again(project: Project, peer: str) -> None:
+    arguments = (peer, "--timeout=1s", "--", sys.executable, "-c", JOB_WITH_LOCK, str(project.dependency_port))
+    assert project.scan(*arguments, code=4)["result"]["stoppedBy"] == "batch_job_fails"
     assert "FileExistsError" in project.errors.read_text()
-    assert ("did not load" in project.errors.read_text()) == bool(variables)
-
-
-def test_an_interrupted_scan_lets_pytest_tear_down(project: Project, peer: str) -> None:
-    with project.start_scan(peer, "--", *suite_command(project, "reads")) as scan:
-        wait_until(lambda: "Scanning 1 request" in project.errors.read_text(), 60, "the trials begin")
-        scan.send_signal(signal.SIGINT)
-        scan.communicate(timeout=60)
-    assert "Traceback" not in project.errors.read_text()
-    assert not (project.folder / "table").exists()
+    error = project.scan(*arguments, code=4)
+    assert error["details"]["problem"] == StartProblem.BATCH_JOB_FAILS
 
 
 def test_another_client_of_a_dependency_is_listed_until_the_command_starts_it(project: Project, peer: str) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import sys
 from pathlib import Path
 
@@ -10,6 +9,7 @@ import pytest
 
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.experiments.results.scan_report import Criticality
+from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
 from raftchaos.scan.results.scan_result import ScanResult
 from tests.support.services.real_servers import running_server
 from tests.support.services.sample_shops.catalog import PAYMENTS, POSTGRESQL, PYTHON_SHOP, REDIS, Weakness
@@ -18,18 +18,14 @@ from tests.support.services.sample_shops.payments import payments_api
 from tests.support.services.sample_shops.scans import find_mistakes, run_scan, running_peer
 
 
-@pytest.mark.parametrize(
-    "runner", [("-m", "pytest"), ("-c", "import pytest; exit(pytest.main())")], ids=["pytest", "other"]
-)
-def test_a_test_command_is_scanned(tmp_path: Path, runner: tuple[str, str]) -> None:
-    suite = shutil.copy(SOURCES / "checkout_suite.py", tmp_path / "test_checkout.py")
+def test_a_batch_job_is_scanned(tmp_path: Path) -> None:
     with payments_api() as payments, running_peer(tmp_path) as peer:
-        variables = ["PYTEST_DISABLE_PLUGIN_AUTOLOAD=1", f"PAYMENTS_PORT={payments.server_port}"]
-        command = ["env", *variables, sys.executable, *runner, "-q", "--tb=no", str(suite)]
+        command = [sys.executable, str(SOURCES / "billing_job.py"), str(payments.server_port)]
         result = run_scan(peer, "--", *command)
         for finding in result.findings:
             replayed = run_scan(peer, f"--replay={finding.replay}", "--", *command)
             assert [each.fingerprint for each in replayed.findings] == [finding.fingerprint]
+        assert not run_scan(peer, f"--min-coverage={MIN_COVERAGE_PERCENT}", "--", *command, "repaired").findings
 
     weaknesses = (
         Weakness("timeout", None, (PAYMENTS,), "http.client has no timeout"),

@@ -43,9 +43,9 @@ def test_a_typed_option_replaces_the_saved_one() -> None:
 
 
 def test_another_command_gets_the_settings_only_on_request() -> None:
-    assert not plan_from_arguments(["--", "pytest"]).allow_writes
-    plan = plan_from_arguments(["--config", str(DEFAULT_CONFIG), "--", "pytest"])
-    assert (plan.allow_writes, plan.command) == (True, ("pytest",))
+    assert not plan_from_arguments(["--", "import-orders"]).allow_writes
+    plan = plan_from_arguments(["--config", str(DEFAULT_CONFIG), "--", "import-orders"])
+    assert (plan.allow_writes, plan.command) == (True, ("import-orders",))
 
 
 @pytest.mark.parametrize(
@@ -97,6 +97,6 @@ def test_a_command_with_a_credential_is_recognized(command: str, has_credential:
 
 def test_the_coverage_that_a_pass_needs_can_be_saved(tmp_path):
     config = tmp_path / "scan.yaml"
-    config.write_text("command: [pytest]\nmin-coverage: 20\n")
+    config.write_text("command: [import-orders]\nmin-coverage: 20\n")
     assert plan_from_arguments(["--config", str(config)]).min_coverage == 20
-    assert plan_from_arguments(["--", "pytest"]).min_coverage == ScanPlan().min_coverage
+    assert plan_from_arguments(["--", "import-orders"]).min_coverage == ScanPlan().min_coverage

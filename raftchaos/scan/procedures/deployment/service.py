@@ -9,7 +9,7 @@ from typing import Final
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.procedures.health import Health
-from raftchaos.scan.procedures.in_flight import send_once, set_up_fixtures
+from raftchaos.scan.procedures.in_flight import run_earlier_steps, send_once
 from raftchaos.scan.procedures.learn import WarmUp
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.procedures.verify import Verifier
@@ -42,7 +42,7 @@ class DeployedService:
 
     async def set_up(self, name: str) -> None:
         """Take the flow of a step up to that step, and wait for what earlier requests have caused."""
-        await set_up_fixtures(self.requests[name], self.tracer)
+        await run_earlier_steps(self.requests[name], self.tracer)
         await self.tracer.wait_for_later_work()
 
     async def send(self, name: str, timeout: float | None = None) -> Outcome:

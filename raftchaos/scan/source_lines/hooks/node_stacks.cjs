@@ -20,7 +20,6 @@ const ACTIVE_POLL_MS = 5;
 const MAX_FRAMES = 40;
 const MAX_PROMISES = 20000;
 const FRAME = /^\s+at (?:async )?(?:(.*?) \()?((?:file:\/\/)?\/.*|node:.*undici):(\d+):(\d+)\)?$/;
-const schedule = setTimeout; // Tests may install fake timers later.
 
 const requestStarts = channel("http.server.request.start");
 const isInRequest = new AsyncLocalStorage();
@@ -121,7 +120,7 @@ function poll() {
       fs.renameSync(`${file}.new`, file);
     }
     answered = number;
-    schedule(poll, number > 0 ? ACTIVE_POLL_MS : IDLE_POLL_MS).unref();
+    setTimeout(poll, number > 0 ? ACTIVE_POLL_MS : IDLE_POLL_MS).unref();
   } catch {
     setTracking(false); // The scan has ended, or this process belongs to another user.
   }

@@ -57,7 +57,7 @@ def run_scan(
         options.append(f"--timeout={timeout_seconds}s")
     report_file = peer.root / "scan.json"
     log_file = peer.root / "scan.log"
-    # The options of the enclosing test run, such as its retries, must not reach a scanned test command.
+    # The options of the enclosing test run, such as its retries, must not reach a flow that runs pytest.
     environment = {key: value for key, value in os.environ.items() if not key.startswith("PYTEST_")}
     with live_scan(name) as command, report_file.open("wb") as report, log_file.open("wb") as log:
         process = subprocess.Popen(

@@ -70,7 +70,7 @@ def test_timeout(outcome, seconds, expected):
 
 @pytest.mark.parametrize("has_pending_call", [True, False])
 def test_a_slow_command_lacks_a_timeout_only_if_its_call_is_pending(has_pending_call):
-    command = profile("pytest", [QUERY])
+    command = profile("import.py", [QUERY])
     (trial,) = planned(timeout, command)
     assert (
         bool(evidence(timeout, command, trial, NO_RESPONSE, 11, has_pending_call=has_pending_call)) is has_pending_call
@@ -381,9 +381,9 @@ def test_a_few_queries_are_not_slowed():
     assert planned(latency_amplification, profile("GET /orders", [QUERY] * 10)) == []
 
 
-def test_the_timeout_check_of_a_command_goes_beyond_the_call_of_its_fixture():
+def test_the_timeout_check_of_a_batch_job_goes_beyond_its_first_call():
     calls = in_sequence([sql("INSERT carts"), QUERY])
-    command = profile("pytest", calls)
+    command = profile("import.py", calls)
     assert [trial.call for trial in planned(timeout, command)] == ["INSERT carts", "SELECT carts"]
 
 

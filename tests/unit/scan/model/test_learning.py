@@ -76,7 +76,7 @@ def test_no_further_send_is_needed_if_it_would_decide_nothing():
     assert not needs_another_send(CART, [replace(send, responded_at=0.15)] * 4, traffic)
     assert not needs_another_send(CART, [send] * 3 + [replace(send, calls=())], traffic)
     assert not needs_another_send(CART, [send] * 3 + [replace(send, outcome=bad())], traffic)
-    assert not needs_another_send(traits("pytest"), [send] * 4, traffic)
+    assert not needs_another_send(traits("import.py"), [send] * 4, traffic)
 
 
 def test_a_call_after_the_response_is_attributed():

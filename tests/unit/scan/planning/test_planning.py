@@ -136,7 +136,7 @@ def test_checks_share_a_trial():
 
 
 def test_a_command_gets_its_trials_in_the_same_order():
-    batches = batches_of(profile("pytest", [call("postgresql", "INSERT orders")]))
+    batches = batches_of(profile("import.py", [call("postgresql", "INSERT orders")]))
     fault_types = [trial.faults[0].type for (trial,) in batches]
     assert fault_types == ["lose_reply", "reset_peer", "reset_peer", "blackhole", "postgresql_error"]
 

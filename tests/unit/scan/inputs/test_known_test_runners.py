@@ -1,0 +1,122 @@
+"""A scan refuses a test suite in the place of a batch job, and nothing else."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+
+import pytest
+
+from raftchaos.cli.commands.scan import plan_from_arguments
+from raftchaos.common.errors import UsageError
+from raftchaos.scan.inputs.known_test_runners import find_test_runner
+from raftchaos.scan.inputs.plan import ScanPlan
+
+APPLICATION = """
+apiVersion: raftchaos.io/v1
+kind: Application
+metadata: {name: shop}
+spec: {baseUrl: "http://localhost:8000", requests: [{name: cart, path: /cart}]}
+"""
+
+
+@pytest.mark.parametrize(
+    ("command", "runner"),
+    [
+        (".venv/bin/pytest -x tests", "pytest"),
+        ("python3.12 -u -W error -m pytest", "pytest"),
+        ("python -m unittest discover", "unittest"),
+        ("python manage.py test shop", "manage.py test"),
+        ("./manage.py test", "manage.py test"),
+        ("env -u CI DATABASE=shop uv run --extra dev pytest", "pytest"),
+        ("poetry run coverage run -m pytest", "pytest"),
+        ("tox", "tox"),
+        ("tox -e py311-django5,py312", "tox"),
+        ("nox --session=tests", "nox"),
+        ("npm test", "npm test"),
+        ("npm --prefix api run test:e2e", "npm test"),
+        ("yarn jest", "jest"),
+        ("pnpm exec vitest run", "vitest"),
+        ("npx --yes mocha@10", "mocha"),
+        ("npx playwright test", "playwright test"),
+        ("node --test", "node --test"),
+        ("go test ./...", "go test"),
+        ("cargo test", "cargo test"),
+        ("./mvnw -q clean verify", "mvnw test"),
+        ("gradle :api:test --tests CartTest", "gradle test"),
+        ("bundle exec rspec", "rspec"),
+        ("php vendor/bin/phpunit", "phpunit"),
+        ("php artisan test", "artisan test"),
+    ],
+)
+def test_a_test_runner_is_recognized(command: str, runner: str) -> None:
+    assert find_test_runner(shlex.split(command)) == runner
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "python import.py test",
+        "python import.py --format pytest",
+        "python -m shop.export unittest",
+        "python manage.py import_orders test",
+        "python manage.py testserver",
+        "./import-orders test",
+        "env STAGE=test ./import-orders",
+        "uv run --with pytest import.py",
+        "npm run import -- test",
+        "npm --workspace test run import",
+        "node import.js --test",
+        "go run test",
+        "cargo run -- test",
+        "make -C test import",
+        "gradle bootRun -x test",
+        "mvn test exec:java",
+        "mvn clean",
+        "tox -e nightly-import",
+        "tox -eimport",
+        "nox --sessions import",
+        "uv run",
+        "env",
+    ],
+)
+def test_a_batch_job_is_not_mistaken_for_one(command: str) -> None:
+    assert find_test_runner(shlex.split(command)) is None
+
+
+@pytest.fixture
+def project(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "chaos").mkdir()
+    return tmp_path
+
+
+@pytest.mark.parametrize("has_application", [False, True])
+def test_the_command_line_refuses_tests_and_names_the_alternatives(project: Path, has_application: bool) -> None:
+    if has_application:
+        (project / "chaos/application.yaml").write_text(APPLICATION)
+    with pytest.raises(UsageError, match="test runner `pytest`") as caught:
+        plan_from_arguments(["--", "env", "TOKEN=hunter2", "pytest"])
+    assert "--flow" in caught.value.hint
+    assert "--openapi" in caught.value.hint
+    assert "hunter2" not in caught.value.message + caught.value.hint
+
+
+def test_the_python_api_refuses_tests() -> None:
+    with pytest.raises(UsageError, match="test runner"):
+        ScanPlan(command=("pytest",))
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        "--url http://localhost:8000/cart",
+        "--flow pytest",
+        "--openapi http://localhost:8000/openapi.json",
+        "--application chaos/application.yaml",
+        "--enqueue ./enqueue --done done.log",
+    ],
+)
+def test_any_command_may_start_a_service_or_a_worker(project: Path, options: str) -> None:
+    (project / "chaos/application.yaml").write_text(APPLICATION)
+    assert plan_from_arguments([*options.split(), "--", "npm", "run", "test:server"]).command[0] == "npm"
