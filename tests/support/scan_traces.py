@@ -82,9 +82,9 @@ def sample(calls: Sequence[Call], status: int = 200) -> Sample:
 
 
 def traits(name: str) -> RequestTraits:
-    """Return the traits of an HTTP request, or those of a command if the name does not begin with a method."""
-    kind = RequestKind.STANDALONE if name.startswith(("GET", "POST", "PUT")) else RequestKind.COMMAND
-    return RequestTraits(name, name.startswith(("POST", "PUT")), kind)
+    """Return the traits of an HTTP request, or those of a batch job if the name does not begin with a method."""
+    kind = RequestKind.STANDALONE if name.startswith(("GET", "POST", "PUT")) else RequestKind.BATCH_JOB
+    return RequestTraits(name, not name.startswith("GET"), kind)
 
 
 def profile(name: str, calls: Sequence[Call], status: int = 200, later: Sequence[Call] = ()) -> RequestProfile:

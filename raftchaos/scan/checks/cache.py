@@ -29,7 +29,6 @@ from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.checks.framework.check import (
-    NOT_A_SERVICE,
     SERVICE_EXITED,
     Check,
     Evidence,
@@ -87,8 +86,6 @@ class FailureCached(Evidence, frozen=True, tag="failure_cached"):
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
-    if profile.is_command:
-        return [NOT_A_SERVICE]
     items: list[Trial | Exemption] = []
     if not call.is_regular and (call.kind is CallKind.READ or may_write(call.example)):
         items += _plan_source(profile, call)
@@ -271,4 +268,5 @@ CHECK = Check(
     describe=describe,
     compares_requests=True,
     compares_trials=True,
+    needs_service=True,
 )

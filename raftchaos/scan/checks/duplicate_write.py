@@ -72,13 +72,9 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
 
 def _succeeds_without_reply(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> bool:
     """Return whether the request has got over a held call, perhaps by a retry that only a timeout causes."""
-    return (
-        not profile.is_command
-        and profile.writes
-        and any(
-            past.trial.procedure is Procedure.HOLD and past.trial.call == call.name and past.outcome.is_good
-            for past in knowledge.past_trials(profile.name, call.dependency)
-        )
+    return profile.writes and any(
+        past.trial.procedure is Procedure.HOLD and past.trial.call == call.name and past.outcome.is_good
+        for past in knowledge.past_trials(profile.name, call.dependency)
     )
 
 
@@ -131,14 +127,13 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
                 1 + surplus, has_changed_key=bool(write.idempotency_key_digest), is_guarded=_is_guarded(write, profile)
             )
             # What a reading request writes is usually a counter or a log.
-            is_reading = not profile.is_command and not profile.writes
-            return Weakness(Severity.LOW if is_reading else Severity.HIGH, evidence, write.name)
+            return Weakness(Severity.HIGH if profile.writes else Severity.LOW, evidence, write.name)
     return judgment
 
 
 def _is_query_of_readers(write: Call, knowledge: Knowledge) -> bool:
     """Return whether a request that only reads makes the same HTTP call, which suggests that the call only reads."""
-    readers = (other for other in knowledge.working_profiles if not other.is_command and not other.writes)
+    readers = (other for other in knowledge.working_profiles if not other.writes)
     may_be_query = traits_of(write.protocol).is_http and not write.idempotency_key_digest
     return may_be_query and any(reader.distinct_call(write) for reader in readers)
 

@@ -34,9 +34,7 @@ MAY_BE_HARMLESS: Final = NotTested(
     "a call to another dependency went out although nothing was committed, which is right for a query or a metric. "
     "Make sure that it is one",
 )
-_MAY_BE_TEST_CODE: Final = NotTested(
-    "may_be_test_code", "the writes of a command need not belong together. Scan the service with `--flow` or `--url`"
-)
+_MAY_BE_UNRELATED: Final = NotTested("may_be_unrelated", "the writes of a batch job need not belong together")
 _NO_DUAL_WRITE: Final = NotApplicable("no_dual_write", "the call is no database write beside an effect elsewhere")
 
 
@@ -55,8 +53,8 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         yield points
     elif not traits_of(call.protocol).is_database or not external_calls:
         yield _NO_DUAL_WRITE
-    elif profile.is_command:
-        yield _MAY_BE_TEST_CODE
+    elif profile.is_batch_job:
+        yield _MAY_BE_UNRELATED
     else:
         for point in points:
             # The reactions to these failures are the evidence for the trials at the call itself.
@@ -68,7 +66,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     if not history.has_response:
         return Gap.NO_OUTCOME
-    if history.trial.stage is not Stage.LASTING_FAILURE or not history.trial.sends_once or profile.is_command:
+    if history.trial.stage is not Stage.LASTING_FAILURE or not history.trial.sends_once or profile.is_batch_job:
         return None
     effects = Effects.of(history)
     failure = next((call for call in history.affected_calls if call.name == history.trial.call), None)

@@ -14,7 +14,7 @@ from raftchaos.common.records.record import Count, Integer
 from raftchaos.experiments.report.text import count_of
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
-from raftchaos.scan.checks.framework.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import surely_writes
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
@@ -48,11 +48,7 @@ class EmptySuccess(Evidence, frozen=True, tag="empty_success"):
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
     has_body = call.protocol is CallProtocol.HTTP and call.example.status not in _CONFIRMATIONS
-    if not has_body and call.kind not in (CallKind.READ, CallKind.UNKNOWN):
-        yield _RETURNS_NO_DATA
-    elif profile.is_command:
-        yield NOT_A_SERVICE
-    elif not profile.content.filled_paths:
+    if (not has_body and call.kind not in (CallKind.READ, CallKind.UNKNOWN)) or not profile.content.filled_paths:
         yield _RETURNS_NO_DATA
     else:
         yield from faults.lasting_failures(profile, call)
@@ -143,4 +139,5 @@ CHECK = Check(
     judge=judge,
     describe=describe,
     compares_trials=True,
+    needs_service=True,
 )

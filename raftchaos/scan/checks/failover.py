@@ -15,7 +15,6 @@ from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.checks.framework.check import (
-    NOT_A_SERVICE,
     SERVICE_EXITED,
     Check,
     Evidence,
@@ -66,8 +65,6 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         yield traits.unreadable
     elif traits.demotion is None or call.protocol is CallProtocol.MONGODB:
         yield _NO_DEMOTION
-    elif profile.is_command:
-        yield NOT_A_SERVICE
     elif not profile.is_concurrent and knowledge.has_invariant:
         yield Gap.NOT_CONCURRENT  # A step is sent again byte for byte, and a mere duplicate may break the invariant.
     elif not call.is_regular:
@@ -123,4 +120,5 @@ CHECK = Check(
     plan=plan,
     judge=judge,
     describe=describe,
+    needs_service=True,
 )

@@ -12,7 +12,6 @@ from raftchaos.common.records.record import Count, Finite, Texts
 from raftchaos.common.text import format_names
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.checks.framework.check import (
-    NOT_A_SERVICE,
     SERVICE_EXITED,
     WHOLE_DEPENDENCY,
     Check,
@@ -58,7 +57,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     if not profile.is_first_call(call):
         yield WHOLE_DEPENDENCY
     elif not profile.is_concurrent:
-        yield NOT_A_SERVICE if profile.is_command else Gap.NOT_CONCURRENT
+        yield Gap.NOT_CONCURRENT
     elif not call.is_regular:
         yield Gap.COLD_CALL
     elif not bystanders:
@@ -106,4 +105,5 @@ CHECK = Check(
     judge=judge,
     describe=describe,
     compares_requests=True,
+    needs_service=True,
 )

@@ -11,7 +11,7 @@ from typing import Final
 from raftchaos.common.records.record import Finite, Text
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call
-from raftchaos.scan.checks.framework.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
@@ -40,9 +40,6 @@ class WrittenAfterFailure(Evidence, frozen=True, tag="written_after_failure"):
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
-    if profile.is_command:
-        yield NOT_A_SERVICE
-        return
     transactions = interruptions.transactions_at(profile, call) if may_write(call.example) else NOT_A_WRITE
     if not isinstance(transactions, list):
         yield transactions
@@ -114,4 +111,5 @@ CHECK = Check(
     judge=judge,
     describe=describe,
     compares_trials=True,
+    needs_service=True,
 )

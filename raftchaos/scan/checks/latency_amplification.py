@@ -17,7 +17,6 @@ from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.checks.framework.check import (
-    NOT_A_SERVICE,
     WHOLE_DEPENDENCY,
     Check,
     Evidence,
@@ -61,9 +60,6 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     ]
     if not profile.is_first_call(call):
         yield WHOLE_DEPENDENCY
-    elif profile.is_command:
-        # A command stands for an unknown number of requests, so the number of its calls means nothing.
-        yield NOT_A_SERVICE
     elif all(other.max_count < _MIN_REPETITIONS for other in calls):
         yield NotApplicable("no_repetition", f"the request makes no call {_MIN_REPETITIONS} times")
     elif gap := traits_of(call.protocol).unreadable:
@@ -153,4 +149,5 @@ CHECK = Check(
     plan=plan,
     judge=judge,
     describe=describe,
+    needs_service=True,
 )

@@ -20,7 +20,6 @@ from raftchaos.experiments.report.text import count_of, format_duration
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.checks.framework.check import (
-    NOT_A_SERVICE,
     SERVICE_EXITED,
     Check,
     Evidence,
@@ -88,7 +87,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     if call.kind not in DATA_KINDS:
         yield _CARRIES_NO_DATA
     elif not profile.is_concurrent:
-        yield NOT_A_SERVICE if profile.is_command else Gap.NOT_CONCURRENT
+        yield Gap.NOT_CONCURRENT
     elif not call.is_regular:
         yield Gap.COLD_CALL
     else:
@@ -144,6 +143,7 @@ CHECK = Check(
     judge=judge,
     describe=describe,
     judges_aftermath=True,
+    needs_service=True,
 )
 
 
@@ -151,7 +151,7 @@ CHECK = Check(
 
 
 def plan_transaction(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
-    transactions = NOT_A_SERVICE if profile.is_command else interruptions.transactions_at(profile, call)
+    transactions = interruptions.transactions_at(profile, call)
     if not isinstance(transactions, list):
         yield transactions
         return
@@ -169,7 +169,7 @@ def plan_transaction(profile: RequestProfile, call: DistinctCall, knowledge: Kno
 def judge_transaction(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     if not history.has_response:
         return Gap.NO_OUTCOME
-    if not history.trial.sends_once or profile.is_command:
+    if not history.trial.sends_once:
         return None
     own_ids = {call.id for call in history.calls if call.started_at <= history.responded_at}
     later_ids = {call.id for call in history.later_calls}
@@ -219,4 +219,5 @@ TRANSACTION_CHECK = Check(
     judge=judge_transaction,
     describe=describe_transaction,
     explains=("partial_write", "recovery"),
+    needs_service=True,
 )

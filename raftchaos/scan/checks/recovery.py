@@ -21,7 +21,7 @@ from raftchaos.experiments.report import fixes
 from raftchaos.experiments.report.text import count_of, format_duration
 from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallOutcome
-from raftchaos.scan.checks.framework.check import NOT_A_SERVICE, Check, Evidence, JobCheck, Judgment, Plan, Weakness
+from raftchaos.scan.checks.framework.check import Check, Evidence, JobCheck, Judgment, Plan, Weakness
 from raftchaos.scan.history.aftermath import SkippedWork
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
 from raftchaos.scan.history.requests import History
@@ -128,9 +128,6 @@ class ServiceExited(_Aftermath, frozen=True, tag="service_exited"):
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
-    if profile.is_command:
-        yield NOT_A_SERVICE
-        return
     yield from faults.resets(profile, call)
     if call.is_regular and profile.is_first_call(call):
         yield faults.outage(profile, [call.dependency])
@@ -157,9 +154,6 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     fault_type = history.trial.faults[0].type
     if recovery.exit_code is not None:
         return Weakness(Severity.HIGH, ServiceExited(recovery.exit_code, fault_type=fault_type), "exited")
-    # A command that fails after a fault has probably left data behind. That says nothing about the service.
-    if profile.is_command:
-        return None
     if recovery.is_rate_limited:
         return Gap.REQUEST_REJECTED
     if not recovery.is_complete:
@@ -305,6 +299,7 @@ CHECK = Check(
     describe=describe,
     judges_aftermath=True,
     compares_requests=True,
+    needs_service=True,
 )
 
 

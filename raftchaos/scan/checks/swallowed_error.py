@@ -41,7 +41,7 @@ from raftchaos.scan.model.profiles import CallKey, DistinctCall, RequestProfile,
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.settings import WorkerSettings
 from raftchaos.scan.model.trials import Stage
-from raftchaos.scan.planning import faults, interruptions
+from raftchaos.scan.planning import interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
@@ -114,8 +114,6 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     if not isinstance(points, list):
         is_needed_read = call.kind is CallKind.READ and essential_writes(profile, knowledge.working_profiles)
         yield from interruptions.failed_reads(profile, call) if is_needed_read else [points]
-    elif profile.is_command and not faults.is_affordable(profile, call):
-        yield Gap.NOT_SAMPLED
     else:
         for point in points:
             yield from interruptions.lasting_failures(profile, call, **(point.selector if point.call == call else {}))
@@ -239,7 +237,8 @@ def _lost_writes(comparison: _Comparison, knowledge: Knowledge) -> _Evidence | N
         return None
     failed = [write for write in comparison.absent if write.key in comparison.failed_keys]
     is_lost = comparison.absent == comparison.essential
-    if not comparison.is_accepted and not comparison.profile.is_command:
+    # A batch job has many independent writes, none of which is its main one.
+    if not comparison.is_accepted and not comparison.profile.is_batch_job:
         is_lost = is_lost or _lacks_request_data(comparison) or _has_lost_main_write(comparison, failed, knowledge)
     # Only status 202 promises the work that follows a response, unless that very write has failed.
     is_promised = comparison.is_accepted or any(write.seconds_after_response is None for write in comparison.absent)
@@ -287,7 +286,7 @@ def _is_insert(write: Call) -> bool:
 def _skipped_outside_write(comparison: _Comparison) -> OutsideWriteSkipped | None:
     """Return the evidence, unless a row that the request has stored shows that the work is still to be done."""
     history = comparison.history
-    if comparison.profile.is_command or _has_record_of_open_work(comparison):
+    if comparison.profile.is_batch_job or _has_record_of_open_work(comparison):
         return None
     attempted_keys = {call_key(call) for call in history.calls}
     for write in comparison.absent:

@@ -38,7 +38,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     else:
         yield from faults.held_calls(profile, call)
         if (
-            not profile.is_command
+            not profile.is_batch_job
             and profile.is_first_call(call)
             and _timeouts_may_add_up(profile, call.dependency, knowledge)
         ):
@@ -66,8 +66,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return None
     if history.seconds < knowledge.settings.timeout_seconds + profile.seconds:
         return Gap.NO_OUTCOME
-    # A command may be slow because each of its many tests fails slowly. Only a single call shows a missing timeout.
-    if profile.is_command and not history.has_pending_call:
+    # A batch job may be slow because each of its many items fails slowly. Only a single call shows a missing timeout.
+    if profile.is_batch_job and not history.has_pending_call:
         return None
     # Added latency and other sends make a trial slow even if each call has a timeout.
     if trial.has_fault("latency") or trial.procedure not in (Procedure.SEND, Procedure.HOLD):

@@ -11,7 +11,7 @@ from typing import Final
 from raftchaos.common.records.record import Integer
 from raftchaos.experiments.report import fixes
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.scan.checks.framework.check import NOT_A_SERVICE, Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.outcomes import OutcomeKind
@@ -36,9 +36,6 @@ class MisleadingStatus(Evidence, frozen=True, tag="misleading_status"):
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
-    if profile.is_command:
-        yield NOT_A_SERVICE
-        return
     yield from faults.resets(profile, call)
     yield from faults.lasting_failures(profile, call)
     if call.is_regular:
@@ -78,4 +75,5 @@ CHECK = Check(
     plan=plan,
     judge=judge,
     describe=describe,
+    needs_service=True,
 )

@@ -23,7 +23,7 @@ class Claim(Enum):
 
 
 def claim_of(history: History, profile: RequestProfile, settings: ScanSettings) -> Claim:
-    """Return what the response in a trial claims. For a command, that is what its exit code says."""
+    """Return what the response in a trial claims. For a batch job, that is what its exit code says."""
     outcome = history.outcome
     if profile.is_refused or outcome.kind not in (OutcomeKind.GOOD, OutcomeKind.BAD_CONTENT):
         return Claim.NO_SUCCESS

@@ -48,7 +48,7 @@ def is_live_notification(write: Call) -> bool:
 
 def essential_writes(profile: RequestProfile, profiles: Iterable[RequestProfile]) -> list[UsualWrite]:
     """Return the writes of a request's usual effect that could be its purpose. `profiles` are those of all requests."""
-    readers = [other for other in profiles if not other.writes and not other.is_command]
+    readers = [other for other in profiles if not other.writes]
     writes = [
         write
         for write in profile.effect
@@ -66,7 +66,7 @@ def essential_writes(profile: RequestProfile, profiles: Iterable[RequestProfile]
 def _shows_purpose(write: Call, profile: RequestProfile) -> bool:
     if not surely_writes(write, profile) or is_live_notification(write):
         return False
-    if profile.is_command:  # A command does not say that it is meant to write, so the call must show that.
+    if profile.is_batch_job:  # A batch job may only read and report, so the call must show that it stores data.
         return traits_of(write.protocol).is_database or write.is_message or write.status == HTTPStatus.CREATED
     if write.protocol is CallProtocol.REDIS and not write.is_message:
         is_stored = write.name.upper() in _REDIS_STORING_COMMANDS or profile.outcome.status == HTTPStatus.CREATED

@@ -76,7 +76,7 @@ def surely_writes(call: Call, profile: RequestProfile) -> bool:
     """Return whether a call writes. A statement shows that, whereas a POST may be a query."""
     if not traits_of(call.protocol).is_http:
         return call.kind is CallKind.WRITE
-    is_for_query = not profile.is_command and (not profile.writes or is_query(profile.name))
+    is_for_query = not profile.writes or is_query(profile.name)
     return call.kind is CallKind.WRITE and not is_query(call.name) and not is_for_query
 
 

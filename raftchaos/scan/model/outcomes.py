@@ -16,7 +16,7 @@ class OutcomeKind(StrEnum):
     """How a request ended."""
 
     GOOD = "good"
-    """The response resembles those that the request gets without faults. A command or a test succeeded."""
+    """The response resembles those that the request gets without faults. A batch job or a verification succeeded."""
     BAD_STATUS = "bad_status"
     """The response has an unexpected HTTP status."""
     BAD_CONTENT = "bad_content"
@@ -28,7 +28,7 @@ class OutcomeKind(StrEnum):
     EXIT_CODE = "exit_code"
     """A command exited with a code other than 0."""
     EXCEPTION = "exception"
-    """A test or a verification raised an exception."""
+    """A verification raised an exception."""
     NOT_REACHED = "not_reached"
     """The flow failed before this step. The status and the detail are those of the step that it failed at."""
 

@@ -32,8 +32,8 @@ MAX_SENDS: Final = 8
 """The number of sends after which learning stops waiting for agreement. It warms a server with four workers."""
 MAX_SENDS_AMONG_TRAFFIC: Final = 16
 """The most sends of a request whose calls the background traffic contains, too; see `needs_another_send`."""
-COMMAND_SENDS: Final = 2
-"""The number of runs of a command. It takes seconds, and brings its own pools and caches, so no run is warmer."""
+_BATCH_JOB_SENDS: Final = 2
+"""The number of runs of a batch job. Each takes seconds, and brings its own pools and caches, so no run is warmer."""
 _RATE_MARGIN: Final = 2.0
 """The factor by which calls must exceed the background rate. A periodic poller never exceeds it in every send."""
 _MAX_COINCIDENCE: Final = 0.001
@@ -178,8 +178,8 @@ class RequestKind(Enum):
     """An HTTP request that can be sent at any time, and many times at once."""
     STEP = auto()
     """An HTTP request that needs a run of its flow for each send."""
-    COMMAND = auto()
-    """A test or a whole command, which only succeeds or fails."""
+    BATCH_JOB = auto()
+    """A command that runs to its end for each send, and only succeeds or fails."""
 
 
 @dataclass(frozen=True)
@@ -198,9 +198,9 @@ class RequestTraits:
         return self.kind is RequestKind.STANDALONE
 
     @property
-    def is_command(self) -> bool:
-        """Whether the request is a test or a command, rather than an HTTP request."""
-        return self.kind is RequestKind.COMMAND
+    def is_batch_job(self) -> bool:
+        """Whether the request is a batch job, rather than an HTTP request."""
+        return self.kind is RequestKind.BATCH_JOB
 
 
 @dataclass(frozen=True)
@@ -296,8 +296,8 @@ def has_enough_samples(traits: RequestTraits, samples: Sequence[Sample]) -> bool
     """Return whether further sends would teach nothing new: one has failed, or the last ones made the same calls."""
     if samples and not samples[-1].outcome.is_good:
         return True
-    if traits.is_command:
-        return len(samples) >= COMMAND_SENDS
+    if traits.is_batch_job:
+        return len(samples) >= _BATCH_JOB_SENDS
     if len(samples) <= WARM_SENDS:
         return False
     key_sets = {frozenset(map(call_key, calls_in_flight(sample))) for sample in samples[-WARM_SENDS:]}
@@ -311,7 +311,7 @@ def needs_another_send(traits: RequestTraits, samples: Sequence[Sample], backgro
     likely, so a slower request or more traffic takes more sends. None are asked for if `MAX_SENDS_AMONG_TRAFFIC` sends
     would not suffice.
     """
-    if traits.is_command or not samples[-1].outcome.is_good or len(samples) >= MAX_SENDS_AMONG_TRAFFIC:
+    if traits.is_batch_job or not samples[-1].outcome.is_good or len(samples) >= MAX_SENDS_AMONG_TRAFFIC:
         return False
     return any(
         coincidence ** (MAX_SENDS_AMONG_TRAFFIC / len(samples)) < _MAX_COINCIDENCE <= coincidence

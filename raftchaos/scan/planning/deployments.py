@@ -78,10 +78,8 @@ def outages_of_other_shards(knowledge: Knowledge, assignment: ShardAssignment) -
     A start is judged by whether *every* request works without the dependency, so a single failure makes the other
     outages unnecessary. Readiness is also judged by whether every request fails.
     """
-    profiles = [profile for profile in _working_requests(knowledge) if not profile.is_command]
-    others = [
-        each for each in knowledge.working_profiles if not (each.is_command or assignment.owns_request(each.name))
-    ]
+    profiles = _working_requests(knowledge)
+    others = [each for each in knowledge.working_profiles if not assignment.owns_request(each.name)]
     outages = [trial for profile in others for trial in matrix.plan(profile, knowledge) if len(trial.faults) == 1]
     if outages and _needs_all_outages(knowledge, assignment):
         yield from outages

@@ -14,7 +14,7 @@ from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfi
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import Preparation, Procedure, Stage, Trial
 
-_COMMAND_SAMPLE_SIZE: Final = 3
+_SLOW_TRIAL_SAMPLE_SIZE: Final = 3
 MAX_CALLS_PER_NAME: Final = 5
 """More calls of one name usually come from a loop. Only some of them are tried, so their case cannot pass."""
 CONCURRENT_REQUESTS: Final = 12
@@ -28,15 +28,16 @@ _PREPARATIONS: Final = {
 
 
 def is_affordable(profile: RequestProfile, call: DistinctCall) -> bool:
-    """Return whether a call gets the slow trials. If those cannot overlap, as in a flow or a test, only a few calls do.
+    """Return whether a call gets the slow trials.
 
-    Those are evenly spread, because the first one usually comes from a fixture with its own client.
+    If those cannot overlap, as in a flow or a batch job, only a few calls do. They are evenly spread, because the first
+    and the last often come from different clients.
     """
     if profile.is_concurrent:
         return True
     calls = profile.calls_to(call.dependency)
     calls = [other for other in calls if other.kind is not CallKind.CONTROL] or calls
-    steps = _COMMAND_SAMPLE_SIZE - 1
+    steps = _SLOW_TRIAL_SAMPLE_SIZE - 1
     return bool(calls) and any(calls[step * (len(calls) - 1) // steps] == call for step in range(steps + 1))
 
 
@@ -74,9 +75,8 @@ def lasting_failures(profile: RequestProfile, call: DistinctCall, **selector: st
     is_sql_routine = call.kind is CallKind.UNKNOWN and traits_of(call.protocol).is_sql
     if error_reply is not None and (call.kind in (CallKind.READ, CallKind.WRITE) or is_sql_routine) and has_error_reply:
         faults.append(fault_at(call, error_reply.type, error_reply.parameters, **selector))
-    needs_outcome = profile.writes or profile.is_command
     return [
-        dataclasses.replace(trial_at(profile, call, fault, Stage.LASTING_FAILURE), needs_outcome=needs_outcome)
+        dataclasses.replace(trial_at(profile, call, fault, Stage.LASTING_FAILURE), needs_outcome=profile.writes)
         for fault in faults
     ]
 

@@ -28,7 +28,7 @@ def transactions_at(profile: RequestProfile, call: DistinctCall) -> list[Transac
     points = commit_points(profile, call)
     if not isinstance(points, list) and (may_write(call.example) or not transactions):
         return points
-    return Gap.NOT_SAMPLED if profile.is_command and not faults.is_affordable(profile, call) else transactions
+    return transactions
 
 
 def at_each_statement(
@@ -58,8 +58,6 @@ def lasting_failures(profile: RequestProfile, call: DistinctCall, **selector: st
 
 def failed_reads(profile: RequestProfile, call: DistinctCall) -> list[Trial | Gap]:
     """Return the trials in which a read fails, on which the writes of a request may depend."""
-    if profile.is_command:
-        return [*faults.lasting_failures(profile, call)] if faults.is_affordable(profile, call) else [Gap.NOT_SAMPLED]
     return [*faults.resets(profile, call), *faults.lasting_failures(profile, call)]
 
 
@@ -92,7 +90,7 @@ def conditional_trials(profile: RequestProfile, key: CallKey, knowledge: Knowled
 
 def relay_outages(knowledge: Knowledge) -> Iterator[Trial]:
     """Yield outages of the dependencies that get writes only some time after a request, as from an outbox."""
-    writers = [profile for profile in knowledge.working_profiles if profile.writes and not profile.is_command]
+    writers = [profile for profile in knowledge.working_profiles if profile.writes and not profile.is_batch_job]
     calls = [call.example for call in knowledge.background_calls.values()]
     calls += [call.example for profile in writers for call in profile.other_calls]
     direct = {dependency for profile in knowledge.working_profiles for dependency in profile.dependencies}

@@ -47,7 +47,7 @@ def plan_for(
     planner: Planner, profile: RequestProfile, call: DistinctCall, knowledge: Knowledge
 ) -> list[Trial | Exemption]:
     """Return those of a planner's trials that have their fault at a call, or the reason why there are none."""
-    if profile.is_command or not profile.writes or profile.is_refused:
+    if profile.is_batch_job or not profile.writes or profile.is_refused:
         return [_NOT_REPEATED]
     if knowledge.is_replay:  # A fix may only have moved the weakness to another call.
         items: list[Trial | Exemption] = [*planner(profile)]

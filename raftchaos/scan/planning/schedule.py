@@ -18,10 +18,8 @@ from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.shared_calls import fails_housekeeping_call
 
-_FIRST_COMMAND_TRIALS: Final = 4
-"""The trials of a command for one dependency and stage that keep their turn, so that each stage gets some time."""
 _FIRST_HELD_CALLS: Final = 8
-"""The same for the held calls of a request, which take a timeout each if the service cannot overlap them."""
+"""The held calls of a request that keep their turn. They take a timeout each if the service cannot overlap them."""
 _MAX_OVERLAPPING_TRIALS: Final = 24
 """The number of trials whose calls are held at once. Each needs two faults, and a session allows 64."""
 
@@ -151,9 +149,7 @@ class Schedule:
         profile = self._knowledge.profiles[trial.request]
         priority = self._priority(trial, profile)
         turn = self._turns[trial.key]
-        if profile.is_command:
-            is_deferred = turn >= _FIRST_COMMAND_TRIALS and priority is _Priority.OTHER
-        elif profile.kind is RequestKind.STEP:
+        if profile.kind is RequestKind.STEP:
             # A job queue makes the same calls for each job, and each lost job costs a wait of seconds.
             is_minor = not trial.is_repetition and _is_at_minor_redis_call(trial, profile)
             is_deferred = is_minor and not _is_at_first_call_of_name(trial)
@@ -180,9 +176,7 @@ class Schedule:
         if trial.is_repetition:
             return _REPETITION_PRIORITIES.get(trial.procedure, _Priority.OTHER_REPETITION)
         if profile.name not in self._transactions:
-            self._transactions[profile.name] = (
-                normal_transactions(profile) if profile.writes or profile.is_command else []
-            )
+            self._transactions[profile.name] = normal_transactions(profile) if profile.writes else []
         if not self._can_restart and profile.is_concurrent and trial.stage is Stage.SINGLE_FAILURE:
             return _Priority.COMMIT
         if _interrupts_commit(trial, self._transactions[profile.name]):

@@ -30,7 +30,7 @@ def fails_housekeeping_call(trial: Trial, knowledge: Knowledge) -> bool:
     """Return whether a trial makes a regular call fail that neither reads nor stores data."""
     profile = knowledge.profiles[trial.request]
     call = profile.all_calls.get((trial.dependency, trial.call))
-    if call is None or not call.is_regular or profile.is_command:
+    if call is None or not call.is_regular:
         return False
     return trial.stage in (Stage.SINGLE_FAILURE, Stage.LASTING_FAILURE) and _is_housekeeping(call, profile)
 

@@ -75,7 +75,7 @@ class Health:
         self._is_broken = False
         self._restarts = 0
         self.has_restarted = False
-        self._is_batch_job = any(request.kind is RequestKind.COMMAND for request in requests.values())
+        self._is_batch_job = any(request.kind is RequestKind.BATCH_JOB for request in requests.values())
         self._last_request = ""
         self._last_recovery = Recovery()
         self.was_ever_down = False

@@ -53,7 +53,7 @@ class IdleService:
     async def learn(self, warm_up: WarmUp) -> None:
         """Add the background calls to the knowledge, after the requests have been learned."""
         knowledge = self._knowledge
-        if all(profile.is_command for profile in knowledge.working_profiles):
+        if all(profile.is_batch_job for profile in knowledge.working_profiles):
             return
         log = self._tracer.background
         regular = {call.key for profile in knowledge.working_profiles for call in profile.calls}

@@ -80,7 +80,7 @@ async def with_later_calls(history: History, tracer: Tracer, request: ScanReques
 
     A pool may hand out its connections in turn, so the request is sent until it meets an abandoned transaction.
     """
-    if not history.trace or request.kind is RequestKind.COMMAND:
+    if not history.trace or request.kind is RequestKind.BATCH_JOB:
         return history
     known_ids = {call.id for call in history.trace}
     for _ in range(CONCURRENT_REQUESTS):

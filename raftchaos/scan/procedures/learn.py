@@ -123,8 +123,8 @@ async def learn(
     longest_send = max(
         (
             samples[-1].watched_until - samples[-1].sent_at
-            for traits, samples in samples_by_traits.items()
-            if not traits.is_command and samples[-1].outcome.is_good
+            for samples in samples_by_traits.values()
+            if samples[-1].outcome.is_good
         ),
         default=0.0,
     )
@@ -169,7 +169,7 @@ async def _sample_in_turns(
                 on_event(LearningStarted(request.name))
                 await request.prepare()
             # No client waits for a batch job, so only the budget limits its time.
-            timeout = settings.budget_seconds if request.kind is RequestKind.COMMAND else settings.timeout_seconds
+            timeout = settings.budget_seconds if request.kind is RequestKind.BATCH_JOB else settings.timeout_seconds
             samples[request.name].append(await sampler.take(request, timeout, _MAX_JITTER_SECONDS))
     return samples
 

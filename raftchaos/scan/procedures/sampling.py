@@ -79,7 +79,7 @@ class Sampler:
             quiet_seconds = _QUIET_AFTER_PROMISE_SECONDS if is_promise else _QUIET_SECONDS
             await self._wait_until_quiet(responded_at, self._own_calls, quiet_seconds, _MAX_WORK_SECONDS)
         sample = Sample(response.outcome, send.sent_at, responded_at, now(), tuple(tracer.calls_since(send.sent_at)))
-        if request.kind is RequestKind.COMMAND or not request.writes or not learns:
+        if request.kind is RequestKind.BATCH_JOB or not request.writes or not learns:
             return sample
         return sample.until(responded_at + self._learn_later_work(request.name, sample).seconds + LINGER_SECONDS)
 

@@ -261,7 +261,7 @@ class TrialRunner:
 
     async def _recover(self, history: History) -> Recovery:
         trial = history.trial
-        is_batch_job = self._knowledge.profiles[trial.request].is_command
+        is_batch_job = self._knowledge.profiles[trial.request].is_batch_job
         if history.outcome.is_good and (is_batch_job or not trial.dependencies):
             self._health.note_success(trial.request)
             return Recovery()
@@ -296,7 +296,7 @@ class TrialRunner:
             if trial.procedure is Procedure.REPLY_LATE and send.has_ended:
                 await late_effects.outlast_client(self._tracer, faults, response)
             await self._tracer.revert_all()
-            if send.has_ended and not profile.is_command:
+            if send.has_ended and not profile.is_batch_job:
                 await late_effects.watch_for_late_writes(self._tracer, trial, profile, response)
             await sends.wait([send], profile.response_timeout_seconds)
         await late_effects.watch_later_work(self._tracer, profile, response)

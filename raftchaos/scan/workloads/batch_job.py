@@ -20,8 +20,9 @@ class BatchJobFailed(Exception):
 class BatchJob:
     """A `ScanRequest` that runs a command to its end. The command's log holds the output of the latest run."""
 
-    writes = False
-    kind = RequestKind.COMMAND
+    writes = True
+    """Exit code 0 says that the job has stored whatever it had to."""
+    kind = RequestKind.BATCH_JOB
     is_webhook = False
     unique_values = ()
 

@@ -69,6 +69,7 @@ _REPLAYED_OUTAGES: Final = 5
 _REPLAYED_OUTAGES_SECONDS: Final = 10.0
 """A scan has an outage for each request. A replay repeats its only one within these limits, if later requests fail."""
 _BACKGROUND_CALL: Final = NotApplicable("background_call", "the check tests the calls of requests")
+_NOT_A_SERVICE: Final = NotApplicable("not_a_service", "a batch job has no response, and serves no other requests")
 _MAX_LISTED_CALLS: Final = 50
 _UNREACHABLE_CALLS: Final = {Occurrence.SOMETIMES: Gap.COLD_CALL, Occurrence.UNCERTAIN: Gap.UNATTRIBUTED_CALL}
 _MAKES_NO_CALL: Final = NotApplicable("makes_no_call", "the request made no call, even right after a start")
@@ -190,6 +191,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
                 return [_BACKGROUND_CALL]
             return check.plan_background(self._knowledge.background_calls[site.dependency, site.call], self._knowledge)
         profile = self._knowledge.profiles[site.request]
+        if not check.applies_to(profile):
+            return [_NOT_A_SERVICE]
         call = profile.all_calls[site.dependency, site.call]
         gap = _UNREACHABLE_CALLS.get(call.occurrence)
         if profile.is_concurrent and is_setup_represented(profile, call, self._knowledge):
@@ -379,7 +382,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         if recovered_step is not None:  # The steps before it have not been sent since the faults.
             names.insert(0, recovered_step)
         if not upcoming or self._health.has_pending_restart:  # A restart would hide any other damage.
-            names += [profile.name for profile in self._knowledge.working_profiles if not profile.is_command]
+            names += [profile.name for profile in self._knowledge.working_profiles]
         elif self._schedule.is_first_of_dependency(last.trial):  # Otherwise a milder trial would get the blame.
             names += [profile.name for profile in self._knowledge.working_profiles if profile.is_concurrent]
         damage = await self._health.find_damage(names)
@@ -433,7 +436,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
             return None
         if history.trial.only_for not in (None, check.name) and not (check.judges_aftermath and has_other_damage):
             return None
-        return check.judge(history, self._knowledge.profiles[history.trial.request], self._knowledge)
+        profile = self._knowledge.profiles[history.trial.request]
+        return check.judge(history, profile, self._knowledge) if check.applies_to(profile) else None
 
     async def passes_control(self, history: History) -> bool:
         with self._blaming_last_trial():
@@ -512,7 +516,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def can_locate_between_trials(self, trial: Trial) -> bool:
         has_recovered = self._last_history is None or self._last_history.recovery.is_complete
         is_robust = has_recovered and not self._health.was_ever_down
-        return is_robust and not (self._knowledge.has_invariant or self._knowledge.profiles[trial.request].is_command)
+        return is_robust and not (self._knowledge.has_invariant or self._knowledge.profiles[trial.request].is_batch_job)
 
     async def waiting_stacks(self, history: History, call: Call | None, inspector: Inspector) -> Sequence[Stack]:
         name = history.trial.request

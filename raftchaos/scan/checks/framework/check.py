@@ -98,7 +98,7 @@ class BaseCheck:
 
 @dataclass(frozen=True, kw_only=True)
 class Check(BaseCheck):
-    """A check of a service that answers requests, or of a test command."""
+    """A check of a service that answers requests, or of a batch job."""
 
     plan: Callable[[RequestProfile, DistinctCall, Knowledge], Plan]
     """Is called for every call of every request, and again when all trials have run. No trial runs twice."""
@@ -106,6 +106,12 @@ class Check(BaseCheck):
     """Judges every trial whose faults took effect. In a trial of another check, only a `Weakness` counts."""
     plan_background: Callable[[BackgroundCall, Knowledge], Plan] | None = None
     """Is called for every subscription and periodic call of the idle service, if the check applies to those."""
+    needs_service: bool = False
+    """Whether the check is about responses, or about later or other requests. A batch job has none of these."""
+
+    def applies_to(self, profile: RequestProfile) -> bool:
+        """Return whether the check may plan and judge the trials of a request."""
+        return not (self.needs_service and profile.is_batch_job)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -153,7 +159,4 @@ class CheckErrors:
 
 WHOLE_DEPENDENCY: Final = NotApplicable("whole_dependency", "the check tests the whole dependency, at its first call")
 """The plan for the other calls, if a check has one trial for each request and dependency."""
-NOT_A_SERVICE: Final = NotApplicable(
-    "not_a_service", "a command has no response, and serves no later or other requests"
-)
 SERVICE_EXITED: Final = NotTested("service_exited", "the service exited during the trial. Fix that first")

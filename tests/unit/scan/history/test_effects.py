@@ -96,7 +96,7 @@ def test_a_service_that_batches_the_work_of_several_sends_owes_it_only_once(
 )
 def test_a_failed_read_must_not_skip_all_writes_unnoticed(name, outcome, expected):
     request = profile(name, [LOOKUP, sql("INSERT users")])
-    if request.is_command:
+    if request.is_batch_job:
         request = replace(request, outcome=EXITED)
     assert isinstance(judged(swallowed_error.CHECK, request, interrupted(request, [FAILED_LOOKUP], outcome)), expected)
 

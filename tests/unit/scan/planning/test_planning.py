@@ -75,6 +75,7 @@ def batches_of(request, *, is_separated=False):
     items = [
         item
         for check in select_checks(Check).checks
+        if check.applies_to(request)
         for each in request.calls
         for item in check.plan(request, each, knowledge)
     ]
@@ -135,7 +136,7 @@ def test_checks_share_a_trial():
     assert sum(batch[0].stage is Stage.OUTAGE for batch in batches_of(CART)) == 1
 
 
-def test_a_command_gets_its_trials_in_the_same_order():
+def test_a_batch_job_gets_its_trials_in_the_same_order():
     batches = batches_of(profile("import.py", [call("postgresql", "INSERT orders")]))
     fault_types = [trial.faults[0].type for (trial,) in batches]
     assert fault_types == ["lose_reply", "reset_peer", "reset_peer", "blackhole", "postgresql_error"]
