@@ -1,4 +1,11 @@
-"""The accepted work check: what status 202 has promised is finished or marked as failed, despite a restart."""
+"""The accepted work check: what status 202 has promised is finished or marked as failed, despite a restart.
+
+The service is restarted between the response and the last write that normally follows it. It is a weakness if that
+write never comes, although it does come without the restart.
+
+Not a finding: any write to the same table or path, which may record the failure. The case is not tested if the new
+instance only reads that data, since it may be waiting for a lease, or if the service is a development server.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The background check: subscriptions and periodic calls must come back after a fault.
 
 A dependency of the idle service is briefly down, or answers with errors. It is a weakness if a subscription or a
-periodic call then stays away, or if a stable value in a response stays different. A worker that goes on with its jobs
+periodic call then stays away, or if a stable value in a response stays different. A worker that keeps doing jobs
 must likewise have its subscriptions again.
 
 Not a finding: a backoff, a ping that ends with its connection, work that a restart does not bring back either, such as

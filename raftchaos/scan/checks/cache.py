@@ -1,4 +1,4 @@
-"""The cache check: a failure in or behind a cache must neither fail a request nor leave its responses wrong.
+"""The cache check: a request must work without its cache, and a failed call must leave no wrong value there.
 
 A cache has three kinds of calls, and each can fail:
 
@@ -6,7 +6,8 @@ A cache has three kinds of calls, and each can fail:
   evidence: after a forged miss, the request reads from another dependency, stores each missed value again, and gives
   its usual response. Sessions, limits and locks do not behave like that.
 - *The invalidation.* Once a write has been confirmed, responses must show it. The cache is *stale* if a value that
-  follows each normal write does not follow this one.
+  follows each normal write does not follow this one. That shows only if one request writes a `${unique}` value, and
+  another reads it.
 - *The call to the source* after a miss. The cache is *poisoned* if the result of its failure outlasts the time for
   recovery. Redis is proven to be the cause if responses are right as soon as the entry has been refilled. For a cache
   in memory, the proof is that the call is not made again while responses lack content.

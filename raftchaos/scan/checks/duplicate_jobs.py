@@ -1,4 +1,8 @@
-"""The duplicate jobs check: with `--exactly-once`, no job is done more than once."""
+"""The duplicate jobs check: with `--exactly-once`, no job is done more than once.
+
+Not a finding: any duplicate without that option, because most queues only promise to deliver a job at least once. The
+report counts duplicates in any case.
+"""
 
 from __future__ import annotations
 

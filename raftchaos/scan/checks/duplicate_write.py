@@ -1,7 +1,11 @@
 """The duplicate write check: a write whose reply was lost must not take effect a second time.
 
-A repetition is harmless if the protocol makes it idempotent, if it carries the same idempotency key, if the dependency
-rejects it or changes nothing, or if the first attempt was never committed.
+The dependency carries out a write, but its reply is lost, or comes after the client's timeout. It is a weakness if the
+write then takes effect more often than it normally does.
+
+Not a finding: a write that its protocol makes idempotent, the same idempotency key, a repetition that the dependency
+rejects or that changes nothing, and a first attempt that was never committed. A call that may only read, such as a POST
+whose name suggests a query, is not tested.
 """
 
 from __future__ import annotations

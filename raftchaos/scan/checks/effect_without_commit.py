@@ -5,6 +5,8 @@ call both show as a further write. A call may also be a query or a metric, so a 
 
 - It precedes the failure, the request fails without it, and its protocol shows that it creates something.
 - Or it follows a failed COMMIT, but not a failed statement. So it is meant to announce a success.
+
+Not a finding: a request that has committed any record, or that makes any unusual write after the failure.
 """
 
 from __future__ import annotations

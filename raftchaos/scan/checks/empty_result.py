@@ -1,7 +1,10 @@
 """The empty result check: a failure must not be presented as a valid result without data.
 
-Leaving out a part of a response is graceful degradation, and so is any response that says that it is incomplete. Two
-things are not: a response that has nothing left, and one that accepts a broken reply to a call that it needs.
+A call fails, or its reply is cut short, and the response keeps its usual status. It is a weakness if no data is left in
+it, or if it lacks values because the service has accepted a broken reply to a call that it needs.
+
+Not a finding: partial content, which is graceful degradation, and a new field, a new header or a changed flag, which
+may say that the response is incomplete. If the service does not parse the reply, an empty one may be valid.
 """
 
 from __future__ import annotations

@@ -7,8 +7,9 @@ results of that, each only if the request then succeeds:
 - A request that is normally refused succeeds.
 - A request overwrites or deletes an object, although its write beside that object, such as a backup, has failed.
 
-An UPDATE may also record the failure, which is right. Only the names of its columns tell that, so it counts as not
-tested.
+Not a finding: a rate limit that lets a request pass, and a write that the control makes too. A write may also record
+the failure, which is right. Only the names of its columns, or that it runs in the background, suggest that, so it
+counts as not tested.
 """
 
 from __future__ import annotations

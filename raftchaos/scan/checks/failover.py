@@ -2,6 +2,9 @@
 
 After a failover by DNS or a load balancer, new connections reach the new primary. The old ones stay open and pass every
 ping, so only the error of a write tells a pool to replace them.
+
+Not a finding: a pool that discards one connection after the other. If it keeps one on which no request fails, even in
+bursts, the case is not tested.
 """
 
 from __future__ import annotations

@@ -1,6 +1,14 @@
 """The isolation check: while a dependency hangs, the requests that do not use it must still be served.
 
 This is the bulkhead pattern (Nygard, *Release It!*). The requests that do not use the dependency are *bystanders*.
+
+It is a weakness if a bystander fails, or waits about 2 s longer than usual, while other requests wait for the
+dependency. Their number begins at twelve, and doubles for as long as all of them reach the dependency. It has a limit,
+so a very large pool passes.
+
+Not a finding: the same under the same load without the fault. The load can also slow down a service that is short of
+processor time, so above twelve requests a bystander must fail twice in a row. An overload that outlasts both attempts
+still looks like a full pool, so replay a finding from a busy machine on an idle one.
 """
 
 from __future__ import annotations

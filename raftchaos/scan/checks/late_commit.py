@@ -1,4 +1,10 @@
-"""The late commit check: a job must be done even if its worker is faster than the commit of its data."""
+"""The late commit check: a job must be done even if its worker is faster than the commit of its data.
+
+A commit that follows a job is held while the workers run. It is a weakness if the job's work is then missing.
+
+Not a finding: work that is done within `--timeout`, as by a worker that retries. Without a worker in the scan, the case
+is not tested.
+"""
 
 from __future__ import annotations
 

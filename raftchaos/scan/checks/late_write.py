@@ -1,7 +1,11 @@
 """The late write check: a write must not be sent after its request has reported that it failed.
 
-The client has moved on by then. It may have paid again, or stored a newer value that the late write overwrites.
-Cleaning up after a failure is correct, and so is completing work of which the request has stored a record.
+The client has moved on by then. It may have paid again, or stored a newer value that the late write overwrites. It is a
+weakness if the request fails for lack of a write, and that very write follows its error response. The scan waits at
+most 1.5 s for it.
+
+Not a finding: a write with other content, which may clean up, and the completion of work of which the request has
+stored a record.
 """
 
 from __future__ import annotations

@@ -1,7 +1,10 @@
 """The latency amplification check: a request must not repeat a call in sequence so often that a small delay adds up.
 
-This is the N+1 query problem. Calls that are pipelined or concurrent share their delay, and pass. Many different calls
-have no simple fix, so the matrix only shows their number.
+This is the N+1 query problem. It is a weakness if at least 20 calls are made in sequence before the response, and ten
+of them are the same statement.
+
+Not a finding: calls that are pipelined or concurrent, since they share their delay. Many different calls have no simple
+fix, so the matrix only shows their number.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """The leak check: a failed call must leave its connection fit for use or closed, and free its slot in any pool.
 
 - *Connections and slots.* A call fails more often than a large pool has slots. A leak from a bounded pool shows as a
-  request that stays down. Without a bound, most connections of the failed calls stay open.
+  request that stays down. Without a bound, most connections of the failed calls stay open. The call fails up to 136
+  times, so a larger pool passes.
 - *Transactions* (the part `leak.transaction`). A statement fails, or its reply comes after the client's timeout, and a
   later request then runs within the same transaction. It commits half of a failed request, or loses its own writes.
 

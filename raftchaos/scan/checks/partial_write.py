@@ -5,6 +5,8 @@ request leaves of those is only noted.
 
 A Redis transaction also breaks apart if its client reconnects after WATCH. EXEC then succeeds whatever others have
 written, which is a lost update.
+
+Not a finding: a part that is given up at a savepoint, a record of the failure, and a retry that watches again.
 """
 
 from __future__ import annotations

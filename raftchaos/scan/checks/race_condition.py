@@ -1,7 +1,13 @@
 """The race condition check: two copies of a request at once must have the effect of one, or of two in sequence.
 
-The first copy is held before a write, a lock or a commit while the second one runs, so the order needs no luck. A
-second copy that waits for a lock, or that is refused, is correct.
+The first copy is held before each commit, and before each write or lock that follows a read or a commit. The second
+runs meanwhile, until it ends or waits, so the order needs no luck. It is a weakness if they leave a duplicate, a lost
+update or a repeated number, if both succeed where the second should get status 412, or if one gets status 500. A lost
+update shows in numbers and documents, but not in texts.
+
+Not a finding: a second copy that waits for a lock, is refused, or gets status 503, and a total that both copies compute
+anew. The case is not tested if the second copy makes no call or waits inside the service, since a second process may
+not wait. The same goes for two successes in place of any other refusal, which are harmless for a mere change of state.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""The readiness check: an endpoint that probes a dependency agrees with what the requests need."""
+"""The readiness check: an endpoint that probes a dependency agrees with what the requests need.
+
+A dependency is down. It is a weakness if the endpoint stays ready although the requests fail, or if it is not ready
+although all of them work.
+
+Not a finding: an endpoint for liveness, one that does not call the dependency, and a provider that only some requests
+need.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,9 @@
 """The redelivery check: a request with an idempotency key or a webhook's ID must take effect only once.
 
-Providers deliver a webhook at least once, and a client sends a key because it may repeat the request.
+Providers deliver a webhook at least once, and a client sends a key because it may repeat the request. It is a
+weakness if two copies in sequence do more than one, or if the second always gets status 500.
+
+Not a finding: rows that may be a log of deliveries, and a second job, which its worker may drop.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""The retry storm check: a failing call must not be repeated many times without a pause, or against `Retry-After`."""
+"""The retry storm check: a failing call must not be repeated many times without a pause, or against `Retry-After`.
+
+It is a weakness if a request tries a call eight times with a median pause below 25 ms, or repeats it well before
+`Retry-After` has passed.
+
+Not a finding: a pool that discards its idle connections one after the other, and many different calls that each fail
+once.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""The shutdown check: at the stop signal, the service answers its open requests, and then ends."""
+"""The shutdown check: at the stop signal, the service answers its open requests, and then ends.
+
+The signal is sent while a call of a request is held. It is a weakness if the request then fails, although it survives
+the same held call without the signal, or if the service keeps running.
+
+Not a finding: status 503, which tells the client to try another instance. A development server is not tested. The
+signal goes straight to the server, so make sure yourself that a wrapper such as `npm start` passes it on.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,10 @@
 """The startup check: a start during an outage does no lasting harm.
 
-The service may wait for the dependency, or exit so that its supervisor tries again, unless no request needs it.
+It is a weakness if a response stays wrong after the outage, although a normal start brings the earlier one back, or if
+the service never connects. So is a start that fails without a dependency which no request needs.
+
+Not a finding: waiting for a required dependency, or exiting so that a supervisor tries again. Neither is a value that
+any start changes, that keeps changing, or that is refreshed within six times `--timeout`.
 """
 
 from __future__ import annotations

@@ -4,14 +4,20 @@ Most differences between a trial's effect and the usual one are harmless, becaus
 purpose. The check therefore reports only these:
 
 - *Lost writes.* All essential writes are missing, or all that carry the request's own data. Or the write that has
-  failed is the request's first INSERT, or an HTTP call whose error status goes unnoticed although its reset does not.
+  failed is the request's first INSERT, or an HTTP call whose error status goes unnoticed although its reset does not. A
+  write is also lost if its COMMIT fails or is answered with ROLLBACK.
 - *A skipped outside write.* A mail, a job or a call to another service is missing because a different call failed.
 - *Abandoned work.* After status 202, a later call fails, and the work ends without a further write.
+- *A lost write of a job.* A worker counts a job as done, although an essential write has failed. That write is the
+  job's first INSERT, or the job has stored nothing else that is essential.
 
-A write is also lost if its COMMIT fails or is answered with ROLLBACK, which is reported as a success without a commit.
-Any other missing write counts as not tested, and so does a trial in which the service has recorded the failure.
+A request's own data is known only if a value in its body, or `${unique}`, differs from send to send, and reaches the
+dependency unencoded.
 
-Likewise, a worker must not count a job as done if it has lost the job's only essential write, or its first INSERT.
+Not a finding: a successful retry. Any other missing write counts as not tested: that of a cache, a counter, a log or a
+column such as `last_login`, and one that reading requests make too. So does a trial in which the service may have
+recorded the failure, or has left a stored row unmarked, as in an outbox. A flag or a text that only the fault causes
+may report the error, except to the sender of a webhook, which reads only the status.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""The timeout check: a request must not wait without limit for a dependency that does not reply."""
+"""The timeout check: a request must not wait without limit for a dependency that does not reply.
+
+Each call is held, and it is a weakness if the request still waits after `--timeout`. If each call has a timeout, but
+the attempts may add up to more than that, the whole dependency hangs too. That trial is slow, so it runs only then.
+
+Not a finding: any response in time, even an error. A call that is meant to block is not tested. A new connection is
+left silent, but its TCP handshake never hangs.
+"""
 
 from __future__ import annotations
 

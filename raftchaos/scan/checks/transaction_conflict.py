@@ -1,7 +1,11 @@
 """The transaction conflict check: a service that retries an aborted transaction must get the effect of a single run.
 
 Databases end deadlocks and serialization failures by a rollback, which undoes neither outside calls nor changes to
-objects in memory. A request that simply fails is correct here; `unsafe_retry` tests what its client does next.
+objects in memory. The database aborts a transaction at its last write, or at its commit. It is a weakness if the
+request then succeeds with doubled or missing work, or if it repeats the writes without a transaction.
+
+Not a finding: a part that is given up at a savepoint, and a request that simply fails. `unsafe_retry` tests what its
+client does next.
 """
 
 from __future__ import annotations

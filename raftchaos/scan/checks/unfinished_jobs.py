@@ -1,4 +1,11 @@
-"""The unfinished jobs check: every job that the queue has accepted is done soon after a fault."""
+"""The unfinished jobs check: every job that the queue has accepted is done soon after a fault.
+
+It is a weakness if a job stays open while the worker finishes no job for `--recover-within`. Kills aim at the two
+longest gaps between the worker's calls, so they can miss a job that shares its gap with a longer sleep, or that takes
+less than a tenth of the sleep.
+
+Not a finding: a slow worker. The backlog of a stalled one belongs to `recovery`, if a new worker does it.
+"""
 
 from __future__ import annotations
 

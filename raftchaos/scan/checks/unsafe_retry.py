@@ -9,6 +9,9 @@ It is a weakness if the retries stay blocked, if work is missing, or if more is 
 
 Not a finding: a write without which the request also succeeds, a second pending record, a compensating call, a message
 about committed data that goes out twice, a lock that seems to expire, and a session that the crash has ended.
+
+The scan waits only so long. Work that a job completes minutes later, and a claim that expires after `--timeout`, can be
+reported as unfinished.
 """
 
 from __future__ import annotations

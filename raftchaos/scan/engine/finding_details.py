@@ -1,4 +1,9 @@
-"""Gathers the details of findings: the logs during the trials, and the source locations."""
+"""Gathers the details of findings: the logs during the trials, and the source locations.
+
+A source location is taken right after its finding is confirmed, between two trials. That holds a call, so it waits
+until all cases are decided wherever it could spoil a later trial, as with a service that has been down, or with
+`--verify`. A log line belongs to a trial if its pattern occurs in each run of that trial, and not during learning.
+"""
 
 from __future__ import annotations
 

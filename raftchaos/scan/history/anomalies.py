@@ -2,6 +2,10 @@
 
 This is serializability (Papadimitriou, 1979), applied to whole requests, with the service's own serial runs as the
 specification. An *anomaly* is a difference that no serial run explains. Each check selects its rules.
+
+A difference that a sound service may cause too is *doubtful*, and gives only a note. That holds for a table whose name
+suggests a log, and for a second job, which its worker may drop. The rows of upserts, of WITH and of scripts cannot be
+counted, so those calls are not tested.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 A *serial run* sends two copies without faults, one after the other, and so measures both. Only what all serial runs
 agree on is ever compared, which leaves out IDs, times and most background work.
+
+It also leaves out the writes of the idle service and of reading requests, rows that expire or are deleted again, and
+keys that are set in Redis beside a database.
 """
 
 from __future__ import annotations

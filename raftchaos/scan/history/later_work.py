@@ -1,4 +1,9 @@
-"""The writes that a service makes after a response, which must not be charged to the next request."""
+"""The writes that a service makes after a response, which must not be charged to the next request.
+
+They are learned from normal sends, and then expected of every good response. They belong to the history of its trial,
+and the next trial waits until they have come, or have stopped making progress. A service that does the work of several
+sends as one batch owes it only once.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Groups the calls of a trace into transactions, by following the state of each connection as its server does."""
+"""Groups the calls of a trace into transactions, by following the state of each connection as its server does.
+
+It needs the whole trace, since the COMMIT of a poller looks like that of the request. A query that calls any function
+but the common built-in ones may write. A view or a trigger that writes is not seen.
+"""
 
 from __future__ import annotations
 

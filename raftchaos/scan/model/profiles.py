@@ -3,6 +3,13 @@
 Requests are sent one at a time, so the calls that follow a request are its own, apart from *background traffic* such as
 polling. Two measurements keep that apart. The service is watched while it is idle. And each request is sent several
 times: a call is *regular* if it follows every one of the last sends, more often than the background rate explains.
+
+If other clients send the same request, even the content of the calls is the same. A call then belongs to the request
+only if it precedes so many responses in a row that a coincidence is improbable.
+
+Both rules lose their power when a send takes about half of the time between two background calls, or more. A call that
+other clients also cause is then not attributed. And a poller that was seen only once while the service was idle can be
+taken for a call of the request.
 """
 
 from __future__ import annotations

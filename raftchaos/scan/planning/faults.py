@@ -1,4 +1,9 @@
-"""The trials that checks choose from. Checks that choose the same trial share it."""
+"""The trials that checks choose from. Checks that choose the same trial share it.
+
+A fault selects calls by their name, so a background call can take it. The trace shows which call was affected, and the
+trial is repeated if it was not the request's. All Redis scripts share the name `EVALSHA`, so a fault that is meant for
+a job may meet the script of a worker.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,15 @@
 """The calls of a request that are not regular: setting up connections, filling caches, and falling back.
 
 A warm service hides them, yet they are what it depends on after an outage. Each is recorded with its `Occurrence`.
+
+| occurrence        | how it is learned                                | how a trial reaches it                     |
+|-------------------|--------------------------------------------------|--------------------------------------------|
+| on new connection | the handshakes of the request's connections      | The open connections are reset.            |
+| as fallback       | the calls during an outage that it survives      | That outage is the trial's `context`.      |
+| after start       | the very first send, and the first after a start | The service is restarted.                  |
+| any other         | any other call during a send                     | It does not, so the case is not tested.    |
+
+The checks for writes, isolation and latency test only regular calls.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 If a call has failed once and the request has not made it again, a lasting failure would have met nothing else. That is
 no guess about similar code: the trace shows that both faults select the same calls.
+
+The checks then judge the earlier history. The trial runs after all if one of them sees a weakness, in a replay, and
+with `--verify`, which sees more than the trace does.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The trials in which the scan is a client that sends the same request again, and the calls at which they interfere."""
+"""The trials in which the scan is a client that sends the same request again, and the calls at which they interfere.
+
+A write is *optional* if the request has succeeded without it. The lasting resets show that, so they precede the other
+interruptions, even in a replay. A single reset is not needed: either the service survives it, or it equals a lasting
+one.
+"""
 
 from __future__ import annotations
 

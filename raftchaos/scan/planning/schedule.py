@@ -1,4 +1,9 @@
-"""The order in which the trials of a scan run. Whenever a scan stops, it has done its most valuable part."""
+"""The order in which the trials of a scan run. Whenever a scan stops, it has done its most valuable part.
+
+The trials at commits and outside writes come first, then one reset, one outage and one held call for each dependency,
+and then the rest from mild to heavy. So a single failure may follow a heavier fault, after which a slow recovery could
+be a circuit breaker. If that happens, the service is restarted, and the failure is tried again.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""Plans the scan of a worker: the size of its backlog, its trials, and the proxy faults of each trial."""
+"""Plans the scan of a worker: the size of its backlog, its trials, and the proxy faults of each trial.
+
+The backlog follows from the measured throughput. Batches grow until most of their jobs have to wait, because a worker
+that runs many jobs at once fetches ahead only when all of its slots are taken.
+
+A pause holds both directions and then delivers them, so the server carries out a fetch whose client has given up.
+Unlike a paused server, the real one still takes the producer's jobs, and may hand one to a fetch that was already
+waiting.
+"""
 
 from __future__ import annotations
 

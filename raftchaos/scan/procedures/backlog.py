@@ -1,4 +1,14 @@
-"""Carries out one trial of a worker: build a backlog, inject the fault, and wait for the jobs."""
+"""Carries out one trial of a worker: build a backlog, inject the fault, and wait for the jobs.
+
+The count of the jobs that are not done is final before the worker is replaced or the next fault begins, since either
+may release them.
+
+Recovery is probed twice. A worker that catches up when it reconnects does the first job even if it has lost its
+subscription, so a second one follows a quiet period.
+
+With AMQP, each connection is reset at its first delivery. A reset at the first acknowledgment would let a worker with
+threads finish its prefetched jobs.
+"""
 
 from __future__ import annotations
 

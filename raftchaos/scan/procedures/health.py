@@ -1,4 +1,14 @@
-"""Waiting for a service to recover, so that the damage of one trial is not blamed on the next."""
+"""Waiting for a service to recover, so that the damage of one trial is not blamed on the next.
+
+After each trial, its request is sent until it succeeds and calls the dependency again. Other requests are checked
+before their next trial and at the end. Their damage is charged to the latest trial whose faults have affected anything.
+A service that does not recover is restarted.
+
+A success is no recovery if it has another status than usual *and* lacks usual calls. Either alone is normal, as with a
+cache. If a restart does not help, the cause is stored, and the weakness cannot be reproduced. An empty queue looks the
+same, so it counts as damage only if the request stops between two writes to one place, as between taking and releasing
+a lock. Otherwise the scan goes on with the request as it is now.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
 """Makes a write of a single job fail, and records what the worker stores in the end.
 
 Only one job is open at a time, so the calls that follow it are its own.
+
+The write of a first job is only delayed. That tells it from an acknowledgment, because the job stays open meanwhile.
 """
 
 from __future__ import annotations

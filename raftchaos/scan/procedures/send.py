@@ -1,4 +1,9 @@
-"""Running one trial: inject its faults, send its request, revert the faults, and wait for the recovery."""
+"""Running one trial: inject its faults, send its request, revert the faults, and wait for the recovery.
+
+A trial of a step usually costs one run of its flow. A step that has failed is sent again in any case, so that the flow
+can clean up. If it then makes its usual calls, the later steps succeed, and the earlier ones do so for the next trial,
+no further run has to show the recovery.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""The part of the request workload that prepares the trials with several copies, and leaves out the needless ones."""
+"""The part of the request workload that prepares the trials with several copies, and leaves out the needless ones.
+
+Each crash costs a start, and differs from a lost reply mainly in the cleanup that it prevents. After the first crash,
+only those calls are therefore tried whose lost reply was followed by a further write, and only for a small share of the
+scan's time.
+"""
 
 from __future__ import annotations
 

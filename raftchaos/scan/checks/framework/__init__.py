@@ -1,4 +1,4 @@
-"""What all checks are built from.
+"""The parts from which all checks are built.
 
 - `check` is the interface of a check, and `registry` finds the checks.
 - `repetition_check` is the common part of those that send the same request twice, and `repetition_wording` their text.

@@ -5,6 +5,13 @@ A flow waits for the response to each request. The runner pauses it by keeping a
     set_up      passes the earlier requests on, and keeps the step's own request back
     send        sends that request, and keeps its response back
     tear_down   hands the response over, and passes the remaining requests on
+
+So the earlier steps and their later work are over before a fault is injected, and the later steps begin after it is
+reverted. The exceptions are the starts and the readiness during an outage, which concern the whole service, and prefer
+a standalone request.
+
+If a step has no good response even without faults, a program gets that of an earlier run. This suits the flows that use
+fixed names, and only those are spoiled by what a run leaves behind.
 """
 
 from __future__ import annotations

@@ -52,3 +52,8 @@ def test_links_of_the_readme_resolve() -> None:
     links = re.findall(r"\]\(([^)#]+)", README.read_text())
     assert links
     assert [link for link in links if not (ROOT / link).exists()] == []
+
+
+def test_the_design_of_the_scan_has_room_only_for_principles() -> None:
+    """Each rule belongs in the docstring of its check, or of the module that implements it."""
+    assert len((ROOT / "raftchaos/scan/DESIGN.md").read_text().split()) <= 2000
