@@ -21,7 +21,7 @@ from raftchaos.scan.inputs.declared_requests import mask_tokens
 _MAX_LENGTH: Final = 200
 """A longer command would hide the finding."""
 _OMITTED_OPTIONS: Final = frozenset(
-    {"replay", "shard", "reports", "accepted", "update_accepted", "fail_on", "output", "program"}
+    {"replay", "shard", "reports", "record", "accepted", "update_accepted", "fail_on", "output", "program"}
 )
 _PUBLIC_OPTIONS: Final = frozenset(
     {

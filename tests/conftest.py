@@ -19,7 +19,12 @@ from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from tests.support.requirements import MissingProgram
 from tests.support.waiting import connections_finish_closing
 
-pytest_plugins = ["tests.support.error_budgets", "tests.support.leaks", "tests.support.options"]
+pytest_plugins = [
+    "tests.support.error_budgets",
+    "tests.support.leaks",
+    "tests.support.options",
+    "tests.support.scan_recordings.plugin",
+]
 pytest.register_assert_rewrite("tests.support")
 
 # A busy machine is not a defect, so Hypothesis must not reject an example for being slow.

@@ -89,6 +89,7 @@ _OPTION_GROUPS: Final = {
     "Reports and CI": (
         "--verbose",
         "--report",
+        "--record",
         "--output",
         "--no-locations",
         "--accepted",
@@ -139,6 +140,7 @@ class _Options:
     stop_grace_period: float
     max_duration: float | None
     reports: tuple[Path, ...]
+    record: Path | None
     accepted: Path | None
     update_accepted: bool
     fail_on: str
@@ -306,6 +308,12 @@ class _ScanCommand(CommandWithConfig):
 )
 @report_option
 @click.option(
+    "--record",
+    type=click.Path(dir_okay=False, path_type=Path),
+    metavar="FILE",
+    help="Write the calls and statuses of all trials to this file, without values or secrets, as for a bug report.",
+)
+@click.option(
     "--accepted",
     type=click.Path(dir_okay=False, path_type=Path),
     metavar="FILE",
@@ -401,6 +409,8 @@ def command(**values: Any) -> int:
     _refuse_unrelated_options(options)
     for file in options.reports:
         check_report(file, format_for_path(file, SCAN_FORMATS))
+    if options.record is not None:
+        check_report(options.record, "recording")
     accepted = _read_accepted(options)
     plan = _build_plan(options, accepted)
     findings = FindingsView(functools.partial(replay_arguments, click.get_current_context()), verbose=options.verbose)
@@ -594,6 +604,7 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
         only_checks=options.checks,
         skipped_checks=options.skipped_checks,
         replay=options.replay,
+        recording_file=options.record,
         shard=_parse_shard(options),
         accepted=accepted,
         accepts_all=options.update_accepted and not options.replay,

@@ -19,6 +19,7 @@ Each folder imports only from those further down in this list, which `setup.cfg`
 
 - `workflow` is a whole scan: it starts the target and a task on the peer, and runs the engine.
 - `engine` is the loop that learns, plans, runs, judges and confirms.
+- `recording` stores what a scan has observed, so that the checks can judge it again.
 - `workloads` give the target its work, and `procedures` carry out the trials.
 - `source_lines` asks the target for its stacks, which show the line of code behind a finding.
 - `targets` start, watch and stop the program under test.

@@ -15,6 +15,8 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from tests.support.scan_recordings.plugin import recorded_scan
+
 _RAFTCHAOS = str(Path(sys.executable).with_name("raftchaos"))
 _MAX_WAIT_SECONDS = 4 * 3600
 """This only ends a wait behind workers that hang. Others may get a free core first, so a wait can last many scans."""
@@ -25,12 +27,14 @@ _POLL_SECONDS = 0.05
 def live_scan(name: str | None = None) -> Iterator[list[str]]:
     """Reserve a core during the block, and yield the command `raftchaos scan`, to which the caller adds its options.
 
+    The scan is recorded. If the test fails, the recording is kept, and its report says where.
+
     Args:
-        name: A name such as `shops/python-weak`, which is unique among all tests. Replays of findings have none, and
-            neither have the scans that test the command itself.
+        name: A name such as `shops/python-weak`, which is unique among all tests. `--renew-recordings` stores the scan
+            in the corpus under this name. The scans that only test the command or its replays have none.
     """
-    with _CORES.reserved():
-        yield [_RAFTCHAOS, "scan"]
+    with _CORES.reserved(), recorded_scan(name) as options:
+        yield [_RAFTCHAOS, "scan", *options]
 
 
 class Cores:

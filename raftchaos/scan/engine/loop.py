@@ -21,6 +21,7 @@ from raftchaos.scan.engine.coverage import Coverage, fingerprint
 from raftchaos.scan.engine.finding_details import DetailCollector
 from raftchaos.scan.model.cases import AnyTrial, Case, Gap, ScanStopped
 from raftchaos.scan.proxies.tracer import now
+from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.progress import FindingConfirmed, ScanEvent, TrialStarted
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.scan_result import ScanResult
@@ -58,6 +59,7 @@ class Engine:
         on_event: Receives the progress.
         replay: The only trial to run. Its check must be among `checks`.
         collector: Gathers the logs and the source locations of findings.
+        on_history: Receives each history before it is judged, in order to record it.
     """
 
     def __init__(
@@ -68,6 +70,7 @@ class Engine:
         on_event: Callable[[ScanEvent], None] = lambda event: None,
         replay: Replay | None = None,
         collector: DetailCollector | None = None,
+        on_history: Callable[[AnyHistory, Occasion], None] = lambda history, occasion: None,
     ) -> None:
         self._collector = collector or DetailCollector(workload)
         self._workload = workload
@@ -77,6 +80,7 @@ class Engine:
         self.remaining_seconds = budget_seconds
         """The part of the budget that the trials have not used, once `run` has ended."""
         self._on_event = on_event
+        self._on_history = on_history
         self._coverage = Coverage()
         if replay is None:
             self._agenda = Agenda(workload, checks, self._coverage)
@@ -206,6 +210,7 @@ class Engine:
         history = self._workload.known_history(trial)
         if history is None:
             return False
+        self._on_history(history, Occasion.TRIAL)
         judgments = [(check, self._judge(check, history)) for check in self._agenda.judges_of(trial)]
         if any(isinstance(judgment, Weakness) for _, judgment in judgments):
             return False
@@ -251,6 +256,7 @@ class Engine:
 
     async def _conclude(self, history: AnyHistory) -> None:
         """Let the checks judge a history. Its trial stays pending if it must run again."""
+        self._on_history(history, Occasion.TRIAL)
         trial = history.trial
         self._attempts[trial.key] += 1
         if history.took_effect:
@@ -278,9 +284,12 @@ class Engine:
             self._revise(check, history, self._judge(check, history))
 
     def _revisions(self) -> list[tuple[BaseCheck, AnyHistory]]:
+        histories = self._workload.take_revisions()
+        for history in histories:
+            self._on_history(history, Occasion.REVISION)
         return [
             (check, history)
-            for history in self._workload.take_revisions()
+            for history in histories
             for check in self._agenda.judges_of(history.trial)
             if check.judges_aftermath
         ]
@@ -343,6 +352,7 @@ class Engine:
             started_at = now()
             repetition = await self._workload.repeat(history, weakness.grace_seconds)
             self._collector.note_output([history.trial])
+            self._on_history(repetition, Occasion.REPRODUCTION)
             judgment = self._judge(check, repetition)
             if judgment is None and repetition.gap is None:
                 return _Reproduction.REFUTED

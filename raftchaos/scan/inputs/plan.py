@@ -106,6 +106,8 @@ class ScanPlan:
     """The percentage of its applicable cases that a scan must test to pass."""
     finds_source_lines: bool = True
     """Whether findings get source locations, for which Python and Node.js load a small file of raftchaos."""
+    recording_file: Path | None = None
+    """The file to which the scan writes its observations; see `raftchaos.scan.recording`."""
     is_dry_run: bool = False
     """Whether the scan ends once it knows its targets. It then starts no task, and sends no request that writes."""
 

@@ -3,20 +3,31 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import cached_property
 
 from raftchaos.proxy.results.calls import Call
-from raftchaos.scan.history.baseline import Baseline
-from raftchaos.scan.history.effects import left_behind
+from raftchaos.scan.history.anomalies import Comparison
+from raftchaos.scan.history.baseline import Baseline, SerialRun
+from raftchaos.scan.history.copies import is_accepted
+from raftchaos.scan.history.effects import left_behind, with_effect, with_known_writes
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.model.profiles import SETUP_KINDS, Background, CallKey, RequestProfile, call_key
+from raftchaos.scan.model.profiles import SETUP_KINDS, Background, CallKey, RequestProfile, call_key, learn_profile
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.trials import Procedure, Stage, Trial
 from raftchaos.scan.planning.background import BackgroundCall
-from raftchaos.scan.planning.irregular_calls import with_fallback_calls
+from raftchaos.scan.planning.irregular_calls import with_cold_start, with_fallback_calls, with_irregular_calls
+from raftchaos.scan.planning.observations import (
+    BackgroundWork,
+    ColdStart,
+    ControlSend,
+    IdleTraffic,
+    NormalSends,
+    Observation,
+    SerialCopies,
+)
 
 
 @dataclass(frozen=True)
@@ -36,7 +47,10 @@ class PastTrial:
 
 @dataclass
 class Knowledge:
-    """The settings of a scan, what it has learned, and the trials that have taken effect."""
+    """The settings of a scan, what it has learned, and the trials that have taken effect.
+
+    A scan changes it only through `observe`, so the same observations always lead to the same knowledge.
+    """
 
     settings: ScanSettings
     background: Background = field(default_factory=Background)
@@ -55,6 +69,9 @@ class Knowledge:
     """The serial runs of each request that has been repeated, by its name."""
     held_call_trials: list[PastTrial] = field(default_factory=list)
     """The past trials in which a single call got no reply."""
+    on_observation: Callable[[Observation], None] | None = None
+    """Receives each observation, in order to record it."""
+    _handshakes: tuple[Call, ...] = ()
     # These indexes keep the time for planning in proportion to the number of requests.
     _past_by_request: dict[str, dict[bytes, PastTrial]] = field(default_factory=dict)
     _past_by_call: dict[CallKey, dict[bytes, PastTrial]] = field(default_factory=dict)
@@ -64,6 +81,48 @@ class Knowledge:
     def working_profiles(self) -> list[RequestProfile]:
         """The profiles of the requests that succeed without faults. Only these are scanned."""
         return [profile for profile in self.profiles.values() if profile.outcome.is_good]
+
+    def observe(self, observation: Observation) -> None:
+        """Derive what follows from an observation, and add it."""
+        if self.on_observation is not None:
+            self.on_observation(observation)
+        match observation:
+            case IdleTraffic():
+                self.background = observation.background
+                self.client_libraries = dict(observation.client_libraries)
+                self._handshakes = observation.handshakes
+            case NormalSends():
+                self.set_profile(self._profile_from(observation))
+            case ColdStart(request=request, startup_calls=startup_calls, sample=sample):
+                self.set_profile(with_cold_start(self.profiles[request], startup_calls, sample))
+            case BackgroundWork(calls=calls):
+                self.background_calls |= {call.key: call for call in calls}
+            case ControlSend(request=request, trace=trace):
+                self.set_profile(with_known_writes(self.profiles[request], trace))
+            case SerialCopies(history=history):
+                self._add_serial_run(history)
+            case History() if observation.trial.is_repetition:
+                self._note_optional_writes(observation)
+            case History():
+                self.remember(observation)
+
+    def _profile_from(self, sends: NormalSends) -> RequestProfile:
+        profile = learn_profile(sends.traits, sends.samples, self.background)
+        profile = with_irregular_calls(profile, sends.samples, sends.first_calls, self._handshakes, self.background)
+        return with_known_writes(with_effect(profile, sends.samples, self.background), sends.first_calls)
+
+    def _add_serial_run(self, history: History) -> None:
+        request = history.trial.request
+        if request not in self.baselines:
+            self.baselines[request] = Baseline.of(self.profiles[request], self.working_profiles, self.background)
+        if history.took_effect:
+            self.baselines[request].runs.append(SerialRun.of(history))
+
+    def _note_optional_writes(self, history: History) -> None:
+        """Add the writes without which a request has succeeded to its baseline."""
+        if history.trial.has_fault("reset_peer") and is_accepted(history.outcome):
+            baseline = self.baselines[history.trial.request]
+            baseline.optional.update(anomaly.quantity for anomaly in Comparison(history, baseline).missing())
 
     def set_profile(self, profile: RequestProfile) -> None:
         """Add or replace the profile of a request."""

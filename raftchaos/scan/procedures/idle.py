@@ -16,6 +16,7 @@ from raftchaos.scan.model.profiles import CallKey, RequestProfile, call_key
 from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning.background import BackgroundCall, may_poll, periodic_calls
 from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.observations import BackgroundWork
 from raftchaos.scan.procedures.health import CIRCUIT_BREAKER_FACTOR, Health
 from raftchaos.scan.procedures.in_flight import send_once, tear_down_flows
 from raftchaos.scan.procedures.learn import WarmUp
@@ -87,15 +88,15 @@ class IdleService:
             for key, call in log.subscriptions.items()
             if key in subscriptions
         ]
-        knowledge.background_calls = {call.key: call for call in calls}
+        knowledge.observe(BackgroundWork(tuple(calls)))
         self._unrepeated_calls = {call_key(call) for call in unexplained if call.proxy in unused}
 
     def notice_slow_pollers(self, calls: Iterable[Call]) -> None:
         """Add the calls of the service's start that it has repeated during a trial."""
         if not self._health.has_restarted:
             for call in filter(may_poll, calls):
-                if call_key(call) in self._unrepeated_calls:
-                    self._knowledge.background_calls.setdefault(call_key(call), BackgroundCall(call, math.inf))
+                if call_key(call) in self._unrepeated_calls and call_key(call) not in self._knowledge.background_calls:
+                    self._knowledge.observe(BackgroundWork((BackgroundCall(call, math.inf),)))
 
     # ---- Trials
 

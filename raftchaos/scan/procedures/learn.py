@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from raftchaos.proxy.results.calls import Call, CallKind
-from raftchaos.scan.history.effects import count_calls, with_effect, with_known_writes
+from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.writes import stored_writes
 from raftchaos.scan.model.profiles import (
@@ -27,11 +27,10 @@ from raftchaos.scan.model.profiles import (
     Sample,
     calls_in_flight,
     has_enough_samples,
-    learn_profile,
     needs_another_send,
 )
-from raftchaos.scan.planning.irregular_calls import with_cold_start, with_irregular_calls
 from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.observations import ColdStart, IdleTraffic, NormalSends
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.in_flight import tear_down_flows
 from raftchaos.scan.procedures.request import FlowStep, Repeatable, ScanRequest
@@ -131,20 +130,18 @@ async def learn(
     idle_seconds = min(max(_IDLE_SECONDS, _IDLE_FACTOR * longest_send), _MAX_IDLE_SECONDS)
     if _has_sporadic_dependency(samples_by_traits.values(), first_calls.values()):
         idle_seconds = _MAX_IDLE_SECONDS
-    knowledge.background = await _watch_idle_service(tracer, idle_seconds)
-    knowledge.client_libraries = {name: client.library for name, client in tracer.clients.items()}
+    background = await _watch_idle_service(tracer, idle_seconds)
     sampled_calls = [call for samples in samples_by_traits.values() for sample in samples for call in sample.calls]
-    handshakes = [call for call in (*early_calls, *sampled_calls) if call.kind is CallKind.HANDSHAKE]
+    handshakes = tuple(call for call in (*early_calls, *sampled_calls) if call.kind is CallKind.HANDSHAKE)
+    client_libraries = {name: client.library for name, client in tracer.clients.items()}
+    knowledge.observe(IdleTraffic(background=background, handshakes=handshakes, client_libraries=client_libraries))
     await _rule_out_coincidences(requests, samples_by_traits, sampler, knowledge, deadline)
     await tear_down_flows(requests.values(), tracer)
     for traits, samples in samples_by_traits.items():
         await asyncio.sleep(0)  # The same event loop renews the lease.
-        cold_calls = first_calls.get(traits.name, ())
-        profile = learn_profile(traits, samples, knowledge.background)
-        profile = with_irregular_calls(profile, samples, cold_calls, handshakes, knowledge.background)
-        profile = with_known_writes(with_effect(profile, samples, knowledge.background), cold_calls)
-        knowledge.set_profile(profile)
-        tracer.expected_work.usual[traits.name] = LaterWork.to_await(profile)
+        cold_calls = tuple(first_calls.get(traits.name, ()))
+        knowledge.observe(NormalSends(traits=traits, samples=tuple(samples), first_calls=cold_calls))
+        tracer.expected_work.usual[traits.name] = LaterWork.to_await(knowledge.profiles[traits.name])
 
 
 def _traits_of(request: ScanRequest) -> RequestTraits:
@@ -260,11 +257,11 @@ async def learn_cold_start(
     restarted_at = now()
     await health.restart()
     await tracer.watch(warm_up.boot_seconds)
-    startup_calls = tracer.calls_since(restarted_at)
+    startup_calls = tuple(tracer.calls_since(restarted_at))
     for profile in profiles:
         await requests[profile.name].prepare()
         sample = await Sampler(tracer).take(requests[profile.name], knowledge.settings.timeout_seconds, learns=False)
-        knowledge.set_profile(with_cold_start(profile, startup_calls, sample))
+        knowledge.observe(ColdStart(request=profile.name, startup_calls=startup_calls, sample=sample))
     await health.wait_for_start(profile.name for profile in profiles)
 
 

@@ -104,10 +104,15 @@ class Redactor:
     def __init__(self, secrets: Iterable[str] = ()) -> None:
         parts = {part for secret in secrets for part in (secret, *_parts_of(secret))}
         self._secrets = {form for part in parts for form in (part, unquote(part)) if len(form) >= _MIN_SECRET_LENGTH}
+        self._secrets_other_than_words = [each for each in self._secrets if not (each.isascii() and each.isalpha())]
 
     def known_secrets(self, text: str) -> str:
         """Return a text without the secrets that the scan knows."""
         return _mask(self._secrets, text)
+
+    def name(self, text: str) -> str:
+        """Return a text without the known secrets, except for plain words, which may rightly be part of any name."""
+        return _mask(self._secrets_other_than_words, text)
 
     def source_line(self, text: str) -> str:
         """Return a line of code without its comment and the contents of its strings."""
@@ -117,8 +122,7 @@ class Redactor:
     def log_line(self, text: str) -> str:
         """Return a line of output without the values in it."""
         # A secret may be a word such as "password", by which the patterns recognize other secrets.
-        text = _mask([secret for secret in self._secrets if not (secret.isascii() and secret.isalpha())], text)
-        unquoted = _QUOTED.sub(_mask_quoted, text.strip()[:_MAX_EXAMINED_LENGTH])
+        unquoted = _QUOTED.sub(_mask_quoted, self.name(text).strip()[:_MAX_EXAMINED_LENGTH])
         return self._without(unquoted, _VALUES + _LOGGED_VALUES)
 
     def _without(self, text: str, patterns: Iterable[tuple[re.Pattern[str], str]]) -> str:

@@ -15,9 +15,11 @@ from raftchaos.scan.checks.framework.check import BaseCheck, DeploymentCheck
 from raftchaos.scan.engine.finding_details import DetailCollector
 from raftchaos.scan.engine.loop import Engine
 from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.progress import ScanEvent
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.scan_result import ScanResult
+from raftchaos.scan.workloads.base import AnyHistory
 from raftchaos.scan.workloads.requests import RequestWorkload
 
 _ALLOWS_FURTHER_TRIALS: Final = (Gap.CHECK_FAILED, Gap.UNEXPLAINED_DAMAGE)
@@ -34,10 +36,12 @@ class ServicePhases:
         on_event: Callable[[ScanEvent], None] = lambda event: None,
         replay: Replay | None = None,
         collector: DetailCollector | None = None,
+        on_history: Callable[[AnyHistory, Occasion], None] = lambda history, occasion: None,
     ) -> None:
         self._workload = workload
         self._collector = collector or DetailCollector(workload)
         self._on_event = on_event
+        self._on_history = on_history
         self._replay = replay
         self._deployment_checks = [
             check
@@ -45,10 +49,10 @@ class ServicePhases:
             if isinstance(check, DeploymentCheck) and (replay is None or replay.check == check.name)
         ]
         if replay is not None and self._deployment_checks:  # Without checks, the engine only fills the matrix.
-            self._engine = Engine(workload, (), budget_seconds, on_event, collector=collector)
+            self._engine = Engine(workload, (), budget_seconds, on_event, collector=collector, on_history=on_history)
         else:
             request_checks = [check for check in checks if not isinstance(check, DeploymentCheck)]
-            self._engine = Engine(workload, request_checks, budget_seconds, on_event, replay, collector)
+            self._engine = Engine(workload, request_checks, budget_seconds, on_event, replay, collector, on_history)
         self._is_cancelled = False
 
     def cancel(self) -> None:
@@ -71,6 +75,7 @@ class ServicePhases:
             self._on_event,
             self._replay,
             self._collector.continued_with(workload),
+            self._on_history,
         )
         return _join(first, await self._engine.run())
 

@@ -21,7 +21,7 @@ from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from fnmatch import fnmatchcase
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
@@ -53,11 +53,13 @@ from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.former_names import with_current_fingerprints
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestKind
+from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.untouched import OVERRIDABLE_REASONS, UntouchedDestination, describe_untouched
 from raftchaos.scan.planning.shards import WHOLE_SCAN
 from raftchaos.scan.procedures.learn import WarmUp
 from raftchaos.scan.procedures.verify import Verifier
 from raftchaos.scan.proxies.tracer import now
+from raftchaos.scan.recording.entries import Occasion, ScanOptions
 from raftchaos.scan.results.progress import ScanEvent
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.scan_result import LeftOutService, ScannedRequest, ScannedShard, ScanResult, SkippedRequest
@@ -88,6 +90,9 @@ from raftchaos.scan.workloads.http.service import (
 from raftchaos.scan.workloads.jobs import JobWorkload
 from raftchaos.scan.workloads.producer import create_job_tracker
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
+
+if TYPE_CHECKING:
+    from raftchaos.scan.recording.files import Recorder
 
 _WAITING_NOTICE_SECONDS: Final = 5.0
 """Most services are ready sooner, so that their users see no notice."""
@@ -144,6 +149,7 @@ class Scan:
         self._compose: ComposeService | None = None
         self._inspector: Inspector | None = None
         self._flows: ServiceFlows | None = None
+        self._recorder: Recorder | None = None
         self._step_names: list[str] = []
         self._has_unsent_requests = False
         self._started_at = datetime.now(UTC)
@@ -222,7 +228,10 @@ class Scan:
                 service = self._select_requests(await self._prepare(command))
                 settings = dataclasses.replace(plan.settings, startup_seconds=plan.start_timeout)
                 shard = self._shard or WHOLE_SCAN
-                self._requests = RequestWorkload(self._trial_session(session), service, settings, on_event, shard)
+                self._start_recording(settings, stack)
+                self._requests = RequestWorkload(
+                    self._trial_session(session), service, settings, on_event, shard, self._record
+                )
                 result = await self._run_engine(session, self._service_phases(self._requests, on_event))
                 if result.stopped_by is not Gap.CANCELLED:
                     await self._flows.finish(service.target)
@@ -235,6 +244,7 @@ class Scan:
                 await workload.prepare()
                 if not workload.has_seen_calls:
                     raise self._no_dependency_error(command)
+                self._start_recording(plan.settings, stack)
                 engine = Engine(
                     workload,
                     self._selection.checks,
@@ -242,6 +252,7 @@ class Scan:
                     on_event,
                     self._replay,
                     self._collector(workload),
+                    self._record,
                 )
                 result = await self._run_engine(session, engine)
                 self.workload_error = self.workload_error or workload.error
@@ -249,6 +260,29 @@ class Scan:
             if command is not None and keeps_log:
                 self.log_file = command.keep_log()
             return result
+
+    def _start_recording(self, settings: ScanSettings, stack: contextlib.AsyncExitStack) -> None:
+        """Create the recording, if the plan asks for one. The secrets of flows are known only once those have run."""
+        plan = self._plan
+        if plan.recording_file is None:
+            return
+        from raftchaos.scan.recording.files import Recorder  # Some builds of Python lack the module `lzma`.
+
+        self._recorder = Recorder(plan.recording_file, self._secrets())
+        stack.callback(self._recorder.close)
+        options = ScanOptions(
+            settings=settings,
+            worker_settings=None if plan.worker is None else plan.worker.settings,
+            only_checks=plan.only_checks if self._replay is None else (self._replay.check,),
+            skipped_checks=plan.skipped_checks,
+            has_invariant=self._verifier is not None,
+            is_replay=self._replay is not None,
+        )
+        self._record(options)
+
+    def _record(self, value: object, occasion: Occasion | None = None) -> None:
+        if self._recorder is not None:
+            self._recorder.add(value, occasion)
 
     def _trial_session(self, session: ScanSession) -> MaskingSession | RelayedSession:
         """Return the session as trials use it. The secrets of flows are known only once those have run."""
@@ -322,6 +356,7 @@ class Scan:
             on_event,
             self._replay,
             self._collector(workload),
+            self._record,
         )
 
     def _collector(self, workload: RequestWorkload | JobWorkload) -> DetailCollector:
@@ -371,6 +406,8 @@ class Scan:
         return result
 
     async def _finish(self, session: ScanSession, result: ScanResult) -> ScanResult:
+        for dependency in result.dependencies:
+            self._record(dependency)
         self.result = replace(
             result,
             requests=(*result.requests, *self.failing_requests),

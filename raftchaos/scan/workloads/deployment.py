@@ -17,8 +17,8 @@ from raftchaos.scan.history.deployments import (
     RestartHistory,
     StopHistory,
 )
-from raftchaos.scan.history.verification import NO_INVARIANT, Verification
-from raftchaos.scan.model.cases import Exemption, Gap, NotApplicable, NotTested, ScanStopped, Site
+from raftchaos.scan.history.verification import Verification
+from raftchaos.scan.model.cases import Exemption, Gap, NotTested, ScanStopped, Site
 from raftchaos.scan.planning.deployments import plan_trials
 from raftchaos.scan.planning.shards import ShardAssignment
 from raftchaos.scan.procedures.deployment.readiness import ask_during_outage
@@ -27,8 +27,8 @@ from raftchaos.scan.procedures.deployment.start import StartProcedure
 from raftchaos.scan.procedures.deployment.stop import StopProcedure
 from raftchaos.scan.targets.base import ServiceTarget, Target
 from raftchaos.scan.workloads.base import Workload
+from raftchaos.scan.workloads.judging import judge_deployment, why_not_applicable
 
-_OTHER_EVENT: Final = NotApplicable("other_event", "the check tests another part of a deployment")
 _NOT_STARTED: Final = NotTested("not_started", "the scan did not start the service. Put its command after `--`")
 
 
@@ -66,12 +66,7 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
         return self._assignment.owns_event(site)
 
     def plan(self, check: DeploymentCheck, site: Site) -> Iterable[DeploymentTrial | Exemption]:
-        return [self._why_not_applicable(check, site) or self._plans[site]]
-
-    def _why_not_applicable(self, check: DeploymentCheck, site: Site) -> NotApplicable | None:
-        if check.judges_verification and self._service.verifier is None:
-            return NO_INVARIANT
-        return None if check.event in (None, site.event) else _OTHER_EVENT
+        return [why_not_applicable(check, site, self._service.knowledge) or self._plans[site]]
 
     def attempts_allowed(self, trial: DeploymentTrial) -> int:
         """Allow a second attempt, which knows the values that any start changes, or may have more luck in timing."""
@@ -111,10 +106,7 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
                 return await self._stop.stop_during_request(trial)
 
     def judge(self, check: DeploymentCheck, history: DeploymentHistory) -> Judgment:
-        exemption: Exemption | None = self._why_not_applicable(check, history.trial.site)
-        if exemption is None and not check.judges_aftermath:
-            exemption = history.gap
-        return exemption or check.judge(history, self._service.knowledge.settings)
+        return judge_deployment(check, history, self._service.knowledge)
 
     async def passes_control(self, history: DeploymentHistory) -> bool:
         if isinstance(history, StopHistory):

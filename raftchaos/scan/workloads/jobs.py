@@ -50,6 +50,7 @@ from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.targets.base import WorkerTarget
 from raftchaos.scan.wording.sentences import site_label
 from raftchaos.scan.workloads.base import Workload
+from raftchaos.scan.workloads.judging import judge_worker
 
 _ACKNOWLEDGMENT_SECONDS: Final = 0.25
 """The time after a job is done in which the calls of the worker may still belong to it."""
@@ -176,7 +177,7 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
         return self._results()
 
     def judge(self, check: JobCheck, history: WorkerTrialResult) -> Judgment:
-        return check.judge(history, self._settings) if history.took_effect else history.gap
+        return judge_worker(check, history, self._settings)
 
     def timelines(self, history: WorkerTrialResult) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
         """Return only the events of the trial. Its calls before the fault show how jobs are normally done."""

@@ -13,8 +13,7 @@ from typing import Final
 
 from raftchaos.common.records.record import pack
 from raftchaos.experiments.results.scan_report import Severity
-from raftchaos.scan.history.anomalies import Comparison
-from raftchaos.scan.history.baseline import MIN_SERIAL_RUNS, Baseline, SerialRun
+from raftchaos.scan.history.baseline import MIN_SERIAL_RUNS
 from raftchaos.scan.history.copies import SecondCopy, is_accepted
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import stored_writes
@@ -22,6 +21,7 @@ from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.trials import Procedure, Trial
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.observations import SerialCopies
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.send import TrialRunner
 from raftchaos.scan.proxies.tracer import now
@@ -79,12 +79,9 @@ class RepetitionTrials:
 
     async def prepare(self, trial: Trial) -> None:
         """Make the serial runs of a trial's request and, if the trial needs that, learn which writes are optional."""
-        knowledge = self._knowledge
-        profile = knowledge.profiles[trial.request]
-        if profile.name not in knowledge.baselines:
-            knowledge.baselines[profile.name] = Baseline.of(profile, knowledge.working_profiles, knowledge.background)
-        baseline = knowledge.baselines[profile.name]
-        for _ in range(MIN_SERIAL_RUNS - len(baseline.runs)):
+        profile = self._knowledge.profiles[trial.request]
+        baseline = self._knowledge.baselines.get(trial.request)
+        for _ in range(MIN_SERIAL_RUNS - (0 if baseline is None else len(baseline.runs))):
             await self.passes_control(trial)
         if trial.procedure in _INTERRUPTING_PROCEDURES:
             failures = repetitions.failed_commits(profile)
@@ -96,8 +93,7 @@ class RepetitionTrials:
     async def passes_control(self, trial: Trial) -> bool:
         """Add a serial run to the baseline of a trial's request, and return whether that has succeeded."""
         history = await self._runner.run(replace(trial, faults=()))
-        if history.took_effect:
-            self._knowledge.baselines[trial.request].runs.append(SerialRun.of(history))
+        self._knowledge.observe(SerialCopies(history))
         return history.took_effect
 
     async def run(self, trial: Trial) -> History:
@@ -112,8 +108,9 @@ class RepetitionTrials:
             self._crash_seconds += now() - started_at
         if history.hold is not None and history.hold.second_copy is SecondCopy.NOT_STARTED:
             self._sequential_requests.add(trial.request)
+        if history.took_effect:
+            self._knowledge.observe(history)
         if history.took_effect and trial.has_fault("reset_peer") and is_accepted(history.outcome):
-            baseline.optional.update(anomaly.quantity for anomaly in Comparison(history, baseline).missing())
             self._represented_points.add(_point_of(trial))
         if history.took_effect and trial.has_fault("lose_reply") and _stops_at_fault(history):
             self._represented_points.add(_point_of(trial))

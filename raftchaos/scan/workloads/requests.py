@@ -18,7 +18,7 @@ from raftchaos.scan.checks.framework.check import Check, Judgment, Plan, Weaknes
 from raftchaos.scan.evidence.copies_timeline import copies_timeline
 from raftchaos.scan.evidence.stacks import Stack
 from raftchaos.scan.evidence.timeline import normal_timeline, trial_timeline
-from raftchaos.scan.history.effects import Effects, with_known_writes
+from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.cases import Exemption, Gap, NotApplicable, NotTested, ScanStopped, Site
 from raftchaos.scan.model.outcomes import OutcomeKind
@@ -28,6 +28,7 @@ from raftchaos.scan.model.trials import Preparation, Procedure, Stage, Trial
 from raftchaos.scan.planning import deployments, faults, interruptions, matrix
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.known_results import KnownResults
+from raftchaos.scan.planning.observations import ControlSend, Observation
 from raftchaos.scan.planning.schedule import Schedule
 from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard, ShardAssignment
 from raftchaos.scan.planning.shared_calls import is_represented, is_setup_represented
@@ -55,6 +56,7 @@ from raftchaos.scan.source_lines.inspector import Inspector
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.workloads.base import Workload
 from raftchaos.scan.workloads.deployment import DeploymentWorkload
+from raftchaos.scan.workloads.judging import judge_request
 from raftchaos.scan.workloads.repetitions import RepetitionTrials
 
 _MAX_ATTEMPTS: Final = 3
@@ -120,12 +122,13 @@ class RequestWorkload(Workload[Check, Trial, History]):
         settings: ScanSettings,
         on_event: Callable[[ScanEvent], None] = lambda event: None,
         shard: Shard = WHOLE_SCAN,
+        on_observation: Callable[[Observation], None] | None = None,
     ) -> None:
         self.tracer = Tracer(session)
         self._service = service
         self._requests = {request.name: request for request in service.requests}
         self._on_event = on_event
-        self._knowledge = Knowledge(settings, has_invariant=service.verifier is not None)
+        self._knowledge = Knowledge(settings, has_invariant=service.verifier is not None, on_observation=on_observation)
         self._health = Health(self._requests, service.target, self.tracer, self._knowledge, on_event)
         self._runner = TrialRunner(self._requests, self.tracer, self._health, self._knowledge, service.warm_up)
         self._repetitions = RepetitionTrials(self._runner, self._health, self._knowledge)
@@ -268,7 +271,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         if self._knowledge.is_replay or self._knowledge.has_invariant:
             return None
         if (history := self._known_results.history_of(trial)) is not None:
-            self._knowledge.remember(history)
+            self._knowledge.observe(history)
         return history
 
     # ---- Running
@@ -301,7 +304,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         histories = await self._verified(histories)
         for history in histories:
             if history.took_effect and not history.trial.is_repetition:
-                self._knowledge.remember(history)
+                self._knowledge.observe(history)
                 self._known_results.remember(history)
         self._last_history = min(
             histories, key=lambda history: history.recovery.is_complete, default=self._last_history
@@ -429,15 +432,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
     # ---- Judging
 
     def judge(self, check: Check, history: History) -> Judgment:
-        has_other_damage = history.recovery.exit_code is not None or bool(history.recovery.damaged_request)
-        has_other_damage |= check.judges_verification
-        has_other_damage |= history.trial.is_repetition and not history.recovery.is_complete
-        if history.trial.only_for != check.name and not history.trial.faults and not check.judges_verification:
-            return None
-        if history.trial.only_for not in (None, check.name) and not (check.judges_aftermath and has_other_damage):
-            return None
-        profile = self._knowledge.profiles[history.trial.request]
-        return check.judge(history, profile, self._knowledge) if check.applies_to(profile) else None
+        return judge_request(check, history, self._knowledge)
 
     async def passes_control(self, history: History) -> bool:
         with self._blaming_last_trial():
@@ -450,7 +445,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         if control.trace and not history.trial.context:
             profile = self._knowledge.profiles[history.trial.request]
             # The scan's own writes may have changed what a normal run does, as when they have filled a quota.
-            self._knowledge.set_profile(with_known_writes(profile, control.trace))
+            self._knowledge.observe(ControlSend(profile.name, control.trace))
             missing_writes = Effects.of(history).missing(profile) if history.outcome.is_good and history.trace else None
             if missing_writes and missing_writes <= Effects.of(control).missing(profile):
                 return False

@@ -35,17 +35,18 @@ from tests.support.services.sample_shops.scans import run_scan, running_peer
 def test_a_weakness_replays_until_it_is_repaired(tmp_path: Path, check: str, work: str, evidence: str) -> None:
     requests = ["GET /status"] if check == "background" else [work, "GET /status"]
     background_work = [work] if check == "background" else []
+    sample = f"aftermath/{work.rpartition('/')[2]}"
     with running_dependencies(tmp_path) as ports, running_peer(tmp_path) as peer:
 
-        def scan(option: str, *, repaired: bool) -> ScanResult:
+        def scan(option: str, *, repaired: bool, name: str | None = None) -> ScanResult:
             shop = shop_command("python", ports, repaired=repaired)
             command = [*shop.arguments[:-1], str(SOURCES / "aftermath_shop.py"), *background_work]
-            return run_scan(peer, option, *shop.url_options(requests), "--", *command, timeout_seconds=1.5)
+            return run_scan(peer, option, *shop.url_options(requests), "--", *command, timeout_seconds=1.5, name=name)
 
-        (finding,) = scan(f"--check={check}", repaired=False).findings
+        (finding,) = scan(f"--check={check}", repaired=False, name=f"{sample}-weak").findings
         assert finding.evidence["code"] == evidence
         assert scan(f"--replay={finding.replay}", repaired=False).has_replayed_finding
-        repaired = scan(f"--replay={finding.replay}", repaired=True)
+        repaired = scan(f"--replay={finding.replay}", repaired=True, name=f"{sample}-repaired")
 
     assert repaired.passed
     assert not repaired.findings

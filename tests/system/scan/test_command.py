@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import lzma
 import os
 import re
 import shlex
@@ -25,9 +26,11 @@ from raftchaos.common.network.address import parse_address
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from raftchaos.scan.inputs.plan import StartProblem
+from raftchaos.scan.recording.files import read_recording
 from tests.support.live_scans import live_scan
 from tests.support.processes.cluster_driver import PeerProcess, wait_until
 from tests.support.processes.http_traffic import Upstream, probe
+from tests.support.scan_recordings.judgments import judge_recording
 from tests.support.services import account_service, token_service
 from tests.support.terminal import UserTerminal, accepts_connections
 
@@ -123,7 +126,7 @@ def peer(running_peer: PeerProcess) -> str:
 @pytest.mark.parametrize("signals", [[signal.SIGINT, signal.SIGINT], [signal.SIGTERM], [signal.SIGKILL]])
 def test_an_interrupted_scan_leaves_nothing_running(project: Project, signals: list[signal.Signals]) -> None:
     arguments = ["--url", f"{project.origin}/account", "--timeout", "90", "--", *project.service]
-    with project.start_scan(*arguments) as scan:
+    with project.start_scan("--record=partial.scan.xz", *arguments) as scan:
         try:
             wait_until(lambda: "Found:" in project.errors.read_text(), 30, "the first finding is shown")
         finally:
@@ -138,7 +141,23 @@ def test_an_interrupted_scan_leaves_nothing_running(project: Project, signals: l
     result = json.loads(output)["result"]
     assert [finding["check"] for finding in result["findings"]] == ["wrong_status"]
     assert result["stoppedBy"] == "cancelled"
+    recorded = judge_recording(read_recording(project.folder / "partial.scan.xz"))
+    assert [finding.fingerprint for finding in recorded.findings()] == [result["findings"][0]["fingerprint"]]
     wait_until(lambda: not project.processes(), 30, "the helpers of the peer have ended")
+
+
+def test_a_recording_has_none_of_the_secrets_of_its_scan(project: Project, peer: str) -> None:
+    secrets = {"header": "bearer-4711", "cookie": "cookie-4712", "body": "body-4713", "variable": "variable-4714"}
+    project.environment["SHOP_PASSWORD"] = secrets["variable"]
+    request = f'--url=GET {project.origin}/teams/7/members {{"password": "{secrets["body"]}"}}'
+    headers = [f"--header=Authorization: Bearer {secrets['header']}", f"--header=Cookie: id={secrets['cookie']}"]
+    options = [peer, "--record=shop.scan.xz", "--check=wrong_status", f"--url={project.origin}/account"]
+
+    project.scan(*options, request, *headers, "--", *project.service, code=1)
+
+    text = lzma.decompress((project.folder / "shop.scan.xz").read_bytes()).decode()
+    assert "$[*].name" in text
+    assert [value for value in (*secrets.values(), '"ada"', str(project.folder)) if value in text] == []
 
 
 def test_a_scan_that_loses_its_peer_says_that_no_revert_is_confirmed(project: Project, tmp_path: Path) -> None:

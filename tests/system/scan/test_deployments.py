@@ -28,12 +28,14 @@ def scan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ScanService]:
     folder = tmp_path_factory.mktemp("servers")
     with running_peer(folder) as peer, redis(folder) as redis_port:
 
-        def scan_service(mode: str, requests: list[str], *options: str) -> ScanResult:
+        def scan_service(mode: str, requests: list[str], *options: str, name: str | None = None) -> ScanResult:
             port = free_port()
             urls = [f"--url={request.replace('/', f'http://127.0.0.1:{port}/')}" for request in requests]
             service = shlex.join([sys.executable, deployed_service.__file__, str(port), str(redis_port), mode])
             command = ["sh", "-c", f"{service}; exit $?"]
-            return run_scan(peer, *options, "--stop-grace-period=5s", *urls, "--", *command, timeout_seconds=2)
+            return run_scan(
+                peer, *options, "--stop-grace-period=5s", *urls, "--", *command, timeout_seconds=2, name=name
+            )
 
         yield scan_service
 
@@ -56,11 +58,12 @@ def scan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ScanService]:
 def test_a_weakness_replays_until_it_is_repaired(
     scan: ScanService, mode: str, repaired_mode: str, requests: list[str], fingerprint: str
 ) -> None:
-    (finding,) = scan(mode, requests, f"--check={fingerprint.partition(':')[0]}").findings
+    sample = f"deployments/{mode}"
+    (finding,) = scan(mode, requests, f"--check={fingerprint.partition(':')[0]}", name=f"{sample}-weak").findings
     assert finding.fingerprint == fingerprint
     assert any(event.fault for event in finding.details.timeline)
     assert scan(mode, requests, f"--replay={finding.replay}").has_replayed_finding
-    repaired = scan(repaired_mode, requests, f"--replay={finding.replay}")
+    repaired = scan(repaired_mode, requests, f"--replay={finding.replay}", name=f"{sample}-repaired")
     assert repaired.passed
     assert not repaired.findings
 

@@ -34,9 +34,9 @@ class Bank:
         key = ["--header=Idempotency-Key: ${unique}"] if action == "credit" else []
         return [f"--url=POST http://127.0.0.1:{self.port}/{action}?${{unique}}", *key]
 
-    def scan(self, *options: str, variant: str = "weak") -> ScanResult:
+    def scan(self, *options: str, variant: str = "weak", name: str | None = None) -> ScanResult:
         command = [sys.executable, bank_service.__file__, str(self.port), str(self.database_port), variant]
-        return run_scan(self.peer, *options, "--", *command)
+        return run_scan(self.peer, *options, "--", *command, name=name)
 
     def execute(self, statement: str) -> psycopg.Cursor:
         with psycopg.connect(host="127.0.0.1", port=self.database_port, user="shop", dbname="postgres") as database:
@@ -66,13 +66,13 @@ def test_a_weakness_is_found_with_its_line_and_replays_until_it_is_repaired(
 ) -> None:
     request = bank.request(action)
 
-    (finding,) = bank.scan(*request, *CHECKS).findings
+    (finding,) = bank.scan(*request, *CHECKS, name=f"bank/{action}-weak").findings
 
     anomaly = finding.evidence["anomalies"][0]
     assert (finding.check, anomaly["kind"], anomaly["quantity"]["name"]) == (check, kind, table)
     assert finding.details.location[0].function == action
     assert bank.scan(*request, f"--replay={finding.replay}").has_replayed_finding
-    assert bank.scan(*request, f"--replay={finding.replay}", variant="repaired").passed
+    assert bank.scan(*request, f"--replay={finding.replay}", variant="repaired", name=f"bank/{action}-repaired").passed
 
 
 def test_a_race_in_a_flow_really_damages_the_data_and_names_the_read_and_the_write(bank: Bank) -> None:

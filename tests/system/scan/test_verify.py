@@ -22,19 +22,20 @@ def test_verify_decides_what_the_scan_can_only_note(tmp_path):
     verify = f"--verify=http://127.0.0.1:{port}/data"
     with data_dependencies(tmp_path) as ports, running_peer(tmp_path) as peer:
 
-        def scan(*options, repaired=False):
+        def scan(*options, repaired=False, name=None):
             run_sql(ports, "DELETE FROM entries")
-            return run_scan(peer, *options, *TRANSFERS.scan_arguments(tmp_path, ports, repaired=repaired, port=port))
+            arguments = TRANSFERS.scan_arguments(tmp_path, ports, repaired=repaired, port=port)
+            return run_scan(peer, *options, *arguments, name=name)
 
         result = scan()
         assert not result.findings
         (note,) = build_scan_report(result).matrix.notes
         assert "left behind INSERT entries" in note
 
-        (finding,) = scan(verify, "--check=invariant").findings
+        (finding,) = scan(verify, "--check=invariant", name="samples/separate-commits-weak").findings
         assert scan(verify, f"--replay={finding.replay}").has_replayed_finding
         assert not scan(verify, f"--replay={finding.replay}", repaired=True).findings
-        assert not scan(verify, repaired=True).findings
+        assert not scan(verify, repaired=True, name="samples/separate-commits-repaired").findings
 
 
 def test_a_saved_verification_that_fails_without_faults_is_an_error(tmp_path):

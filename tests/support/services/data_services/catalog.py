@@ -205,6 +205,7 @@ SERVICES = (
     DataService("ignored-invalidation", "cache", methods=("POST", "GET")),
     DataService("cached-failure", "cache", methods=("GET",)),
     DataService("memoized-failure", "cache", methods=("GET",)),
+    DataService("failed-lookup", "fail_open"),
     DataService("pending-record", "effect_without_commit"),
     DataService("outbox", None),
     DataService("compensation", None),

@@ -91,6 +91,15 @@ const SERVICES = {
     return { read: async () => (names ??= await (REPAIRED ? readNames() : readNames().catch(() => []))) };
   },
 
+  "failed-lookup": () => ({
+    async write() {
+      const id = randomUUID();
+      const customer = await (REPAIRED ? readName() : readName().catch(() => null));
+      await insertOrder(pool, id);
+      if (!customer) await pool.query("DELETE FROM purchases WHERE id = $1", [id]);
+    },
+  }),
+
   "separate-commits": () => ({
     write: () => (REPAIRED ? transaction((client) => transfer((sql) => client.query(sql))) : transfer((sql) => pool.query(sql))),
     async read() {

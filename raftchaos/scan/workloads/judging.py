@@ -1,0 +1,52 @@
+"""Decides which histories a check gets to judge.
+
+These functions are pure. A live scan judges through them, and so does the test that judges scan recordings again.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, JobCheck, Judgment
+from raftchaos.scan.history.deployments import DeploymentHistory
+from raftchaos.scan.history.jobs import WorkerTrialResult
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.verification import NO_INVARIANT
+from raftchaos.scan.model.cases import Exemption, NotApplicable, Site
+from raftchaos.scan.model.settings import WorkerSettings
+from raftchaos.scan.planning.knowledge import Knowledge
+
+_OTHER_EVENT: Final = NotApplicable("other_event", "the check tests another part of a deployment")
+
+
+def judge_request(check: Check, history: History, knowledge: Knowledge) -> Judgment:
+    """Return a check's judgment of a request's trial. One that is meant for another check counts as passed."""
+    has_other_damage = history.recovery.exit_code is not None or bool(history.recovery.damaged_request)
+    has_other_damage |= check.judges_verification
+    has_other_damage |= history.trial.is_repetition and not history.recovery.is_complete
+    if history.trial.only_for != check.name and not history.trial.faults and not check.judges_verification:
+        return None
+    if history.trial.only_for not in (None, check.name) and not (check.judges_aftermath and has_other_damage):
+        return None
+    profile = knowledge.profiles[history.trial.request]
+    return check.judge(history, profile, knowledge) if check.applies_to(profile) else None
+
+
+def judge_deployment(check: DeploymentCheck, history: DeploymentHistory, knowledge: Knowledge) -> Judgment:
+    """Return a check's judgment of an event of a deployment."""
+    exemption: Exemption | None = why_not_applicable(check, history.trial.site, knowledge)
+    if exemption is None and not check.judges_aftermath:
+        exemption = history.gap
+    return exemption or check.judge(history, knowledge.settings)
+
+
+def why_not_applicable(check: DeploymentCheck, site: Site, knowledge: Knowledge) -> NotApplicable | None:
+    """Return why a check does not apply to an event of a deployment, or None if it does."""
+    if check.judges_verification and not knowledge.has_invariant:
+        return NO_INVARIANT
+    return None if check.event in (None, site.event) else _OTHER_EVENT
+
+
+def judge_worker(check: JobCheck, history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
+    """Return a check's judgment of a worker's trial."""
+    return check.judge(history, settings) if history.took_effect else history.gap
