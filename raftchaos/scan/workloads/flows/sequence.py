@@ -57,7 +57,7 @@ class SequenceFlow:
 
     async def next_request(self) -> _SequenceStep | None:
         latest = self._latest
-        if latest is not None and not latest.outcome.is_good:
+        if latest is not None and not (latest.outcome.is_good or latest.is_failure_hidden):
             self.failure = Outcome(OutcomeKind.NOT_REACHED, latest.outcome.status, detail=latest.outcome.detail)
             return None
         position = 0 if latest is None else latest.position + 1
@@ -79,6 +79,7 @@ class _SequenceStep:
         self.position = position
         self.unique_values = sequence.unique_values_of(iteration.sequence.generated_values, position)
         self.outcome = Outcome(OutcomeKind.NO_RESPONSE)
+        self.is_failure_hidden = False
         self._sequence = sequence
         self._iteration = iteration
         self._before_request = iteration.identical_copy()
@@ -95,4 +96,5 @@ class _SequenceStep:
         return await self._sequence.send_step(self._before_request.copy(), self.position, timeout)
 
     def answer(self, *, hides_failure: bool) -> None:
-        """Do nothing, because the pass has already taken its cookies and values from the response."""
+        """Let the pass go on after a failure that is to be hidden, unless later steps need values from the response."""
+        self.is_failure_hidden = hides_failure and not self._sequence.declared.steps[self.position].capture
