@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import AsyncIterator
 
 import pytest
@@ -10,21 +11,19 @@ import pytest
 from raftchaos.common.network.http_client import http_session
 from raftchaos.proxy.runtime import data_plane, timers
 from raftchaos.proxy.runtime.data_plane import DataPlane
-from raftchaos.scan.engine import loop as engine
-from raftchaos.scan.procedures import health, idle, in_flight, learn, repeated_failures, sampling, send
 from raftchaos.scan.proxies import tracer
-from raftchaos.scan.workloads import requests
-from tests.support.scanned_services import (
-    Dependencies,
-)
+from tests.support.scanned_services import Dependencies
 from tests.support.services.ok_service import ok_service
+from tests.support.simulated_shop.scans import SimulatedShop, running_shop
 from tests.support.virtual_time import VirtualClock
 
 
 @pytest.fixture
 async def dependencies(virtual_clock: VirtualClock, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Dependencies]:
-    for module in (engine, health, idle, in_flight, learn, repeated_failures, requests, sampling, send, tracer):
-        monkeypatch.setattr(module, "now", virtual_clock.boot)
+    real_clock = tracer.now
+    for name, module in list(sys.modules.items()):
+        if name.startswith("raftchaos.scan.") and vars(module).get("now") is real_clock:
+            monkeypatch.setattr(module, "now", virtual_clock.boot)
     monkeypatch.setattr(data_plane, "create_timer_heap", timers._EventLoopTimerHeap)  # A timerfd runs in real time.
     plane = DataPlane(virtual_clock)
     async with ok_service() as upstream, http_session() as client:
@@ -34,3 +33,9 @@ async def dependencies(virtual_clock: VirtualClock, monkeypatch: pytest.MonkeyPa
         yield opened
         renewals.cancel()
         await plane.stop()
+
+
+@pytest.fixture
+async def shop(dependencies: Dependencies) -> AsyncIterator[SimulatedShop]:
+    async with running_shop(dependencies) as running:
+        yield running

@@ -10,12 +10,9 @@ import pytest
 
 from raftchaos.scan.checks import accepted_work
 from raftchaos.scan.model.settings import ScanSettings
-from raftchaos.scan.procedures import shutdown
-from raftchaos.scan.procedures.deployment import stop
 from raftchaos.scan.workflow.phases import ServicePhases
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from tests.support.scanned_services import Dependencies, Endpoint
-from tests.support.virtual_time import VirtualClock
 
 WORK_SECONDS = 1.0
 RESPONSE_SECONDS = 1.8
@@ -83,11 +80,7 @@ class ExportService:
 
 
 @pytest.fixture
-async def service(
-    dependencies: Dependencies, virtual_clock: VirtualClock, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[ExportService]:
-    for module in (shutdown, stop):
-        monkeypatch.setattr(module, "now", virtual_clock.boot)
+async def service(dependencies: Dependencies) -> AsyncIterator[ExportService]:
     export_service = ExportService(dependencies)
     yield export_service
     await export_service.stop()

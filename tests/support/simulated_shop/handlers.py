@@ -1,0 +1,371 @@
+"""The requests of the shop. Each is `/HANDLER?name=NAME` with a new name, and works only on the rows with that name.
+
+The docstring of a handler states its weakness, which `Request.is_repaired` removes. Its query selects the names whose
+data is damaged, without any knowledge of the scan. A failure that a handler does not catch gives status 503.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Coroutine
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+from tests.support.simulated_shop.clients import CALL_TIMEOUT_SECONDS, CallFailed, Connection, Payments
+from tests.support.simulated_shop.database import UNIQUE_VIOLATION
+
+TABLES: Final = {
+    "accounts": "name text UNIQUE, balance int",
+    "entries": "name text, amount int",
+    "members": "name text",
+    "guests": "name text UNIQUE",
+    "orders": "name text UNIQUE, state text",
+    "shipments": "name text",
+    "notes": "name text",
+    "attempts": "name text",
+    "newsletters": "name text, batch text UNIQUE",
+    # The shop does not use these two. They are the provider's own data, and what the shop's clients were told.
+    "charges": "name text, idempotency_key text UNIQUE",
+    "responses": "name text, path text, status int",
+}
+_CONFLICTS: Final = ("40001", "40P01")
+_RETRY_PAUSE_SECONDS: Final = 0.8
+_BATCH_SECONDS: Final = 0.1
+
+
+@dataclass(frozen=True, kw_only=True)
+class Request:
+    """What a handler works with."""
+
+    name: str
+    is_repaired: bool
+    database: Connection
+    """A connection from the pool, to which it returns with the response."""
+    payments: Payments
+    run_later: Callable[[Callable[[Connection], Awaitable[object]]], None]
+    """Starts work in the background, with a connection of its own."""
+    spawn: Callable[[Coroutine[Any, Any, int]], asyncio.Task[int]]
+    """Starts a task that ends with the process."""
+
+    async def sql(self, statement: str) -> int:
+        """Run a statement with the name in place of `?`, and return its number of rows."""
+        return (await self.database.execute(statement.replace("?", f"'{self.name}'"))).count
+
+    def transaction_if_repaired(self) -> contextlib.AbstractAsyncContextManager[None]:
+        return self.database.transaction() if self.is_repaired else contextlib.nullcontext()
+
+
+Handler = Callable[[Request], Awaitable[int]]
+HANDLERS: Final[dict[str, Handler]] = {}
+DAMAGE_QUERIES: Final[dict[str, str]] = {}
+
+
+def _handler(damage: str = "SELECT 1 WHERE false") -> Callable[[Handler], Handler]:
+    def register(handler: Handler) -> Handler:
+        HANDLERS[handler.__name__] = handler
+        DAMAGE_QUERIES[handler.__name__] = damage
+        return handler
+
+    return register
+
+
+def _twice(table: str) -> str:
+    return f"SELECT name FROM {table} GROUP BY name HAVING count(*) > 1"
+
+
+def _succeeded(handler: str) -> str:
+    return f"SELECT name FROM responses WHERE path = '/{handler}' AND status < 300"
+
+
+_WRONG_BALANCE: Final = (
+    "SELECT name FROM accounts WHERE balance != (SELECT total(amount) FROM entries WHERE name = accounts.name)"
+)
+_HALF_ORDER: Final = (
+    "SELECT name FROM (SELECT name FROM orders UNION ALL SELECT name FROM shipments) GROUP BY name HAVING count(*) != 2"
+)
+_INSERT_ACCOUNT: Final = "INSERT INTO accounts (name, balance) VALUES (?, 0) ON CONFLICT DO NOTHING"
+_INSERT_ORDER: Final = "INSERT INTO orders (name, state) VALUES (?, 'new') ON CONFLICT DO NOTHING"
+_INSERT_SHIPMENT: Final = "INSERT INTO shipments (name) VALUES (?)"
+
+
+# ---- Sound in both versions
+
+
+@_handler()
+async def open_order(request: Request) -> int:
+    """Begin a flow."""
+    await request.sql(_INSERT_ORDER)
+    return 201
+
+
+@_handler()
+async def members(request: Request) -> int:
+    """Only read. This is the only GET."""
+    await request.sql("SELECT name FROM members")
+    return 200
+
+
+@_handler("SELECT name FROM guests")
+async def start_shift(request: Request) -> int:
+    """Take the only desk, whatever the name, so that a flow which does not reach `end_shift` blocks all later ones."""
+    return 201 if await request.sql("INSERT INTO guests (name) VALUES ('clerk') ON CONFLICT DO NOTHING") else 409
+
+
+@_handler()
+async def end_shift(request: Request) -> int:
+    """Leave the desk."""
+    return 200 if await request.sql("DELETE FROM guests WHERE name = 'clerk'") else 409
+
+
+@_handler()
+async def note(request: Request) -> int:
+    """Log each attempt, and rightly add a row for each request."""
+    await request.sql("INSERT INTO attempts (name) VALUES (?)")
+    await request.sql("INSERT INTO notes (name) VALUES (?)")
+    return 201
+
+
+# ---- Races
+
+
+@_handler(_WRONG_BALANCE)
+async def deposit(request: Request) -> int:
+    """Lose an update of the balance."""
+    await request.sql(_INSERT_ACCOUNT)
+    lock = " FOR UPDATE" if request.is_repaired else ""
+    async with request.database.transaction():
+        balance = await request.database.execute(f"SELECT balance FROM accounts WHERE name = '{request.name}'{lock}")
+        await request.sql(f"UPDATE accounts SET balance = {int(balance.value or 0) + 5} WHERE name = ?")
+        await request.sql("INSERT INTO entries (name, amount) VALUES (?, 5)")
+    return 200
+
+
+@_handler(f"{_twice('members')} UNION {_twice('guests')}")
+async def join(request: Request) -> int:
+    """Check for a name, and then insert it, without a unique constraint."""
+    table = "guests" if request.is_repaired else "members"
+    if await request.sql(f"SELECT name FROM {table} WHERE name = ?"):
+        return 409
+    try:
+        await request.sql(f"INSERT INTO {table} (name) VALUES (?)")
+    except CallFailed as error:
+        if error.code == UNIQUE_VIOLATION:
+            return 409
+        raise
+    return 201
+
+
+@_handler(_twice("shipments"))
+async def dispatch(request: Request) -> int:
+    """Ship an order twice, because its state may change after the check. It follows `open_order`."""
+    condition = " AND state = 'new'" if request.is_repaired else ""
+    async with request.database.transaction():
+        if not await request.sql("SELECT name FROM orders WHERE name = ? AND state = 'new'"):
+            return 409
+        if not await request.sql(f"UPDATE orders SET state = 'shipped' WHERE name = ?{condition}"):
+            return 409
+        await request.sql(_INSERT_SHIPMENT)
+    return 200
+
+
+# ---- Retries by the client
+
+
+@_handler(f"{_succeeded('order')} EXCEPT SELECT name FROM shipments")
+async def order(request: Request) -> int:
+    """Skip the shipment in a retry, because the order has a commit of its own."""
+    async with request.transaction_if_repaired():
+        if await request.sql(_INSERT_ORDER):
+            await request.sql(_INSERT_SHIPMENT)
+    return 200
+
+
+@_handler(_twice("charges"))
+async def pay(request: Request) -> int:
+    """Charge again in a retry, without an idempotency key. It follows `open_order`."""
+    await request.sql("UPDATE orders SET state = 'pending' WHERE name = ? AND state = 'new'")
+    async with request.database.transaction():
+        if not await request.sql("SELECT name FROM orders WHERE name = ? AND state = 'pending' FOR UPDATE"):
+            return 409
+        await request.payments.charge(request.name, idempotency_key=request.name if request.is_repaired else None)
+        await request.sql("UPDATE orders SET state = 'paid' WHERE name = ?")
+    return 200
+
+
+@_handler("SELECT name FROM orders WHERE state = 'new'")
+async def export(request: Request) -> int:
+    """Release a claim after any error, but not after a crash."""
+    try:
+        async with request.transaction_if_repaired():
+            if await request.sql(_INSERT_ORDER):
+                await request.sql("UPDATE orders SET state = 'exported' WHERE name = ?")
+    except CallFailed:
+        await request.sql("DELETE FROM orders WHERE name = ? AND state = 'new'")
+        raise
+    return 200 if await request.sql("SELECT name FROM orders WHERE name = ? AND state = 'exported'") else 409
+
+
+@_handler(_twice("entries"))
+async def webhook(request: Request) -> int:
+    """Ignore the ID of a delivery, which is the name."""
+    async with request.database.transaction():
+        if not request.is_repaired or await request.sql(_INSERT_ORDER):
+            await request.sql("INSERT INTO entries (name, amount) VALUES (?, 5)")
+    return 200
+
+
+# ---- Retries by the service
+
+
+@_handler(_WRONG_BALANCE)
+async def reward(request: Request) -> int:
+    """Keep a change in memory when an aborted transaction is retried."""
+    await request.sql(_INSERT_ACCOUNT)
+    amount = 0
+    for _ in range(2):
+        try:
+            async with request.database.transaction():
+                amount = 5 if request.is_repaired else amount + 5
+                await request.sql("INSERT INTO entries (name, amount) VALUES (?, 5)")
+                await request.sql(f"UPDATE accounts SET balance = balance + {amount} WHERE name = ?")
+        except CallFailed as error:
+            if error.code not in _CONFLICTS:
+                raise
+        else:
+            return 200
+    return 503
+
+
+@_handler(_HALF_ORDER)
+async def reconnect(request: Request) -> int:
+    """Repeat a statement on a new connection, which is outside of its transaction."""
+    async with request.database.transaction():
+        if await request.sql(_INSERT_ORDER):
+            try:
+                await request.sql(_INSERT_SHIPMENT)
+            except CallFailed:
+                if request.is_repaired:
+                    raise
+                await request.sql(_INSERT_SHIPMENT)
+    return 200
+
+
+@_handler(
+    "SELECT name FROM charges GROUP BY name "
+    "HAVING count(*) > (SELECT count(*) FROM responses WHERE name = charges.name)"
+)
+async def donate(request: Request) -> int:
+    """Repeat a charge whose reply was lost, without an idempotency key."""
+    key = request.name if request.is_repaired else None
+    try:
+        await request.payments.charge(request.name, idempotency_key=key)
+    except CallFailed:
+        await request.payments.charge(request.name, idempotency_key=key)
+    return 200
+
+
+@_handler(
+    "SELECT name FROM notes JOIN responses USING (name) GROUP BY name "
+    "HAVING min(status) = 503 AND max(notes.id) > max(responses.id)"
+)
+async def comment(request: Request) -> int:
+    """Report a failure, and then make another attempt in the background."""
+    statement = f"INSERT INTO notes (name) VALUES ('{request.name}')"
+    try:
+        await request.database.execute(statement)
+    except CallFailed:
+        if not request.is_repaired:
+            request.run_later(partial(_try_after, _BATCH_SECONDS, statement))
+        raise
+    return 201
+
+
+@_handler(_twice("shipments"))
+async def ship(request: Request) -> int:
+    """Check for a shipment, make two attempts at it, and a third one long after the response. It has no repair."""
+    statement = f"INSERT INTO shipments (name) VALUES ('{request.name}')"
+    if await request.sql("SELECT name FROM shipments WHERE name = ?"):
+        return 409
+    for pause in (0.0, _RETRY_PAUSE_SECONDS):
+        if await _try_after(pause, statement, request.database):
+            return 201
+    request.run_later(partial(_try_after, _RETRY_PAUSE_SECONDS, statement))
+    return 503
+
+
+async def _try_after(seconds: float, statement: str, database: Connection) -> bool:
+    await asyncio.sleep(seconds)
+    with contextlib.suppress(CallFailed):
+        await database.execute(statement)
+        return True
+    return False
+
+
+# ---- Failed commits
+
+
+@_handler("SELECT name FROM charges EXCEPT SELECT name FROM orders")
+async def buy(request: Request) -> int:
+    """Charge before any record of the order is committed."""
+    if request.is_repaired:
+        await request.sql(_INSERT_ORDER)
+    async with request.database.transaction():
+        if not request.is_repaired:
+            await request.sql(_INSERT_ORDER)
+        await request.payments.charge(request.name, idempotency_key=request.name)
+        await request.sql("UPDATE orders SET state = 'paid' WHERE name = ?")
+    return 200
+
+
+@_handler(f"{_succeeded('reserve')} EXCEPT SELECT name FROM orders")
+async def reserve(request: Request) -> int:
+    """Report success although the commit has failed."""
+    with contextlib.suppress(() if request.is_repaired else CallFailed):
+        async with request.database.transaction():
+            await request.sql(_INSERT_ORDER)
+    return 200
+
+
+@_handler(_HALF_ORDER)
+async def hurry(request: Request) -> int:
+    """Stop waiting for a statement, and return the connection to the pool within its transaction."""
+    try:
+        async with request.database.transaction():
+            insert = request.spawn(request.sql(_INSERT_ORDER))
+            if await asyncio.wait_for(asyncio.shield(insert), CALL_TIMEOUT_SECONDS / 3):
+                await request.sql(_INSERT_SHIPMENT)
+    except TimeoutError:
+        insert.add_done_callback(lambda task: task.cancelled() or task.exception())  # Nobody else asks for its error.
+        if request.is_repaired:
+            insert.cancel()
+            request.database.close()
+        return 503
+    return 200
+
+
+@_handler(f"{_succeeded('newsletter')} EXCEPT SELECT name FROM newsletters GROUP BY name HAVING count(*) = 3")
+async def newsletter(request: Request) -> int:
+    """Accept work, and give it up at its first error."""
+
+    async def send_batches(database: Connection) -> None:
+        for batch in range(3):
+            values = f"('{request.name}', '{request.name}-{batch}')"
+            statement = f"INSERT INTO newsletters (name, batch) VALUES {values} ON CONFLICT DO NOTHING"
+            while not await _try_after(_BATCH_SECONDS, statement, database):
+                if not request.is_repaired:
+                    return
+
+    request.run_later(send_batches)
+    return 202
+
+
+@_handler(_WRONG_BALANCE)
+async def withdraw(request: Request) -> int:
+    """Commit two writes separately, which only the user knows to belong together."""
+    await request.sql(_INSERT_ACCOUNT)
+    async with request.transaction_if_repaired():
+        await request.sql("INSERT INTO entries (name, amount) VALUES (?, -5)")
+        await request.sql("UPDATE accounts SET balance = balance - 5 WHERE name = ?")
+    return 200

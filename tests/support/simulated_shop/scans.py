@@ -1,0 +1,128 @@
+"""Runs the shop with its dependencies, and scans it with the real HTTP requests, flows and engine."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from aiohttp import web
+
+from raftchaos.common.network.http_client import http_session
+from raftchaos.probes.spec.http_requests import SequenceRequest
+from raftchaos.scan.checks.framework.check import Check
+from raftchaos.scan.checks.framework.registry import select_checks
+from raftchaos.scan.engine.loop import Engine
+from raftchaos.scan.inputs.declared_requests import DeclaredRequest
+from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.procedures.request import ScanRequest
+from raftchaos.scan.procedures.verify import Verifier
+from raftchaos.scan.results.replay_id import Replay
+from raftchaos.scan.results.scan_result import Finding, ScanResult
+from raftchaos.scan.workloads.flows.runner import FlowRunner, StepRequest, ignore_response
+from raftchaos.scan.workloads.flows.sequence import SequenceFlow
+from raftchaos.scan.workloads.http.requests import create_http_requests
+from raftchaos.scan.workloads.requests import RequestWorkload, Service
+from tests.support.scanned_services import Dependencies
+from tests.support.simulated_shop.clients import Payments
+from tests.support.simulated_shop.database import Database
+from tests.support.simulated_shop.handlers import DAMAGE_QUERIES, TABLES
+from tests.support.simulated_shop.service import PaymentProvider, Shop, http_server
+
+_SETTINGS: Final = ScanSettings(timeout_seconds=4.0, recovery_seconds=2.0)
+
+
+@dataclass
+class SimulatedShop:
+    """A running shop. A *flow* is a text with the names of one or more handlers, such as "open_order pay"."""
+
+    service: Shop
+    database: Database
+    _dependencies: Dependencies
+    _address: str
+
+    def damaged_names(self, flow: str) -> set[str]:
+        """Return the names whose data the handlers of a flow have damaged."""
+        return {name for handler in flow.split() for (name,) in self.database.query(DAMAGE_QUERIES[handler])}
+
+    @property
+    def response_count(self) -> int:
+        """The number of requests that the shop has answered."""
+        return len(self.database.query("SELECT id FROM responses"))
+
+    async def repair(self) -> None:
+        """Deploy the repaired handlers, and delete all data."""
+        await self.service.restart()
+        self.service.is_repaired = True
+        for table in TABLES:
+            self.database.query(f"DELETE FROM {table}")
+
+    async def scan(
+        self, flow: str, checks: Sequence[str] = (), *, replay: Finding | None = None, verifies: bool = False
+    ) -> ScanResult:
+        """Scan a flow with some checks, or replay a finding. If it `verifies`, `damaged_names` serves as `--verify`."""
+
+        async def verify(request: web.BaseRequest) -> web.Response:
+            return web.Response(status=500 if self.damaged_names(flow) else 200)
+
+        steps = tuple(map(_step, flow.split()))
+        declared = DeclaredRequest(f"{steps[-1].method} /{flow.split()[-1]}", f"http://{self._address}", steps)
+        (request,) = create_http_requests([declared], None, None)
+        await request.prepare()
+        assert (await request.warm_up(_SETTINGS.timeout_seconds)).is_good
+        runner = FlowRunner(_SETTINGS.timeout_seconds)
+        requests: Sequence[ScanRequest] = [request]
+        if len(steps) > 1:
+            sequence = SequenceFlow(request, ())
+            requests = [StepRequest(runner, sequence, position) for position in range(len(steps))]
+        async with http_server(verify) as address:
+            verifier = Verifier(f"http://{address}/", settle_seconds=0.5) if verifies else None
+            workload = RequestWorkload(
+                self._dependencies, Service(requests, self.service, verifier=verifier), _SETTINGS
+            )
+            engine = Engine(
+                workload,
+                select_checks(Check, only=checks if replay is None else [replay.check]).checks,
+                _SETTINGS.budget_seconds,
+                replay=None if replay is None else Replay.parse(replay.replay),
+            )
+            result = await engine.run()
+        await runner.finish(ignore_response)
+        return result
+
+
+def _step(handler: str) -> SequenceRequest:
+    headers = {"Webhook-Id": "${unique}"} if handler == "webhook" else {}
+    method = "GET" if handler == "members" else "POST"
+    return SequenceRequest(path=f"/{handler}?name=${{unique}}", method=method, headers=headers)
+
+
+@contextlib.asynccontextmanager
+async def running_shop(dependencies: Dependencies) -> AsyncIterator[SimulatedShop]:
+    """Run the weak version of the shop, with an empty database."""
+    async with contextlib.AsyncExitStack() as stack:
+        database = stack.enter_context(contextlib.closing(Database(TABLES)))
+        database_address = await stack.enter_async_context(database_server(database))
+        provider_address = await stack.enter_async_context(http_server(PaymentProvider(database).respond))
+        session = await stack.enter_async_context(http_session())
+        payments = Payments(await dependencies.add("payments", provider_address), session)
+        service = Shop(database, await dependencies.add("database", database_address), payments)
+        address = await stack.enter_async_context(http_server(service.respond))
+        stack.push_async_callback(service.stop)
+        yield SimulatedShop(service, database, dependencies, address)
+
+
+@contextlib.asynccontextmanager
+async def database_server(database: Database) -> AsyncIterator[str]:
+    """Serve a database on a free loopback port, and provide its address."""
+    connections: list[asyncio.Task[None]] = []
+
+    def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        connections.append(tasks.create_task(database.serve(reader, writer)))
+
+    async with await asyncio.start_server(accept, "127.0.0.1", 0) as server, asyncio.TaskGroup() as tasks:
+        yield f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        for connection in connections:
+            connection.cancel()

@@ -1,0 +1,177 @@
+"""Scans of the simulated shop, which must have a finding if and only if they have really damaged its data.
+
+These tests of planning and procedures look only at the result, the data and counts, and not at the order of trials.
+Each takes up to a second, so `make test` leaves out those with the marker `simulation`.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from raftchaos.scan.checks.framework.check import Check
+from raftchaos.scan.checks.framework.registry import select_checks
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.results.scan_result import Finding, LearnedWrite, ScanResult
+from tests.support.simulated_shop.scans import SimulatedShop
+
+
+def passed_requests(result: ScanResult, check: str) -> set[str]:
+    return {case.site.request for case in result.passed if case.check == check}
+
+
+async def found_weakness(shop: SimulatedShop, flow: str, fingerprint: str) -> Finding:
+    """Scan the weak shop with one check, and return its only finding, whose damage the data must show."""
+    (finding,) = (await shop.scan(flow, [fingerprint.partition(":")[0]])).findings
+    assert finding.fingerprint == fingerprint
+    assert shop.damaged_names(flow)
+    return finding
+
+
+def assert_sound(shop: SimulatedShop, flow: str, result: ScanResult) -> None:
+    assert not shop.damaged_names(flow)
+    assert not result.findings
+    assert result.is_complete
+    assert f"POST /{flow.split()[-1]}" in {case.site.request for case in result.passed}
+
+
+@pytest.mark.parametrize(
+    ("flow", "fingerprint"),
+    [
+        pytest.param("join", "race_condition:POST /join", marks=pytest.mark.simulation),
+        ("open_order dispatch", "race_condition:POST /dispatch"),
+        pytest.param("open_order pay", "unsafe_retry:POST /pay:resent", marks=pytest.mark.simulation),
+        ("reconnect", "partial_write:database:POST /reconnect"),
+        pytest.param("donate", "duplicate_write:payments:POST /charges", marks=pytest.mark.simulation),
+        ("comment", "late_write:database:POST /comment"),
+        ("buy", "effect_without_commit:database:POST /buy"),
+        pytest.param("reserve", "swallowed_error:database:POST /reserve", marks=pytest.mark.simulation),
+        pytest.param("newsletter", "swallowed_error:database:POST /newsletter", marks=pytest.mark.simulation),
+    ],
+)
+async def test_a_weakness_does_damage_and_is_found_until_it_is_repaired(
+    shop: SimulatedShop, flow: str, fingerprint: str
+) -> None:
+    finding = await found_weakness(shop, flow, fingerprint)
+
+    await shop.repair()
+
+    assert_sound(shop, flow, await shop.scan(flow, [finding.check]))
+
+
+@pytest.mark.parametrize(
+    ("flow", "fingerprint"),
+    [
+        pytest.param("deposit", "race_condition:POST /deposit", marks=pytest.mark.simulation),
+        ("order", "unsafe_retry:POST /order:unfinished"),
+        ("export", "unsafe_retry:POST /export:unfinished:crash"),
+        pytest.param("webhook", "redelivery:POST /webhook", marks=pytest.mark.simulation),
+        ("reward", "transaction_conflict:POST /reward"),
+        pytest.param("hurry", "leak:database:transaction", marks=pytest.mark.simulation),
+    ],
+)
+async def test_the_replay_of_a_finding_does_damage_and_fails_until_it_is_repaired(
+    shop: SimulatedShop, flow: str, fingerprint: str
+) -> None:
+    finding = await found_weakness(shop, flow, fingerprint)
+    damaged_names = shop.damaged_names(flow)
+
+    assert (await shop.scan(flow, replay=finding)).has_replayed_finding
+    assert shop.damaged_names(flow) > damaged_names
+
+    await shop.repair()
+
+    assert_sound(shop, flow, await shop.scan(flow, replay=finding))
+
+
+@pytest.mark.parametrize(
+    ("flow", "check"),
+    [("note", "race_condition"), ("note", "unsafe_retry"), ("join", "unsafe_retry"), ("order", "race_condition")],
+)
+@pytest.mark.simulation
+async def test_trials_that_do_no_damage_pass(shop: SimulatedShop, flow: str, check: str) -> None:
+    """The last two requests have a weakness that only other trials bring out."""
+    assert_sound(shop, flow, await shop.scan(flow, [check]))
+
+
+@pytest.mark.simulation
+async def test_all_checks_find_nothing_in_a_repaired_flow_with_few_requests(shop: SimulatedShop) -> None:
+    await shop.repair()
+    checks = [check.name for check in select_checks(Check, skip=["failover"]).checks]
+
+    result = await shop.scan("open_order pay", checks)
+
+    assert_sound(shop, "open_order pay", result)
+    for check in ("race_condition", "unsafe_retry", "swallowed_error", "recovery"):
+        assert passed_requests(result, check) == {"POST /open_order", "POST /pay"}
+    assert shop.response_count <= 230  # It is 207, and should only fall.
+
+
+@pytest.mark.simulation
+async def test_the_timeline_of_a_race_shows_the_order_of_both_copies(shop: SimulatedShop) -> None:
+    (finding,) = (await shop.scan("join", ["race_condition"])).findings
+
+    calls = [(event.copy, event.text) for event in finding.details.timeline if "members" in event.text]
+    assert calls == [(1, "SELECT members"), (2, "SELECT members"), (2, "INSERT members"), (1, "INSERT members")]
+
+
+async def test_a_service_with_one_thread_is_not_tested_for_races(shop: SimulatedShop) -> None:
+    shop.service.has_one_thread = True
+
+    result = await shop.scan("join", ["race_condition"])
+
+    assert not shop.damaged_names("join")
+    assert not result.tested
+    assert {case.reason for case in result.not_tested} == {Gap.ONE_AT_A_TIME}
+
+
+@pytest.mark.simulation
+async def test_a_late_attempt_of_the_service_belongs_to_the_trial_that_has_caused_it(shop: SimulatedShop) -> None:
+    result = await shop.scan("ship", ["unsafe_retry", "race_condition"])
+
+    findings = {finding.check: finding for finding in result.findings}
+    assert findings.keys() == {"unsafe_retry", "race_condition"}
+    assert findings["unsafe_retry"].evidence.fault_type == "reset_peer"
+
+
+@pytest.mark.simulation
+async def test_work_after_the_response_belongs_to_its_request(shop: SimulatedShop) -> None:
+    (request,) = (await shop.scan("newsletter", ["redelivery"])).requests
+
+    assert request.effect == (LearnedWrite("database", "INSERT newsletters", count=3, rows=3, follows_response=True),)
+
+
+@pytest.mark.simulation
+async def test_each_step_of_a_flow_has_its_own_effect_and_only_a_reading_one_is_sent_many_times_at_once(
+    shop: SimulatedShop,
+) -> None:
+    result = await shop.scan("open_order members note", ["leak"])
+
+    effects = {request.name: [write.name for write in request.effect] for request in result.requests}
+    assert effects == {
+        "POST /open_order": ["INSERT orders"],
+        "GET /members": [],
+        "POST /note": ["INSERT attempts", "INSERT notes"],
+    }
+    not_concurrent = {case.site.request for case in result.not_tested if case.reason == Gap.NOT_CONCURRENT}
+    assert not_concurrent == {"POST /open_order"}
+
+
+async def test_no_fault_leaves_data_behind_that_stops_the_next_run_of_a_flow(shop: SimulatedShop) -> None:
+    result = await shop.scan("start_shift end_shift", ["recovery", "duplicate_write", "partial_write"])
+
+    assert result.is_complete
+    assert not result.findings
+    assert passed_requests(result, "recovery") == {"POST /start_shift", "POST /end_shift"}
+    assert not shop.damaged_names("start_shift")
+
+
+@pytest.mark.simulation
+async def test_a_verification_decides_whether_separate_commits_belong_together(shop: SimulatedShop) -> None:
+    flow = "withdraw"
+
+    result = await shop.scan(flow, ["invariant"], verifies=True)
+
+    assert shop.damaged_names(flow)
+    assert [finding.site.request for finding in result.findings] == ["POST /withdraw"]
+    await shop.repair()
+    assert_sound(shop, flow, await shop.scan(flow, ["invariant"], verifies=True))
