@@ -111,22 +111,6 @@ class _CommandWithProgram(click.Command):
     "--header", "headers", metavar="'NAME: VALUE'", multiple=True, help="A header of all requests. Repeatable."
 )
 @click.option(
-    "--curl",
-    "curls",
-    metavar="COMMAND|FILE|-",
-    multiple=True,
-    help="A request from a browser's Copy as cURL. One that sends a password becomes the login. Repeatable.",
-)
-@click.option(
-    "--har",
-    metavar="FILE|-",
-    type=click.Path(path_type=Path),
-    help="A browser session, exported as HAR. Its login and its first pages are used.",
-)
-@click.option(
-    "--allow-writes", is_flag=True, help="Also probe a session's requests that may change data, such as POST."
-)
-@click.option(
     "--login", "login_url", metavar="URL", help="The page with the login form; default: where the service redirects."
 )
 @click.option(
@@ -191,8 +175,6 @@ def command(
       raftchaos init --compose shop --url http://127.0.0.1:8080/cart --url 'POST /orders {"item": 7}'
       raftchaos init --url http://127.0.0.1:8080/cart --url /orders --depends-on 127.0.0.1:6379
       raftchaos init --url http://127.0.0.1:8080/cart --login /login --user alice
-      raftchaos init --url http://127.0.0.1:8080/api/cart --curl login.txt
-      raftchaos init --har session.har
     """
     from raftchaos.cli.init_application import ApplicationOptions
     from raftchaos.cli.init_prompts import prompt_command
@@ -208,7 +190,7 @@ def command(
     if not (program or compose or depends_on) and has_compose_file():
         _check_overwrite([folder / _CONFIG_FILE_NAME], force)
         compose = _choose_compose_service()
-    if not (program or compose or options.has_requests or depends_on) and _has_terminal():
+    if not (program or compose or options.urls or depends_on) and _has_terminal():
         _check_overwrite([folder / _CONFIG_FILE_NAME], force)
         program = prompt_command()
     service = parse_compose_options(compose, compose_options, docker_host, program)
@@ -223,7 +205,7 @@ def command(
             hint="leave it out; to include a dependency on another machine, name it with --allow-host",
         )
     subject = _describe_subject(folder, options, depends_on, criteria, scan_options, force=force)
-    peer, files = _save_settings(subject, options, scan_options)
+    peer, files = _save_settings(subject, scan_options)
     scan_file = folder / DEFAULT_CONFIG.name
     findings = FindingsView(lambda: scan_arguments(scan_file, scan_options))
     report = None
@@ -256,9 +238,7 @@ def _choose_compose_service() -> str | None:
     return prompt_compose_service(services)
 
 
-def _save_settings(
-    subject: _Subject, options: ApplicationOptions, scan_options: ScanOptions
-) -> tuple[PlannedPeer, list[Path]]:
+def _save_settings(subject: _Subject, scan_options: ScanOptions) -> tuple[PlannedPeer, list[Path]]:
     """Write the settings of the peer, the application and the scan, and print what is wrong with them."""
     from raftchaos.cli.init_application import draft_notes, login_advice, print_trials
     from raftchaos.cli.init_scan import config_text
@@ -286,7 +266,7 @@ def _save_settings(
     notes = []
     advice = None
     if subject.draft is not None:
-        advice = login_advice(subject.draft, options) if subject.criteria.status is None else None
+        advice = login_advice(subject.draft) if subject.criteria.status is None else None
         print_trials(subject.draft)
         notes += [*draft_notes(subject.draft), *_store_secrets(subject.draft, subject.service, secret_dir)]
     if not scan_options.starts_service:
@@ -322,7 +302,7 @@ def _describe_subject(
 
     file = folder / APPLICATION_FILE_NAME
     keeps_application = file.exists() and not any([*options, *criteria])
-    is_interactive = not (options.has_requests or keeps_application)
+    is_interactive = not (options.urls or keeps_application)
     lacks_dependencies = not (depends_on or scan_options.starts_service)
     _require_terminal({"--url": is_interactive, "--depends-on": lacks_dependencies})
     # Fail before the user has answered any questions.
@@ -340,7 +320,7 @@ def _describe_subject(
         criteria = prompt_health_criteria(service, criteria)
     if given is None:
         return _Subject(service, dependencies, criteria, file, read_text(file) if keeps_application else "")
-    with service_running(given.all_requests[0].origin, scan_options):
+    with service_running(given.requests[0].origin, scan_options):
         draft = _draft_application(folder, given, criteria, may_prompt=is_interactive)
     return _Subject(
         service=service,
@@ -357,7 +337,7 @@ def _kept_service(file: Path) -> Service:
     from raftchaos.cli.onboarding.service import parse_service_location
 
     service = parse_service_location(_parse_application(file, read_text(file)).base_url)
-    print_note(sanitize(f"note: keeping {file}; to replace it, pass --url, --curl or --har"))
+    print_note(sanitize(f"note: keeping {file}; to replace it, pass --url"))
     return service
 
 
@@ -382,7 +362,7 @@ def _locate_service(options: ApplicationOptions, *, is_running: bool) -> tuple[S
     from raftchaos.cli.onboarding.service import observe_service, parse_service_location
 
     service = None
-    if not options.has_requests:
+    if not options.urls:
         service = prompt_service() if is_running else prompt_page()
         options = options._replace(urls=[service.url])
     elif is_running and len(" ".join(options.urls).split()) == 1 and not any(options._replace(urls=())):
@@ -392,7 +372,7 @@ def _locate_service(options: ApplicationOptions, *, is_running: bool) -> tuple[S
     if service is not None and not service.url:
         return service, None
     given = read_application_input(options)
-    return parse_service_location(given.all_requests[0].origin), given
+    return parse_service_location(given.requests[0].origin), given
 
 
 def _draft_application(

@@ -542,7 +542,7 @@ def _compose_options(options: _Options) -> ComposeOptions | None:
 def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanPlan:
 
     from raftchaos.cli.local_peer import project_secret_dir
-    from raftchaos.cli.onboarding.recorded import parse_header
+    from raftchaos.cli.onboarding.http_request import parse_header
     from raftchaos.experiments.results.scan_report import Severity
     from raftchaos.probes.catalog.base import is_url
     from raftchaos.scan.checks.framework.registry import load_check_file

@@ -6,10 +6,9 @@ generates the first experiments. `doctor` runs *preflight checks*, which show wh
 which faults it could inject. Prompts and terminal output belong to the parent package.
 
 - `service` parses the service's address and checks how it responds.
-- `recorded` defines a request as the user supplies it. `curl` and `har` read such requests from a browser's exports,
-  and `selection` picks the useful ones from a whole session.
+- `http_request` defines a request as the user supplies it.
 - `application` tries the requests with the client in `browser`, and generates the Application document.
-- `login` finds out how to log in. `replay` and `html_forms` find the CSRF tokens that a form needs.
+- `login` finds out how to log in. `correlation` and `html_forms` find the CSRF tokens that a form needs.
 - `credentials` moves passwords and tokens out of the document, into the peer's secrets.
 - `ports` lists the ports that are in use on this machine.
 - `clusters` detects the dependencies that redirect their clients to other servers, such as Kafka.

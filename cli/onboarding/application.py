@@ -15,21 +15,15 @@ from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from raftchaos.cli.onboarding.browser import Browser, Visit
+from raftchaos.cli.onboarding.correlation import CorrelatedRequest, correlate, describe_request
 from raftchaos.cli.onboarding.credentials import Secrets, basic_authorization, move_credentials_to_headers
 from raftchaos.cli.onboarding.experiments import DEFAULT_LATENCY_LIMIT_MS, MAX_LATENCY_LIMIT_MS, HealthCriteria
-from raftchaos.cli.onboarding.login import TOKEN_PLACEHOLDER, FormCredentials, Session, is_session_header, log_in
-from raftchaos.cli.onboarding.recorded import Json, RecordedRequest, origin_of
-from raftchaos.cli.onboarding.replay import CSRF_NAME, Replay, correlate, describe_request
+from raftchaos.cli.onboarding.http_request import HttpRequest, Json, origin_of
+from raftchaos.cli.onboarding.login import TOKEN_PLACEHOLDER, FormCredentials, Session, log_in
 from raftchaos.common.errors import Refused, Unreachable, UsageError
 from raftchaos.experiments.spec.documents import API_VERSION
 from raftchaos.probes.catalog.base import validate_secret_transport
 
-_IRRELEVANT_HEADER: Final = re.compile(
-    r"sec-.*|if-.*|accept-(encoding|language)|user-agent|host|connection|content-length|cache-control|pragma|priority"
-    r"|dnt|te|range|upgrade-insecure-requests|traceparent|tracestate|baggage|sentry-trace|x-request-id",
-    re.IGNORECASE,
-)
-"""The recorded headers that describe the browser, its cache, its connection or a single request."""
 _SAMPLE_COUNT: Final = 3
 """The number of response times that are measured. Their median ignores a first response that had to fill caches."""
 _LATENCY_FACTOR: Final = 3
@@ -41,24 +35,17 @@ _MAX_NAME_LENGTH: Final = 40  # A probe's name may also need a number, and the n
 class ApplicationInput(NamedTuple):
     """The user's description of the application."""
 
-    requests: Sequence[RecordedRequest]
-    """The requests that the user chose one by one. They are kept even if they fail now."""
-    recorded_requests: Sequence[RecordedRequest] = ()
-    """The requests that were selected from a recording. They are omitted if they fail now."""
+    requests: Sequence[HttpRequest]
+    """The requests that the user has named. They are kept even if they fail now."""
     headers: Mapping[str, str] = {}
     """The headers of all requests."""
-    login: RecordedRequest | FormCredentials | None = None
-
-    @property
-    def all_requests(self) -> list[RecordedRequest]:
-        """The requests of both kinds."""
-        return [*self.requests, *self.recorded_requests]
+    login: FormCredentials | None = None
 
 
 class RequestAttempt(NamedTuple):
     """The outcome of trying one request."""
 
-    request: RecordedRequest
+    request: HttpRequest
     steps: list[Json]
     """The request as a document describes it, preceded by any request that fetches its CSRF token."""
     visit: Visit | None
@@ -85,8 +72,6 @@ class ApplicationDraft(NamedTuple):
     """The credentials that the document refers to, by name."""
     trials: Sequence[RequestAttempt]
     """The trial of each request of the document, in the same order."""
-    omitted: Sequence[RequestAttempt]
-    """The trials of the recorded requests that no longer work."""
 
 
 async def draft_application(name: str, given: ApplicationInput, criteria: HealthCriteria) -> ApplicationDraft:
@@ -98,48 +83,42 @@ async def draft_application(name: str, given: ApplicationInput, criteria: Health
         Unreachable: There is a login, and the application does not respond.
     """
     origin = _common_origin(given)
-    verify = all(request.verify for request in given.all_requests)
     if given.login is not None:
-        _check_transport(origin, verify)
+        _check_transport(origin)
     secrets = Secrets()
-    async with contextlib.aclosing(Browser(origin, verify=verify)) as browser:
+    async with contextlib.aclosing(Browser(origin)) as browser:
         given = await _prefer_basic_authentication(browser, given)
-        requests = [_without_browser_state(request, given) for request in given.all_requests]
-        login = _without_browser_state(given.login, given) if isinstance(given.login, RecordedRequest) else given.login
-        session = None if login is None else await log_in(browser, login, requests, given.headers, secrets)
+        requests = [_without_replaced_headers(request, given) for request in given.requests]
+        session = None if given.login is None else await log_in(browser, given.login, requests, given.headers, secrets)
         trials = [
             await _try_request(browser, request, given.headers, session, secrets, criteria) for request in requests
         ]
-    chosen_trials = trials[: len(given.requests)]
-    recorded_trials = trials[len(given.requests) :]
-    included = [*chosen_trials, *(trial for trial in recorded_trials if trial.is_good)] or trials
     if session is not None and criteria.status is None:
-        _check_logged_in(included)
+        _check_logged_in(trials)
     headers = secrets.protect_headers({**given.headers, **(session.header_templates if session else {})})
     entries = [
         _request_entry(request_name, trial, criteria)
-        for request_name, trial in zip(_request_names(trial.request for trial in included), included, strict=True)
+        for request_name, trial in zip(_request_names(trial.request for trial in trials), trials, strict=True)
     ]
     if session is None:
         headers |= _extract_common_headers(entries)
     if secrets.values:
-        _check_transport(origin, verify)
+        _check_transport(origin)
     optional_fields = {"headers": headers, "login": session.steps if session else None}
     spec = {
         "baseUrl": origin,
-        **({} if verify else {"verify": False}),
         **{key: value for key, value in optional_fields.items() if value},
         "requests": entries,
     }
     document = {"apiVersion": API_VERSION, "kind": "Application", "metadata": {"name": name}, "spec": spec}
-    return ApplicationDraft(document, secrets.values, included, [trial for trial in trials if trial not in included])
+    return ApplicationDraft(document, secrets.values, trials)
 
 
 def _common_origin(given: ApplicationInput) -> str:
     """Return the origin of all requests and of the login, or raise `UsageError` if there are several."""
-    origins = [request.origin for request in given.all_requests]
+    origins = [request.origin for request in given.requests]
     if given.login is not None:
-        origins.append(origin_of(given.login.page_url if isinstance(given.login, FormCredentials) else given.login.url))
+        origins.append(origin_of(given.login.page_url))
     first_origin, *other_origins = dict.fromkeys(origins)
     if other_origins:
         raise UsageError(
@@ -149,9 +128,9 @@ def _common_origin(given: ApplicationInput) -> str:
     return first_origin
 
 
-def _check_transport(origin: str, verify: bool) -> None:
+def _check_transport(origin: str) -> None:
     """Raise `UsageError` if a peer would refuse to send secrets to the application."""
-    if validate_secret_transport(origin, (), verify=verify, proxy_url=None):
+    if validate_secret_transport(origin, (), verify=True, proxy_url=None):
         raise UsageError(
             f"cannot send credentials to {origin}: that needs HTTPS with a verified certificate, or this machine",
             hint="publish or forward the application's port on 127.0.0.1, and use that address",
@@ -160,11 +139,11 @@ def _check_transport(origin: str, verify: bool) -> None:
 
 async def _prefer_basic_authentication(browser: Browser, given: ApplicationInput) -> ApplicationInput:
     """Replace a form login by an Authorization header if the application takes that instead of showing a form."""
-    if not isinstance(given.login, FormCredentials):
+    if given.login is None:
         return given
     authorization = basic_authorization(f"{given.login.user}:{given.login.password}")
     with_header = given._replace(headers={**given.headers, "Authorization": authorization}, login=None)
-    visit = await browser.visit(RecordedRequest(given.login.page_url, headers=given.headers))
+    visit = await browser.visit(HttpRequest(given.login.page_url, headers=given.headers))
     if visit.response.asks_for_basic_authentication:
         return with_header
     shows_login = visit.destination.html.login_form is not None or visit.destination.redirect_url is not None
@@ -179,33 +158,27 @@ async def _is_admitted_with(browser: Browser, given: ApplicationInput, authoriza
     Many APIs accept Basic authentication without asking for it, because a challenge makes browsers show a dialog.
     Only one page is tried, so that a wrong password does not lock the account.
     """
-    for request in given.all_requests:
-        anonymous = RecordedRequest(request.url, headers=given.headers)
+    for request in given.requests:
+        anonymous = HttpRequest(request.url, headers=given.headers)
         if request.is_safe and (await browser.visit(anonymous)).needs_login:
             visit = await browser.visit(anonymous._replace(headers={**given.headers, "Authorization": authorization}))
             return visit.destination.status < 400 and not visit.needs_login
     return False
 
 
-def _without_browser_state(request: RecordedRequest, given: ApplicationInput) -> RecordedRequest:
-    """Return a request without the headers that are irrelevant, that the user overrides, or that a login replaces."""
+def _without_replaced_headers(request: HttpRequest, given: ApplicationInput) -> HttpRequest:
+    """Return a request with its token in a header, and without the headers that the user's or a login replace."""
     request = move_credentials_to_headers(request)
-    dropped_names = {name.lower() for name in given.headers}
-    if request.is_safe:
-        dropped_names |= {"origin", "referer", *(name.lower() for name in request.headers if CSRF_NAME.search(name))}
+    replaced_names = {name.lower() for name in given.headers}
     if given.login is not None:
-        dropped_names.add("cookie")
-    headers = {
-        name: value
-        for name, value in request.headers.items()
-        if value and name.lower() not in dropped_names and not _IRRELEVANT_HEADER.fullmatch(name)
-    }
+        replaced_names.add("authorization")
+    headers = {name: value for name, value in request.headers.items() if name.lower() not in replaced_names}
     return request._replace(headers=headers)
 
 
 async def _try_request(
     browser: Browser,
-    request: RecordedRequest,
+    request: HttpRequest,
     user_headers: Mapping[str, str],
     session: Session | None,
     secrets: Secrets,
@@ -215,27 +188,25 @@ async def _try_request(
     shared_headers = {name: value for name, value in user_headers.items() if TOKEN_PLACEHOLDER not in value}
     if session is not None:
         shared_headers |= session.headers
-        own_headers = {name: value for name, value in request.headers.items() if not is_session_header(name, value)}
-        request = request._replace(headers=own_headers)
-    replay = Replay([describe_request(request, secrets)], request)
+    correlated = CorrelatedRequest([describe_request(request, secrets)], request)
     try:
         if session is not None and not request.is_safe:
-            replay = await correlate(browser, request, secrets, shared_headers)
-        current_request = replay.request._replace(headers={**replay.request.headers, **shared_headers})
+            correlated = await correlate(browser, request, secrets, shared_headers)
+        current_request = correlated.request._replace(headers={**correlated.request.headers, **shared_headers})
         visit = await browser.visit(current_request)
         if not request.is_safe or visit.needs_login:
-            return RequestAttempt(request, replay.steps, visit, visit.response.milliseconds)
+            return RequestAttempt(request, correlated.steps, visit, visit.response.milliseconds)
         if criteria.status is None and visit.destination.status < 300 <= visit.response.status:
             # The redirect itself would reach no dependency, so the page behind it is probed instead.
             request = request._replace(url=visit.destination.url)
             current_request = current_request._replace(url=visit.destination.url)
-            replay = Replay([describe_request(request, secrets)], request)
+            correlated = CorrelatedRequest([describe_request(request, secrets)], request)
             visit = Visit(visit.destination, visit.destination)
         times = [(await browser.send(current_request)).milliseconds for _ in range(_SAMPLE_COUNT)]
     except Unreachable:
         # The application may not be running yet. The check of the written documents reports the reason.
-        return RequestAttempt(request, replay.steps, None)
-    return RequestAttempt(request, replay.steps, visit, statistics.median(times))
+        return RequestAttempt(request, correlated.steps, None)
+    return RequestAttempt(request, correlated.steps, visit, statistics.median(times))
 
 
 def _check_logged_in(trials: Iterable[RequestAttempt]) -> None:
@@ -269,7 +240,7 @@ def _request_entry(name: str, trial: RequestAttempt, criteria: HealthCriteria) -
     return {"name": name, **fields, "expect": expect}
 
 
-def _request_names(requests: Iterable[RecordedRequest]) -> list[str]:
+def _request_names(requests: Iterable[HttpRequest]) -> list[str]:
     """Return a unique name for each request, such as `api-orders` for /api/orders."""
     names: list[str] = []
     for request in requests:

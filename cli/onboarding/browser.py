@@ -12,7 +12,7 @@ import aiohttp
 from yarl import URL
 
 from raftchaos.cli.onboarding.html_forms import HtmlPage
-from raftchaos.cli.onboarding.recorded import RecordedRequest, origin_of, resolve_link
+from raftchaos.cli.onboarding.http_request import HttpRequest, origin_of, resolve_link
 from raftchaos.common import limits
 from raftchaos.common.errors import Unreachable
 from raftchaos.common.network.http_client import describe_request_error, http_session
@@ -77,12 +77,12 @@ class Visit(NamedTuple):
 class Browser:
     """A client for one origin. Create it inside the event loop, and close it afterward."""
 
-    def __init__(self, origin: str, *, verify: bool) -> None:
+    def __init__(self, origin: str) -> None:
         self._origin = origin
         # Like a browser, the jar accepts cookies from IP addresses, and sends secure cookies to a local server.
         self._cookie_jar = aiohttp.CookieJar(unsafe=True, quote_cookie=False, treat_as_secure_origin=origin)
         self._session = http_session(
-            connector=aiohttp.TCPConnector(ssl=verify, force_close=True),
+            connector=aiohttp.TCPConnector(force_close=True),
             cookie_jar=self._cookie_jar,
             headers=_DEFAULT_HEADERS,
             timeout=aiohttp.ClientTimeout(total=_TIMEOUT_SECONDS),
@@ -97,7 +97,7 @@ class Browser:
         """Close the connections."""
         await self._session.close()
 
-    async def send(self, request: RecordedRequest) -> Page:
+    async def send(self, request: HttpRequest) -> Page:
         """Send a request, and return the beginning of its response. Raises `Unreachable` if there is none."""
         started_at = time.monotonic()
         body = bytearray()
@@ -118,7 +118,7 @@ class Browser:
         milliseconds = 1000 * (time.monotonic() - started_at)
         return Page(request.url, response.status, response.headers, body.decode(errors="replace"), milliseconds)
 
-    async def visit(self, request: RecordedRequest) -> Visit:
+    async def visit(self, request: HttpRequest) -> Visit:
         """Send a request, and follow the redirects that stay on the origin. Raises `Unreachable`."""
         response = await self.send(request)
         headers = {name: value for name, value in request.headers.items() if name.lower() != "content-type"}
@@ -126,5 +126,5 @@ class Browser:
         for _ in range(_MAX_REDIRECTS):
             if page.redirect_url is None or origin_of(page.redirect_url) != self._origin:
                 break
-            page = await self.send(RecordedRequest(page.redirect_url, headers=headers))
+            page = await self.send(HttpRequest(page.redirect_url, headers=headers))
         return Visit(response, page)

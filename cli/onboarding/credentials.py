@@ -12,9 +12,9 @@ import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import parse_qsl, unquote, unquote_plus, urlsplit
+from urllib.parse import parse_qsl, unquote_plus, urlsplit
 
-from raftchaos.cli.onboarding.recorded import PASSWORD_NAME, Json, RecordedRequest, path_of
+from raftchaos.cli.onboarding.http_request import PASSWORD_NAME, HttpRequest, Json, path_of
 from raftchaos.common.errors import HostEnvironmentError, UsageError
 from raftchaos.common.system.files import write_atomically
 from raftchaos.probes.runtime.secret_files import secret_folder_name
@@ -49,11 +49,11 @@ def basic_authorization(user_and_password: str) -> str:
     return "Basic " + base64.b64encode(user_and_password.encode()).decode()
 
 
-def move_credentials_to_headers(request: RecordedRequest) -> RecordedRequest:
+def move_credentials_to_headers(request: HttpRequest) -> HttpRequest:
     """Return a request whose URL has no credentials, because a URL cannot refer to a secret.
 
-    A user name and password become Basic authentication, and a token in the query becomes a bearer token. RFC 6750
-    requires every server that accepts a token in the query to accept it in that form too.
+    A token in the query becomes a bearer token. RFC 6750 requires every server that accepts a token in the query to
+    accept it in that form too.
 
     Raises:
         UsageError: A password is in the query, or in a body whose format cannot refer to a secret.
@@ -70,8 +70,6 @@ def move_credentials_to_headers(request: RecordedRequest) -> RecordedRequest:
             hint="for a login form, use --login URL --user NAME",
         )
     authorization = ""
-    if parts.username is not None:
-        authorization = basic_authorization(unquote(f"{parts.username}:{parts.password or ''}"))
     kept_parameters = []
     for parameter in parts.query.split("&"):
         name, _, value = parameter.partition("=")
@@ -80,7 +78,7 @@ def move_credentials_to_headers(request: RecordedRequest) -> RecordedRequest:
         else:
             kept_parameters.append(parameter)
     url = request.origin + path_of(parts._replace(query="&".join(kept_parameters)).geturl())
-    if not authorization or request.header("Authorization"):
+    if not authorization:
         return request._replace(url=url)
     return request._replace(url=url, headers={**request.headers, "Authorization": authorization})
 

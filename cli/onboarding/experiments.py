@@ -15,8 +15,8 @@ from typing import Final, NamedTuple
 
 from msgspec import ValidationError, convert
 
+from raftchaos.cli.onboarding.http_request import Json
 from raftchaos.cli.onboarding.ports import service_at
-from raftchaos.cli.onboarding.recorded import Json
 from raftchaos.cli.onboarding.service import Service, reject_unix_socket
 from raftchaos.common.errors import UsageError
 from raftchaos.common.network.address import (

@@ -13,16 +13,16 @@ from typing import Final, NamedTuple
 from urllib.parse import urlencode, urlsplit
 
 from raftchaos.cli.onboarding.browser import Browser, Page, Visit
+from raftchaos.cli.onboarding.correlation import correlate
 from raftchaos.cli.onboarding.credentials import Secrets
-from raftchaos.cli.onboarding.recorded import (
+from raftchaos.cli.onboarding.http_request import (
     FORM_MEDIA_TYPE,
+    HttpRequest,
     Json,
-    RecordedRequest,
     iter_strings,
     origin_of,
     resolve_link,
 )
-from raftchaos.cli.onboarding.replay import CSRF_NAME, correlate
 from raftchaos.common.errors import Refused, UsageError
 from raftchaos.probes.spec.http_requests import parse_json_body
 
@@ -41,7 +41,6 @@ _COMMON_TOKEN_HEADERS: Final = (
     ("Authorization", TOKEN_PLACEHOLDER),
     ("X-Auth-Token", TOKEN_PLACEHOLDER),
 )
-_SESSION_HEADER: Final = re.compile(r"authorization|auth$|token|session|jwt", re.IGNORECASE)
 
 
 class FormCredentials(NamedTuple):
@@ -73,22 +72,17 @@ class _Token(NamedTuple):
     value: str
 
 
-def is_session_header(name: str, value: str) -> bool:
-    """Return whether a recorded header carries a token that a new login replaces."""
-    return bool(_SESSION_HEADER.search(name)) and not CSRF_NAME.search(name) and not value.startswith("Basic ")
-
-
 async def log_in(
     browser: Browser,
-    login: RecordedRequest | FormCredentials,
-    requests: Sequence[RecordedRequest],
+    credentials: FormCredentials,
+    requests: Sequence[HttpRequest],
     headers: Mapping[str, str],
     secrets: Secrets,
 ) -> Session:
     """Log in, and return the steps that repeat this login.
 
     Args:
-        requests: The requests that need the login, as they were recorded.
+        requests: The requests that need the login.
         headers: The user's headers for all requests. One may contain `TOKEN_PLACEHOLDER`.
 
     Raises:
@@ -97,14 +91,12 @@ async def log_in(
         Unreachable: The application does not respond.
     """
     plain_headers = {name: value for name, value in headers.items() if TOKEN_PLACEHOLDER not in value}
-    password_field = None
-    if isinstance(login, FormCredentials):
-        login, password_field = await _fill_in_form(browser, login, plain_headers)
-    replay = await correlate(browser, login, secrets, plain_headers, password_field)
-    visit = await browser.visit(replay.request._replace(headers={**plain_headers, **replay.request.headers}))
+    login, password_field = await _fill_in_form(browser, credentials, plain_headers)
+    correlated = await correlate(browser, login, secrets, plain_headers, password_field)
+    visit = await browser.visit(correlated.request._replace(headers={**plain_headers, **correlated.request.headers}))
     token = _find_token(visit.response)
     _check_accepted(login, visit, has_session=token is not None or bool(browser.cookies))
-    *first_steps, last_step = replay.steps
+    *first_steps, last_step = correlated.steps
     if visit.response.redirect_url is not None:
         # A form that is shown again with an error has the status 200, which must not count as a login later on.
         last_step["expect"] = {"status": "3xx"}
@@ -119,28 +111,28 @@ async def log_in(
 
 async def _fill_in_form(
     browser: Browser, credentials: FormCredentials, headers: Mapping[str, str]
-) -> tuple[RecordedRequest, str]:
+) -> tuple[HttpRequest, str]:
     """Return the request that submits a login form, and the name of its password field."""
-    page = (await browser.visit(RecordedRequest(credentials.page_url, headers=headers))).destination
+    page = (await browser.visit(HttpRequest(credentials.page_url, headers=headers))).destination
     form = page.html.login_form
     action = (resolve_link(page.url, form.action) if form else page.redirect_url) or page.url
     if origin_of(action) != origin_of(page.url):
         raise UsageError(
             f"the login is at {origin_of(action)}, but probes can log in only at the application's own address",
-            hint="log in with a browser, copy a later request as cURL, and pass it with --curl",
+            hint="log in with a browser, and pass its session cookie with --header 'Cookie: NAME=VALUE'",
         )
     if form is None:
         raise UsageError(
             f"found no form with a password field at {page.url} (status {page.status})",
             hint="name the form's page with --login; for Basic authentication, check the password; if a script sends "
-            "the login, copy that request as cURL in the browser, and pass it with --curl",
+            "the login, pass its token or its session cookie with --header, or scan with a --flow that logs in",
         )
     body = urlencode(form.fill_in(credentials.user, credentials.password))
-    request = RecordedRequest(action, "POST", {"Content-Type": FORM_MEDIA_TYPE, "Referer": page.url}, body)
+    request = HttpRequest(action, "POST", {"Content-Type": FORM_MEDIA_TYPE, "Referer": page.url}, body)
     return request, form.password_fields[0]
 
 
-def _check_accepted(login: RecordedRequest, visit: Visit, *, has_session: bool) -> None:
+def _check_accepted(login: HttpRequest, visit: Visit, *, has_session: bool) -> None:
     """Raise `Refused` if the response to a login shows that it failed."""
     login_paths = (urlsplit(login.url).path, urlsplit(login.header("Referer")).path)
     if visit.response.status >= 400:
@@ -177,29 +169,19 @@ def _json_path(path: Sequence[str | int]) -> str:
 
 
 async def _choose_token_header(
-    browser: Browser, session: Session, requests: Sequence[RecordedRequest], headers: Mapping[str, str]
+    browser: Browser, session: Session, requests: Sequence[HttpRequest], headers: Mapping[str, str]
 ) -> Session:
     """Return the session with the first header in which the application accepts the token.
 
-    The headers that the browser used are tried first. If no request needs the token, the choice cannot be tested.
+    If no request needs the token, the choice cannot be tested.
     """
-    recorded_templates = [
-        (name, " ".join([*value.split()[:-1], TOKEN_PLACEHOLDER]))  # This keeps a scheme, such as Bearer.
-        for request in requests
-        for name, value in request.headers.items()
-        if is_session_header(name, value)
-    ]
-    candidates = [
-        session._replace(header_templates={name: template})
-        for name, template in dict.fromkeys([*recorded_templates, *_COMMON_TOKEN_HEADERS])
-    ]
+    candidates = [session._replace(header_templates={name: template}) for name, template in _COMMON_TOKEN_HEADERS]
     for request in requests:
-        own_headers = {name: value for name, value in request.headers.items() if not is_session_header(name, value)}
-        without_token = request._replace(headers={**own_headers, **headers})
+        without_token = request._replace(headers={**request.headers, **headers})
         if not request.is_safe or (await browser.send(without_token)).status < 300:
             continue
         for candidate in candidates:
             with_token = without_token._replace(headers={**without_token.headers, **candidate.headers})
             if (await browser.send(with_token)).status < 300:
                 return candidate
-    return candidates[0] if recorded_templates or not browser.cookies else session
+    return session if browser.cookies else candidates[0]

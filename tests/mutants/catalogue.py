@@ -1198,7 +1198,7 @@ MUTANTS = (
         "init writes no password into a document",
         "cli.onboarding.credentials:Secrets.protect_data",
         "_EMBEDDED_PASSWORD",
-        "unit/cli/onboarding/test_recordings.py",
+        "unit/cli/onboarding/test_credentials.py",
     ),
     # ---- response baselines
     Mutant(

@@ -120,8 +120,8 @@ def named_texts(data: object, name: str = "") -> Iterator[tuple[str, str]]:
             yield from named_texts(item, name)
 
 
-def parse_url_options(texts: Iterable[str], headers: Mapping[str, str], origin: str = "") -> list[DeclaredRequest]:
-    """Parse requests of the form `[METHOD ]URL[ BODY]`. After the first, or with `origin`, the URL may be a path.
+def parse_url_options(texts: Iterable[str], headers: Mapping[str, str]) -> list[DeclaredRequest]:
+    """Parse requests of the form `[METHOD ]URL[ BODY]`. After the first, the URL may be a path.
 
     As with `curl --data`, the default method for a body is POST. A body is sent as a form unless it is JSON.
 
@@ -129,6 +129,7 @@ def parse_url_options(texts: Iterable[str], headers: Mapping[str, str], origin: 
         UsageError: A text has another form. The message does not quote it, because it may contain credentials.
     """
     requests: list[DeclaredRequest] = []
+    origin = ""
     for position, text in enumerate(texts, start=1):
         parts = _URL_OPTION.fullmatch(text.strip())
         url = parts["url"] if parts else ""

@@ -4,7 +4,7 @@
 |---|---|
 | `/login` | an HTML form with a CSRF token, which must match a cookie; a wrong password shows the form again |
 | `/orders` | needs the session cookie, and otherwise redirects to `/login`; POST also needs the session's CSRF token |
-| `/api/login` | takes JSON and returns a token |
+| `/api/login` | the same form, which returns a token in JSON |
 | `/api/orders` | needs that token as `Authorization: Token …`, and otherwise returns 401 |
 | `/admin` | needs Basic authentication |
 | `/status` | needs Basic authentication too, but returns 403 instead of asking for it |
@@ -61,7 +61,7 @@ class _Handler(BaseHTTPRequestHandler):
         has_password = authorization == "Basic " + base64.b64encode(f"{USER}:{PASSWORD}".encode()).decode()
         if path == "/":
             self._respond(302, Location="/orders")
-        elif path == "/login":
+        elif path in ("/login", "/api/login"):
             self._show_login_form()
         elif path == "/orders" and self._cookie("session") not in self.server.sessions:
             self._respond(302, Location="/login?next=/orders")
@@ -80,25 +80,21 @@ class _Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["Content-Length"])).decode()
         form = dict(parse_qsl(body))
-        if self.path == "/api/login":
-            self._log_in_with_json(body)
-        elif not self._cookie("csrf") or form.get("_csrf") != self._cookie("csrf"):
+        if not self._cookie("csrf") or form.get("_csrf") != self._cookie("csrf"):
             self._respond(403)
         elif self.path == "/orders" and self._cookie("session") in self.server.sessions:
             self.server.order_count += 1
             self._respond(303, Location="/orders")
-        elif (form.get("name"), form.get("code") or form.get("password")) == (USER, PASSWORD):
+        elif (form.get("name"), form.get("code")) != (USER, PASSWORD):
+            self._show_login_form()
+        elif self.path == "/api/login":
+            self._respond_with_token()
+        else:
             session = secrets.token_hex()
             self.server.sessions.add(session)
             self._respond(302, Location="/orders", **{"Set-Cookie": f"session={session}; Path=/; HttpOnly"})
-        else:
-            self._show_login_form()
 
-    def _log_in_with_json(self, body: str) -> None:
-        is_json = self.headers["Content-Type"] == "application/json"
-        if not is_json or json.loads(body) != {"user": {"name": USER, "password": PASSWORD}}:
-            self._respond(401)
-            return
+    def _respond_with_token(self) -> None:
         token = secrets.token_hex()
         self.server.tokens.add(token)
         self._respond(200, json.dumps({"refresh_token": secrets.token_hex(), "data": {"auth-token": token}}))

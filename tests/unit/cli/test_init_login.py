@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import io
-import json
 import shlex
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlencode
 
 import pytest
 import yaml
@@ -20,7 +18,6 @@ from tests.support.cli import CliResult
 from tests.support.services.order_service import API_TOKEN, PASSWORD, USER, OrderService, order_service
 
 Init = Callable[..., CliResult]
-FORM_HEADERS = {"Content-Type": "application/x-www-form-urlencoded"}
 UNHEALTHY = "the service is not healthy"
 
 
@@ -58,11 +55,6 @@ def secret_files() -> list[Path]:
     return list(load_settings(Path("chaos/peer.yaml")).secret_dir.glob("*/*"))
 
 
-def json_login(application: OrderService, password: str = PASSWORD) -> str:
-    body = json.dumps({"user": {"name": USER, "password": password}})
-    return shlex.join(["curl", f"{application.url}/api/login", "-H", "Content-Type: application/json", "-d", body])
-
-
 @pytest.mark.parametrize("login_option", [(), ("--login", "/login")])
 def test_a_login_form_is_read_and_filled_in(init: Init, application: OrderService, login_option: tuple[str]) -> None:
     spec = written_application(init("--url", f"{application.url}/", "--user", USER, *login_option))
@@ -96,8 +88,7 @@ def test_a_wrong_password_is_reported_before_anything_is_written(
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"wrong\n")))
     form = init("--url", f"{application.url}/orders", "--user", USER, "--password-stdin")
-    api = init("--url", "/api/orders", "--curl", json_login(application, "wrong"))
-    assert (form.code, api.code) == (5, 5)
+    assert form.code == 5
     assert not Path("chaos").exists()
 
 
@@ -106,11 +97,9 @@ def test_a_login_that_does_not_open_a_page_is_reported(init: Init, application: 
     assert (result.code, "/api/orders returned 401" in result.err) == (5, True)
 
 
-def test_the_token_of_a_json_login_and_its_header_are_found(init: Init, application: OrderService) -> None:
-    Path("login.txt").write_text(json_login(application))
-    spec = written_application(init("--url", "/api/orders", "--curl", "login.txt"))
-    (login,) = spec["login"]
-    assert login["body"] == {"user": {"name": USER, "password": {"valueFrom": "password"}}}
+def test_the_token_of_a_login_and_its_header_are_found(init: Init, application: OrderService) -> None:
+    spec = written_application(init("--url", f"{application.url}/api/orders", "--login", "/api/login", "--user", USER))
+    _, login = spec["login"]
     assert login["capture"] == {"token": {"jsonPath": '$.data["auth-token"]'}}
     assert spec["headers"] == {"Authorization": "Token ${token}"}
 
@@ -135,11 +124,10 @@ def test_basic_authentication_is_not_guessed_if_it_does_not_work(init: Init, app
     assert (result.code, Path("chaos").exists()) == (2, False)
 
 
-def test_the_cookie_of_a_copied_request_becomes_a_secret(init: Init, application: OrderService) -> None:
+def test_the_cookie_of_a_browser_becomes_a_secret(init: Init, application: OrderService) -> None:
     application.sessions.add("open-session")
-    command = f"curl '{application.url}/orders' -H 'Accept: text/html' -H 'If-None-Match: 1' -b 'session=open-session'"
-    spec = written_application(init("--curl", command))
-    assert spec["headers"] == {"Accept": "text/html", "Cookie": {"valueFrom": "cookie"}}
+    spec = written_application(init("--url", f"{application.url}/orders", "--header", "Cookie: session=open-session"))
+    assert spec["headers"] == {"Cookie": {"valueFrom": "cookie"}}
 
 
 def test_a_possible_credential_in_a_path_is_pointed_out(init: Init, application: OrderService) -> None:
@@ -153,46 +141,9 @@ def test_credentials_are_not_sent_to_another_machine_without_tls(init: Init) -> 
     assert (result.code, Path("chaos").exists()) == (2, False)
 
 
-def write_session(application: OrderService) -> str:
-    """Write the HAR file of a browser session whose cookies and CSRF tokens have expired, and return its name."""
-
-    def entry(path: str, status: int = 200, media_type: str = "text/html", **form: str) -> dict[str, Any]:
-        headers = {":authority": "shop", "Cookie": "session=stale", "Referer": application.url + path}
-        request = {
-            "method": "POST" if form else "GET",
-            "url": path if "://" in path else application.url + path,
-            "headers": [{"name": name, "value": value} for name, value in (headers | FORM_HEADERS).items()],
-            **({"postData": {"text": urlencode(form)}} if form else {}),
-        }
-        return {"request": request, "response": {"status": status, "content": {"mimeType": media_type}}}
-
-    entries = [
-        entry("/login"),
-        entry("/theme", media_type="text/css"),
-        entry("https://analytics.example/collect"),
-        entry("/login", _csrf="stale", name=USER, password="mistyped"),
-        entry("/login", 302, _csrf="stale", name=USER, password=PASSWORD),
-        entry("/orders"),
-        entry("/orders?page=2"),
-        entry("/logo.png", 304, ""),
-        entry("/removed-since"),
-        entry("/orders", 303, _csrf="stale", item="book"),
-        entry("/logout"),
-    ]
-    Path("session.har").write_text(json.dumps({"log": {"entries": entries}}))
-    return "session.har"
-
-
-def test_a_recorded_session_yields_its_login_and_its_pages(init: Init, application: OrderService) -> None:
-    spec = written_application(init("--har", write_session(application)))
-    assert spec["login"][1]["form"] == {"_csrf": "${csrf}", "name": USER, "password": {"valueFrom": "password"}}
-    assert [request["path"] for request in spec["requests"]] == ["/orders"]
-    assert application.order_count == 0
-
-
-def test_a_recorded_write_is_replayed_on_request_with_a_current_token(init: Init, application: OrderService) -> None:
-    spec = written_application(init("--har", write_session(application), "--allow-writes"))
-    _, submission = spec["requests"][1]["sequence"]
+def test_a_form_is_sent_with_the_csrf_token_of_the_current_session(init: Init, application: OrderService) -> None:
+    spec = written_application(init("--url", f"POST {application.url}/orders _csrf=stale&item=book", "--user", USER))
+    _, submission = spec["requests"][0]["sequence"]
     assert submission["form"] == {"_csrf": "${csrf}", "item": "book"}
     assert application.order_count > 0
 

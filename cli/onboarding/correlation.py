@@ -1,7 +1,7 @@
-"""Translation of a recorded request into the requests of a document, which can be repeated in a new session.
+"""Translation of a request into the requests of a document, which can be repeated in a new session.
 
-A recorded form contains values that belong to the browser's session, above all its token against cross-site request
-forgery (CSRF). Replaying it needs what load testing tools call *correlation*: a first request fetches the form's page
+A form contains values that belong to one session, above all its token against cross-site request
+forgery (CSRF). Repeating it needs what load testing tools call *correlation*: a first request fetches the form's page
 and captures the current values, and the second request submits them.
 """
 
@@ -15,20 +15,20 @@ from urllib.parse import urlencode
 
 from raftchaos.cli.onboarding.browser import Browser
 from raftchaos.cli.onboarding.credentials import Secrets, looks_random
-from raftchaos.cli.onboarding.recorded import Json, RecordedRequest, origin_of, path_of
+from raftchaos.cli.onboarding.http_request import HttpRequest, Json, origin_of, path_of
 from raftchaos.common import limits
 
 CSRF_NAME: Final = re.compile(r"[cx]srf(?!-param)|authenticity|verificationtoken|nonce|^_token$", re.IGNORECASE)
 """The pattern for the names under which common frameworks send their CSRF tokens."""
 
 
-class Replay(NamedTuple):
-    """A recorded request, adapted to the current session."""
+class CorrelatedRequest(NamedTuple):
+    """A request, adapted to the current session."""
 
     steps: list[Json]
-    """The requests as a document describes them. The last one is the recorded request."""
-    request: RecordedRequest
-    """The recorded request with the values of the current session."""
+    """The requests as a document describes them. The last one is the request itself."""
+    request: HttpRequest
+    """The request with the values of the current session."""
 
 
 class _Source(NamedTuple):
@@ -38,7 +38,7 @@ class _Source(NamedTuple):
     value: str
 
 
-def describe_request(request: RecordedRequest, secrets: Secrets, fields: Json | None = None) -> Json:
+def describe_request(request: HttpRequest, secrets: Secrets, fields: Json | None = None) -> Json:
     """Return a request as a document describes it, with references in place of its credentials.
 
     Args:
@@ -63,11 +63,11 @@ def describe_request(request: RecordedRequest, secrets: Secrets, fields: Json | 
 
 async def correlate(
     browser: Browser,
-    request: RecordedRequest,
+    request: HttpRequest,
     secrets: Secrets,
     page_headers: Mapping[str, str],
     password_field: str | None = None,
-) -> Replay:
+) -> CorrelatedRequest:
     """Fetch the page from which a request was sent, and take the request's session-specific values from there.
 
     Args:
@@ -78,68 +78,60 @@ async def correlate(
         Unreachable: The application does not respond.
     """
     data = request.form or request.json
-    recorded_fields = data if isinstance(data, dict) else {}
+    given_fields = data if isinstance(data, dict) else {}
     referer = request.header("Referer")
     page_url = referer if origin_of(referer) == request.origin else request.url
     hidden_values: Mapping[str, str] = {}
     page_step: Json | None = None
-    if request.form is not None or any(map(CSRF_NAME.search, [*recorded_fields, *request.headers])):
-        page = (await browser.visit(RecordedRequest(page_url, headers=page_headers))).destination
+    if request.form is not None or any(map(CSRF_NAME.search, given_fields)):
+        page = (await browser.visit(HttpRequest(page_url, headers=page_headers))).destination
         if page.status < 300:
             hidden_values = page.html.hidden_values
             page_step = {"path": path_of(page.url)}
     cookies = browser.cookies if page_step else {}
-    field_sources = _find_sources(recorded_fields, hidden_values, cookies)
-    header_sources = _find_sources(request.headers, hidden_values, cookies)
+    field_sources = _find_sources(given_fields, hidden_values, cookies)
 
-    sources = [*field_sources.values(), *header_sources.values()]
     captures: Json = {}
     placeholders: dict[str, str] = {}
-    for source in sources:
+    for source in field_sources.values():
         if source.value not in placeholders and len(captures) < limits.MAX_CAPTURES:
             name = f"csrf{len(captures) + 1}" if captures else "csrf"
             captures[name] = source.capture
             placeholders[source.value] = f"${{{name}}}"
     described_fields: Json = {name: placeholders.get(value, value) for name, (_, value) in field_sources.items()}
     if password_field is not None:
-        described_fields[password_field] = secrets.add("password", recorded_fields[password_field])
-    described_headers = {name: placeholders.get(value, value) for name, (_, value) in header_sources.items()}
-    step = describe_request(
-        request._replace(headers={**request.headers, **described_headers}), secrets, described_fields
-    )
-    current_request = _with_current_values(request, field_sources, header_sources)
+        described_fields[password_field] = secrets.add("password", given_fields[password_field])
+    step = describe_request(request, secrets, described_fields)
+    current_request = _with_current_values(request, field_sources)
     if page_step is None or not (captures or cookies):
-        return Replay([step], current_request)
-    return Replay([{**page_step, "capture": captures} if captures else page_step, step], current_request)
+        return CorrelatedRequest([step], current_request)
+    return CorrelatedRequest([{**page_step, "capture": captures} if captures else page_step, step], current_request)
 
 
 def _find_sources(
-    recorded: Mapping[str, object], hidden: Mapping[str, str], cookies: Mapping[str, str]
+    fields: Mapping[str, object], hidden: Mapping[str, str], cookies: Mapping[str, str]
 ) -> dict[str, _Source]:
-    """Return the source of each session-specific value among the fields or headers of a request, by its name."""
+    """Return the source of each session-specific value among the fields of a request, by its name."""
     csrf_sources = [
         *(_Source({"formField": name}, value) for name, value in hidden.items() if value and CSRF_NAME.search(name)),
         *(_Source({"cookie": name}, value) for name, value in cookies.items() if value and CSRF_NAME.search(name)),
     ]
     sources = {}
-    for name in recorded:
+    for name in fields:
         value = hidden.get(name, "")
         if value and (CSRF_NAME.search(name) or looks_random(value)):
             sources[name] = _Source({"formField": name}, value)
         elif CSRF_NAME.search(name) and csrf_sources:
-            # By convention, the header X-XSRF-TOKEN repeats a cookie. Other tokens are preferably in the page.
+            # By convention, a token named XSRF repeats a cookie. Other tokens are preferably in the page.
             sources[name] = csrf_sources[-1] if "xsrf" in name.lower() else csrf_sources[0]
     return sources
 
 
-def _with_current_values(
-    request: RecordedRequest, field_sources: Mapping[str, _Source], header_sources: Mapping[str, _Source]
-) -> RecordedRequest:
-    headers = {**request.headers, **{name: source.value for name, source in header_sources.items()}}
+def _with_current_values(request: HttpRequest, field_sources: Mapping[str, _Source]) -> HttpRequest:
     fields = {name: source.value for name, source in field_sources.items()}
     body = request.body
     if request.form is not None:
         body = urlencode({**request.form, **fields})
     elif isinstance(request.json, dict):
         body = json.dumps({**request.json, **fields})
-    return request._replace(headers=headers, body=body)
+    return request._replace(body=body)

@@ -1,4 +1,4 @@
-"""Requests that the user recorded in a browser or gave on the command line."""
+"""The requests that `init` sends: those that the user has named, and those of a login."""
 
 from __future__ import annotations
 
@@ -22,15 +22,13 @@ _SAFE_METHODS: Final = ("GET", "HEAD")
 _DEFAULT_PORTS: Final = {"http": ":80", "https": ":443"}
 
 
-class RecordedRequest(NamedTuple):
+class HttpRequest(NamedTuple):
     """An HTTP request, which may contain credentials."""
 
     url: str
     method: str = "GET"
     headers: Mapping[str, str] = {}
     body: str | None = None
-    verify: bool = True
-    """Whether the server's certificate is verified."""
 
     @property
     def origin(self) -> str:
@@ -57,12 +55,12 @@ class RecordedRequest(NamedTuple):
         """The fields of the URL-encoded form in the body, or None if the body is something else."""
         if not self.body or not self.header("Content-Type").startswith(FORM_MEDIA_TYPE):
             return None
-        # curl labels any data as a form by default, even JSON, XML or SQL.
+        # `--url` labels any body but JSON as a form, even XML or SQL.
         if "=" not in self.body or not all(map(_FORM_FIELD.fullmatch, self.body.split("&"))):
             return None
         return dict(parse_qsl(self.body, keep_blank_values=True))
 
-    def with_values(self, values: Mapping[str, str]) -> RecordedRequest:
+    def with_values(self, values: Mapping[str, str]) -> HttpRequest:
         """Return the request with these values in place of their placeholders."""
 
         def fill(text: str) -> str:
@@ -74,12 +72,6 @@ class RecordedRequest(NamedTuple):
     def header(self, name: str) -> str:
         """Return the value of a header, or an empty string. The case of the name is ignored."""
         return next((value for key, value in self.headers.items() if key.lower() == name.lower()), "")
-
-
-def is_login(request: RecordedRequest) -> bool:
-    """Return whether a request submits exactly one password. Forms that set a password ask for it twice."""
-    fields = iter_strings(request.form or request.json)
-    return sum(1 for path, value in fields if value and path and PASSWORD_NAME.search(str(path[-1]))) == 1
 
 
 def iter_strings(data: object, path: tuple[str | int, ...] = ()) -> Iterator[tuple[tuple[str | int, ...], str]]:
