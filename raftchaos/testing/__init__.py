@@ -10,7 +10,6 @@ of a scan, and stops after the last test process has ended.
 - `chaos` defines the fixture's class, and exports the types that tests use in annotations.
 - `injection` injects and reverts faults, and defines the handles for proxies and faults.
 - `captured_command` runs a program whose connections get proxies by themselves.
-- `job_audit` checks that the workers of a queue do every job once, and `job_verdict` evaluates its ledger.
 - `shared_peer` makes a test process a user of that peer.
 
 The fixture itself is registered in `raftchaos.pytest_plugin` and documented in docs/guides/pytest.md.

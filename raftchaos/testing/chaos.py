@@ -6,19 +6,15 @@ All methods can be called from synchronous and asynchronous tests alike. They bl
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from raftchaos.scan.capture.process import ProcessOptions, Stream
 from raftchaos.scan.capture.unavailable import CaptureUnavailable
 from raftchaos.testing.captured_command import CapturedCommand, run_captured
 from raftchaos.testing.injection import Fault, FaultInjector, NoEffectWarning, Proxy, ProxyFault
 from raftchaos.testing.shared_peer import Member
-
-if TYPE_CHECKING:
-    from raftchaos.testing.job_audit import CompletedJobs, Jobs
 
 __all__ = ["CaptureUnavailable", "CapturedCommand", "Chaos", "Fault", "NoEffectWarning", "Proxy", "ProxyFault"]
 
@@ -86,46 +82,3 @@ class Chaos(FaultInjector):
                 yield captured_command
             finally:
                 self._revert_abandoned_tasks()
-
-    def audit_jobs(
-        self,
-        *,
-        write: Callable[[str], object],
-        read: CompletedJobs,
-        jobs_per_second: float = 5.0,
-        backlog: int = 0,
-        recovery_timeout_seconds: float = 60.0,
-        max_drain_seconds: float | None = None,
-        settle_seconds: float = 0.0,
-        allow_duplicates: bool = False,
-    ) -> AbstractContextManager[Jobs]:
-        """Submit jobs for the duration of the block, and check at its end that each accepted job is done once.
-
-        The block begins when the first job is done. Its end counts as the end of the faults, and waits until the queue
-        accepts jobs again and none is missing.
-
-        Args:
-            write: Submits the job with the given ID. An exception means that the queue has refused it.
-            read: A function that returns an entry with the job's ID for each completion, a file to which each job
-                appends its ID, or a URL that lists the IDs.
-            backlog: The number of jobs to submit at once before the block begins.
-            recovery_timeout_seconds: How long to wait for missing jobs.
-            max_drain_seconds: The time within which the jobs of the block must be done, if it is shorter.
-            settle_seconds: How long to keep looking for jobs that are done twice, even if none is missing.
-            allow_duplicates: Whether a job may be done more than once.
-
-        Raises:
-            JobsFailed: A job is not done or was done twice, or the queue still refuses jobs. It is an AssertionError.
-            JobLedgerError: No job is done even before the block, `write` hangs, or `read` fails.
-        """
-        from raftchaos.testing.job_audit import JobAuditSettings, keep_ledger
-
-        settings = JobAuditSettings(
-            jobs_per_second=jobs_per_second,
-            backlog=backlog,
-            recovery_timeout_seconds=recovery_timeout_seconds,
-            max_drain_seconds=max_drain_seconds,
-            settle_seconds=settle_seconds,
-            allow_duplicates=allow_duplicates,
-        )
-        return keep_ledger(write, read, settings)

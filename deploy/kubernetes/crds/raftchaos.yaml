@@ -773,8 +773,7 @@ spec:
                           minimum: 0
                           maximum: 86400.0
                         backlog:
-                          description: Removed. Use `raftchaos scan --enqueue`, or `audit_jobs` in pytest, to count the jobs
-                            of a queue.
+                          description: Removed. Use `raftchaos scan --enqueue` to count the jobs of a queue.
                           x-kubernetes-preserve-unknown-fields: true
                     name:
                       description: Name of the load, unique within the experiment. Traffic probes refer to the load by this
@@ -795,8 +794,7 @@ spec:
                       description: Renamed. Use audit.
                       x-kubernetes-preserve-unknown-fields: true
                     command:
-                      description: Removed. Use `raftchaos scan --enqueue`, or `audit_jobs` in pytest, to count the jobs of
-                        a queue.
+                      description: Removed. Use `raftchaos scan --enqueue` to count the jobs of a queue.
                       x-kubernetes-preserve-unknown-fields: true
               steps:
                 description: The steps, which run one after another.
@@ -1230,12 +1228,10 @@ spec:
                       description: Renamed. Use maxUnexpectedAnomalies.
                       x-kubernetes-preserve-unknown-fields: true
                     load:
-                      description: Removed. Use `raftchaos scan --enqueue`, or `audit_jobs` in pytest, to count the jobs of
-                        a queue.
+                      description: Removed. Use `raftchaos scan --enqueue` to count the jobs of a queue.
                       x-kubernetes-preserve-unknown-fields: true
                     maxDrainSeconds:
-                      description: Removed. Use `raftchaos scan --enqueue`, or `audit_jobs` in pytest, to count the jobs of
-                        a queue.
+                      description: Removed. Use `raftchaos scan --enqueue` to count the jobs of a queue.
                       x-kubernetes-preserve-unknown-fields: true
               safety:
                 description: Safety limits.

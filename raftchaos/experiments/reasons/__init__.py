@@ -14,7 +14,6 @@ of reasons is in `raftchaos.common.schema.reason`.
 | `scan` | the result of a scan, or why it has none |
 | `explanation` | the union of all reasons, and the explanation of a task |
 | `sentences` | the English text for each reason; no other module formats reasons |
-| `job_text` | the English text for the findings of a job ledger |
 
 To add a reason, define its class, add it to the union at the end of its module, and add a `case` to `sentences`. mypy
 reports a missing case, and `tests/unit/experiments/test_reason_sentences.py` reports a missing example.

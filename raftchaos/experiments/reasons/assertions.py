@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from raftchaos.common.schema.reason import BaseReason
 from raftchaos.experiments.reasons.observations import LoadRemoved, TooFewBaselineRequests
-from raftchaos.probes.results.probe_failures import JobLedgerFailure, JobRefused, ProbeFailure
+from raftchaos.probes.results.probe_failures import ProbeFailure
 
 # ---- minSuccessRate
 
@@ -266,71 +266,6 @@ WriteAuditGap = AuditNotFinished | AuditReadFailed | AuditStateLost
 """Any reason why the writes of a load could not all be verified."""
 
 
-# ---- The job ledger of `audit_jobs`. Times count from the end of the last fault, and `load` names the function that
-# submits the jobs. Tasks that earlier builds have stored may also have these results.
-
-
-class DefectiveJobs(BaseReason, frozen=True):
-    """The jobs that share one defect: they are not done, or were done more than once."""
-
-    count: int
-    example: str
-    """The ID of the first of these jobs."""
-    first_submitted_seconds: float
-    last_submitted_seconds: float
-
-
-class JobsCounted(BaseReason, frozen=True):
-    """The result of comparing the accepted jobs of a load with their completions."""
-
-    load: str
-    accepted: int
-    refused: int
-    waited_seconds: float
-    drain_seconds: float
-    """The time until the backlog was gone. It has no meaning if `not_done` is set."""
-    median_delay_seconds: float
-    max_delay_seconds: float
-    not_done: DefectiveJobs | None = None
-    done_twice: DefectiveJobs | None = None
-
-
-class JobsStillRefused(BaseReason, frozen=True):
-    """The queue still refuses jobs after the faults, as it does if the producer does not reconnect."""
-
-    load: str
-    waited_seconds: float
-    refusal: JobRefused
-
-
-class JobsNotCounted(BaseReason, frozen=True):
-    """The jobs of a load could not all be counted. Without a `failure`, a node has not delivered its ledger."""
-
-    load: str
-    failure: JobLedgerFailure | None = None
-
-
-class BacklogDrained(BaseReason, frozen=True):
-    """The time until all jobs that were submitted before the end of the faults were done."""
-
-    load: str
-    after_seconds: float
-    limit_seconds: float
-
-
-class BacklogNotDrained(BaseReason, frozen=True):
-    """Jobs were still not done when the time for the recovery was over."""
-
-    load: str
-    count: int
-    waited_seconds: float
-    limit_seconds: float
-
-
-JobReason = JobsCounted | JobsStillRefused | JobsNotCounted | BacklogDrained | BacklogNotDrained
-"""Any result of a job ledger."""
-
-
 AssertionReason = (
     ProbeAssertionReason
     | ProxyAssertionReason
@@ -338,7 +273,6 @@ AssertionReason = (
     | AnomaliesNotReported
     | WritesVerified
     | WriteAuditGap
-    | JobReason
     | LoadRemoved
 )
 """Any result of an assertion."""

@@ -16,7 +16,6 @@ from typing import Final, assert_never
 from raftchaos.common.schema.reason import Abridged, NameSample
 from raftchaos.experiments.reasons import assertions, execution, observations, scan, steady_state
 from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
-from raftchaos.experiments.reasons.job_text import describe_jobs
 from raftchaos.experiments.results.explanations import CATEGORY_HEADINGS, explain_run_reason
 from raftchaos.experiments.state.statuses import (
     NODE_DRAINED,
@@ -358,8 +357,6 @@ def _assertion(reason: assertions.AssertionReason) -> str:
         return _probe_assertion(reason)
     if isinstance(reason, assertions.ProxyAssertionReason):
         return _proxy_assertion(reason)
-    if isinstance(reason, assertions.JobReason):
-        return describe_jobs(reason, _quoted(reason.load))
     if isinstance(reason, assertions.WriteAuditGap):
         return f"could not verify the writes of {_quoted(reason.load)}: {_write_audit_gap(reason)}"
     match reason:

@@ -6,6 +6,5 @@ chooses. Each job records its ID when it is done, and a *completion reader* coun
 - `producer` submits jobs through one long-lived command.
 - `completions` reads completed IDs from a file, a command or a URL.
 - `tracker` connects both to the ledger, which is `raftchaos.probes.results.job_ledger`.
-- `audit` checks the jobs before and after a period of faults.
 - `commands` describes the commands to run, and `errors` has the error that all of these raise.
 """

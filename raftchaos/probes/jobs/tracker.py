@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import secrets
 import time
 from typing import Final, Self
@@ -16,7 +15,7 @@ from raftchaos.probes.jobs.producer import Producer
 from raftchaos.probes.results.job_ledger import JobLedger
 from raftchaos.probes.results.probe_failures import JobLedgerFailure, JobRefused, ResponseTimeout, TooManyJobs
 
-POLL_INTERVAL_SECONDS: Final = 0.25
+_POLL_INTERVAL_SECONDS: Final = 0.25
 """The shortest pause between two reads of the completions."""
 _PAUSE_PER_READ_SECOND: Final = 3
 """The pause after a slow read, as a multiple of its duration. Reading thus takes at most a quarter of the time."""
@@ -45,8 +44,6 @@ class JobTracker:
         self._poller: asyncio.Task[None] | None = None
         self.producer_failure: JobLedgerFailure | None = None
         """Why no more jobs can be submitted, if that is so."""
-        self.last_refusal: JobRefused | None = None
-        """The producer's latest error, even if it has accepted jobs since."""
         self.read_failure: JobLedgerFailure | None = None
         """Why the latest read failed, or None if it succeeded."""
 
@@ -69,13 +66,6 @@ class JobTracker:
         """Return the time on the ledger's clock."""
         return time.monotonic()
 
-    @property
-    def unanswered_seconds(self) -> float | None:
-        """For how long the producer has owed a reply, or None if it owes none."""
-        if self._submission is None or self._submission.done():
-            return None
-        return self.now() - self.ledger.job(self.ledger.last_number).submitted_at
-
     async def submit(self, timeout_seconds: float | None = None) -> JobRefused | ResponseTimeout | None:
         """Submit a new job, and return None if it was accepted in time.
 
@@ -95,7 +85,7 @@ class JobTracker:
                 if self.ledger.last_number >= limits.MAX_JOBS:
                     self.producer_failure = TooManyJobs(limits.MAX_JOBS)
                     raise JobLedgerError(self.producer_failure)
-                self._submission = asyncio.create_task(self._submit(self.ledger.submit(self.now())))
+                self._submission = asyncio.create_task(self._submit(self.ledger.submit()))
                 return await shielded(self._submission)
         except TimeoutError:
             return ResponseTimeout(timeout_seconds or 0.0)
@@ -107,7 +97,6 @@ class JobTracker:
             self.producer_failure = error.failure
             raise
         self.ledger.record_reply(number, accepted=refusal is None)
-        self.last_refusal = refusal or self.last_refusal
         return refusal
 
     async def refresh(self) -> None:
@@ -121,26 +110,9 @@ class JobTracker:
                 self.read_failure = None
                 self.ledger.record_completions(totals, self.now())
 
-    async def wait_until_done(self, timeout_seconds: float, numbers: range | None = None) -> bool:
-        """Wait until all accepted jobs with these numbers are done, and return whether they are.
-
-        The result is also true if no job was accepted, so callers must check that separately.
-
-        Raises:
-            JobLedgerError: The producer has failed, or the completions could not be read at the end.
-        """
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(timeout_seconds):
-                while self.producer_failure is None and (self.read_failure or self.ledger.backlog(numbers)):  # noqa: ASYNC110 - The ledger changes only at this interval.
-                    await asyncio.sleep(POLL_INTERVAL_SECONDS)
-        await self.refresh()
-        if failure := self.producer_failure or self.read_failure:
-            raise JobLedgerError(failure)
-        return not self.ledger.backlog(numbers)
-
     async def _poll(self) -> None:
         while True:
             started_at = self.now()
             await self.refresh()
             pause_seconds = _PAUSE_PER_READ_SECOND * (self.now() - started_at)
-            await asyncio.sleep(min(max(POLL_INTERVAL_SECONDS, pause_seconds), _MAX_PAUSE_SECONDS))
+            await asyncio.sleep(min(max(_POLL_INTERVAL_SECONDS, pause_seconds), _MAX_PAUSE_SECONDS))

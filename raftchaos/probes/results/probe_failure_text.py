@@ -223,7 +223,7 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
             return _describe_job_ledger_failure(failure)
 
 
-def _describe_job_ledger_failure(failure: probe_failures.JobLedgerFailure) -> str:  # noqa: C901 - flat cases
+def _describe_job_ledger_failure(failure: probe_failures.JobLedgerFailure) -> str:
     match failure:
         case probe_failures.ProducerNotStarted():
             return f"the producer cannot be started: {failure.error}"
@@ -242,20 +242,8 @@ def _describe_job_ledger_failure(failure: probe_failures.JobLedgerFailure) -> st
             return f'the producer printed "{failure.line}", expected `ok` or `error ...`; send other output to stderr'
         case probe_failures.CompletionsUnreadable():
             return f"the completed jobs cannot be read: {failure.error}"
-        case probe_failures.CompletionsTruncated():
-            return (
-                "the file of completed jobs was truncated, so jobs may wrongly seem missing or repeated; append to it"
-            )
-        case probe_failures.NoJobAccepted():
-            return f"no job was accepted: {_describe(failure.cause) if failure.cause else 'none was answered'}"
-        case probe_failures.NoJobDone():
-            return "no job was done before the faults: start the worker, and let each job record its ID when it is done"
-        case probe_failures.JobsRepeatedWithoutFault():
-            return "a job was listed twice before the faults: record the ID only once each time that a job is done"
-        case probe_failures.BacklogNotReached():
-            return f"the backlog reached only {failure.reached} of {failure.requested} jobs: let each job take longer"
         case probe_failures.TooManyJobs():
-            return f"the ledger is full after {failure.limit} jobs: submit fewer jobs per second"
+            return f"the ledger is full after {failure.limit} jobs"
         case _:
             assert_never(failure)
 

@@ -732,31 +732,6 @@ class CompletionsUnreadable(MeasurementFailure, frozen=True, tag="completionsUnr
     error: FailureText
 
 
-class CompletionsTruncated(MeasurementFailure, frozen=True, tag="completionsTruncated"):
-    """Jobs seem not to be done, or done twice, but the file of completions was truncated, which may be the cause."""
-
-
-class NoJobAccepted(MeasurementFailure, frozen=True, tag="noJobAccepted"):
-    """The queue accepted no job. `cause` is the producer's last error, if there was one."""
-
-    cause: JobRefused | None = None
-
-
-class NoJobDone(MeasurementFailure, frozen=True, tag="noJobDone"):
-    """No job was done even before the faults, so the worker or the source of completions is not set up correctly."""
-
-
-class JobsRepeatedWithoutFault(MeasurementFailure, frozen=True, tag="jobsRepeatedWithoutFault"):
-    """A job was listed more than once before the faults, so the source may mention each completion several times."""
-
-
-class BacklogNotReached(MeasurementFailure, frozen=True, tag="backlogNotReached"):
-    """The workers do the jobs so quickly that not even half of the wanted backlog builds up."""
-
-    reached: Count
-    requested: Count
-
-
 class TooManyJobs(MeasurementFailure, frozen=True, tag="tooManyJobs"):
     """The ledger is full, so no further job was submitted."""
 
@@ -770,11 +745,6 @@ JobLedgerFailure = (
     | TooManyJobs
     | ProducerUnresponsive
     | CompletionsUnreadable
-    | CompletionsTruncated
-    | NoJobAccepted
-    | NoJobDone
-    | JobsRepeatedWithoutFault
-    | BacklogNotReached
 )
 """A reason why a job ledger says nothing about the workers."""
 

@@ -24,7 +24,7 @@ Defect = Literal["lost", "duplicated", "outOfOrder"]
 """A way in which the store can mishandle a confirmed write: by losing, duplicating or reordering it."""
 
 
-JOB_LOAD_REPLACEMENT: Final = "`raftchaos scan --enqueue`, or `audit_jobs` in pytest, to count the jobs of a queue"
+JOB_LOAD_REPLACEMENT: Final = "`raftchaos scan --enqueue` to count the jobs of a queue"
 """What to use instead of the removed fields with which an experiment submitted jobs."""
 
 _Status = Annotated[int, Meta(ge=300, le=599)]

@@ -166,7 +166,7 @@ class WorkerTrialRunner:
             injections = await self._disturb(trial, faults)
             await self._tracer.revert_all()
             recovery = await self.wait_for_recovery(self._first_number)
-        summary = self._worker.ledger.summarize(now(), self._worker.numbers_from(self._first_number))
+        summary = self._worker.ledger.summarize(self._worker.numbers_from(self._first_number))
         if self._was_overdue and recovery.state is WorkerState.WORKING and not summary.not_done.count:
             # The rest of the trial was left out, so a late recovery must not make it pass.
             recovery = WorkerRecovery(WorkerState.STALLED, None, self._recovery_seconds)

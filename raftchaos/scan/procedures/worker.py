@@ -105,7 +105,7 @@ class Worker:
     def check_no_duplicates(self) -> None:
         """Raise `ScanNotStarted` if a job has been done twice. Call this before the first fault."""
         self.check_completions()
-        repeated = self.ledger.summarize(now()).done_twice
+        repeated = self.ledger.summarize().done_twice
         if repeated.count:
             raise ScanNotStarted.because(
                 StartProblem.JOBS_REPEATED,
@@ -190,7 +190,7 @@ class Worker:
                 f"the worker {describe_exit(exit_code)} before the first fault; {output}",
                 hint="the command must start the worker, and stay in the foreground even if the queue is empty",
             )
-        missing = self.ledger.summarize(now(), self.numbers_from(first_number)).not_done
+        missing = self.ledger.summarize(self.numbers_from(first_number)).not_done
         raise ScanNotStarted.because(
             StartProblem.JOBS_NOT_DONE,
             f"without any fault, the job {missing.examples[0]} was not recorded as done within "

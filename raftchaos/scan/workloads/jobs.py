@@ -185,7 +185,7 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
 
     def complete(self, result: ScanResult) -> ScanResult:
         trials = self._results()
-        baseline_jobs = self._worker.ledger.summarize(now()).accepted - sum(trial.enqueued for trial in trials)
+        baseline_jobs = self._worker.ledger.summarize().accepted - sum(trial.enqueued for trial in trials)
         return replace(
             result,
             duration_seconds=now() - self._started_at,
@@ -230,7 +230,7 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
         if exit_code is not None:
             waited_seconds = (await self._runner.wait_for_recovery(first_number)).waited_seconds
         numbers = worker.numbers_from(numbers.start)
-        summary = worker.ledger.summarize(now(), numbers)
+        summary = worker.ledger.summarize(numbers)
         result = replace(
             previous,
             enqueued=summary.accepted,
@@ -278,7 +278,7 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
         if self._settings.forbids_duplicates:  # Then `prepare` has made sure that no job was repeated without a fault.
             boundaries[0] = 1
         numbers = range(boundaries[trial_index], boundaries[trial_index + 1])
-        return worker.ledger.summarize(now(), numbers).done_twice.count
+        return worker.ledger.summarize(numbers).done_twice.count
 
 
 def _check_selection(selection: Sequence[str], schedule: WorkerSchedule) -> None:

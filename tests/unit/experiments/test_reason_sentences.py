@@ -13,7 +13,6 @@ from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
 from raftchaos.experiments.reasons.sentences import describe, describe_explanation
 from raftchaos.experiments.state.statuses import ReasonCategory
 from raftchaos.probes.results.probe_failure_text import describe_failure
-from raftchaos.probes.results.probe_failures import JobRefused
 from raftchaos.proxy.results.coverage import Miss, MissCause
 from raftchaos.proxy.results.scan_obstacles import ScanClientLost, ScanDisturbed, ScanTraceLost
 from tests.support.probe_results import STATUS_503
@@ -284,37 +283,6 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (
         observations.LoadRemoved("mail"),
         "the load 'mail' submits jobs or writes directly to a store, which is no longer supported",
-    ),
-    (
-        assertions.JobsCounted("mail", 40, 3, 6.0, 2.5, 0.3, 7.0),
-        "all 40 accepted jobs of 'mail' were done once; the backlog was gone 2.5 s after the faults; the median delay "
-        "was 0.3 s, the longest 7.0 s; 3 more were refused",
-    ),
-    (
-        assertions.JobsCounted(
-            "mail",
-            *(40, 0, 60.2, 0.0, 0.3, 7.0),
-            not_done=assertions.DefectiveJobs(4, "a-7-j", -5.0, -4.2),
-            done_twice=assertions.DefectiveJobs(1, "a-6-j", -5.2, -5.2),
-        ),
-        "of 40 accepted jobs of 'mail', 4 were not done after 60 s (such as a-7-j, submitted at -5.0 to -4.2 s from "
-        "the end of the faults) and 1 was done twice (a-6-j, submitted at -5.2 s from the end of the faults)",
-    ),
-    (
-        assertions.JobsStillRefused("mail", 60.0, JobRefused("error: closed")),
-        "jobs of 'mail' were still refused 60 s after the faults: the producer answered \"error: closed\"",
-    ),
-    (
-        assertions.JobsNotCounted("mail"),
-        "could not count the jobs of 'mail': the task ended too early, or a node that submitted them was lost",
-    ),
-    (
-        assertions.BacklogDrained("mail", 12.0, 10.0),
-        "the backlog of 'mail' was gone 12.0 s after the faults, expected within 10 s",
-    ),
-    (
-        assertions.BacklogNotDrained("mail", 4, 60.0, 10.0),
-        "the backlog of 'mail' still had 4 jobs 60 s after the faults, expected none after 10 s",
     ),
     (execution.StepFailed("one", "", "notRun", "skipped"), "the step 'one' not run: skipped"),
     (

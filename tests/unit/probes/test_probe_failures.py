@@ -258,23 +258,9 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     ),
     (probe_failures.CompletionsUnreadable("denied"), "the completed jobs cannot be read: denied"),
     (
-        probe_failures.CompletionsTruncated(),
-        "the file of completed jobs was truncated, so jobs may wrongly seem missing or repeated; append to it",
+        probe_failures.TooManyJobs(10),
+        "the ledger is full after 10 jobs",
     ),
-    (
-        probe_failures.NoJobAccepted(probe_failures.JobRefused("error")),
-        'no job was accepted: the producer answered "error"',
-    ),
-    (
-        probe_failures.NoJobDone(),
-        "no job was done before the faults: start the worker, and let each job record its ID when it is done",
-    ),
-    (
-        probe_failures.JobsRepeatedWithoutFault(),
-        "a job was listed twice before the faults: record the ID only once each time that a job is done",
-    ),
-    (probe_failures.BacklogNotReached(2, 20), "the backlog reached only 2 of 20 jobs: let each job take longer"),
-    (probe_failures.TooManyJobs(10), "the ledger is full after 10 jobs: submit fewer jobs per second"),
 ]
 EXAMPLES: Final = [failure for failure, _ in SENTENCES]
 

@@ -20,6 +20,7 @@ from raftchaos.probes.jobs.tracker import JobTracker
 from raftchaos.probes.results import probe_failures
 from raftchaos.probes.results.job_ledger import JobLedger
 from raftchaos.probes.results.probe_failures import JobLedgerFailure, JobRefused, ResponseTimeout
+from tests.support.waiting import until
 
 
 def shell(script: str) -> Command:
@@ -109,18 +110,19 @@ async def test_a_late_reply_belongs_to_its_own_job(tmp_path: Path, done: Path, r
         assert [await tracker.submit(0.05), await tracker.submit(0.05)] == [ResponseTimeout(0.05)] * 2
         gate.touch()
         assert await tracker.submit(30) is None
-        assert await tracker.wait_until_done(30)
+        await until(lambda: not ledger.backlog())
 
     assert [(job.reply, job.completions) for job in ledger.jobs()] == [("refused", 0), ("accepted", 1)]
 
 
-async def test_waiting_reports_undone_jobs_and_unreadable_sources(done: Path, reader: FileReader) -> None:
+async def test_undone_jobs_and_an_unreadable_source_are_told_apart(done: Path, reader: FileReader) -> None:
     async with JobTracker(JobLedger("run"), CommandProducer(shell("read id; echo ok; cat")), reader) as tracker:
         await tracker.submit()
-        assert not await tracker.wait_until_done(0.01)
+        await tracker.refresh()
+        assert (tracker.ledger.backlog(), tracker.read_failure) == (1, None)
         os.mkfifo(done)
-        with pytest.raises(JobLedgerError):
-            await tracker.wait_until_done(0.01)
+        await tracker.refresh()
+        assert isinstance(tracker.read_failure, probe_failures.CompletionsUnreadable)
 
 
 # ---- The readers
