@@ -9,12 +9,9 @@ import yaml
 
 from raftchaos.common.schema.json_schema import Json, schema_of
 from raftchaos.common.schema.names import NAME_PATTERN, NAME_RULE
-from raftchaos.experiments.spec.assertions import Assertion
-from raftchaos.experiments.spec.documents import API_VERSION, ChaosOrchestration, ChaosScenario, OrchestrationSpec
-from raftchaos.experiments.spec.load import Load
+from raftchaos.experiments.spec.documents import API_VERSION, ChaosOrchestration, ChaosScenario
 from raftchaos.operator.schema import CelRules, to_structural_schema
 from raftchaos.operator.status import ResourceStatus
-from raftchaos.probes.spec.write_audit import WriteAuditSpec
 
 GROUP, _, VERSION = API_VERSION.partition("/")
 
@@ -93,8 +90,6 @@ def build_crds() -> list[Json]:
     orchestration = _build_crd(ChaosOrchestration, ["chaos"], [_VALID_NAME_RULE, _IMMUTABLE_SPEC_RULE])
     version = orchestration["spec"]["versions"][0]
     version["schema"]["openAPIV3Schema"]["properties"]["status"] = to_structural_schema(schema_of(ResourceStatus), {})
-    _refuse_removed_fields(version["schema"]["openAPIV3Schema"]["properties"]["spec"])
-    _declare_removed_job_fields(version["schema"]["openAPIV3Schema"]["properties"]["spec"])
     version["subresources"] = {"status": {}}
     version["additionalPrinterColumns"] = [
         {"name": name, "type": type_, "jsonPath": path, "priority": priority}
@@ -108,30 +103,6 @@ def as_yaml(documents: list[Json]) -> str:
     # The JSON round trip duplicates shared objects, which YAML would otherwise write as aliases.
     copies = json.loads(json.dumps(documents))
     return yaml.safe_dump_all(copies, sort_keys=False, width=120, allow_unicode=True)
-
-
-def _declare_removed_job_fields(spec: Json) -> None:
-    """Declare the removed fields of loads and assertions, so that they are refused with advice and not pruned."""
-    load = spec["properties"]["load"]["items"]
-    assertion = spec["properties"]["assertions"]["items"]
-    for schema, model in ((load, Load), (load["properties"]["audit"], WriteAuditSpec), (assertion, Assertion)):
-        for name, replacement in model.removed_fields.items():
-            schema["properties"][name] = to_structural_schema({"description": f"Removed. Use {replacement}."}, {})
-
-
-def _refuse_removed_fields(spec: Json) -> None:
-    """Change the schema of an experiment's spec, so that the API server names the replacement of a removed field.
-
-    The field has to be declared. The server would otherwise prune it, and the rest of the experiment would run.
-    """
-    rules = spec["x-kubernetes-validations"]
-    for name, replacement in OrchestrationSpec.removed_fields.items():
-        declaration = {"type": "object", "description": f"Removed. Use {replacement}."}
-        spec["properties"][name] = to_structural_schema(declaration, {})
-        rules.append({"rule": f"!has(self.{name})", "message": f"the field {name} was removed. Use {replacement}"})
-    # The server skips all rules if a required field is missing, so these requirements become rules too.
-    for name in spec.pop("required"):
-        rules.append({"rule": f"has(self.{name})", "message": f"the field {name} is required"})
 
 
 def _build_crd(

@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from raftchaos.common.schema.json_schema import Json
-from raftchaos.common.schema.renamed_fields import former_names
 
 CelRules = Mapping[str, Mapping[str, str]]
 """Validation rules in CEL (Common Expression Language), keyed by the name of the model class that they apply to.
@@ -26,9 +25,6 @@ def to_structural_schema(schema: Json, rules: CelRules) -> Json:
 
     Kubernetes does not validate a field that can have several types. The raftchaos peers check such a field when the
     experiment is submitted.
-
-    The former names of fields are declared too. The API server would otherwise prune them, or refuse them as unknown,
-    before the webhook or the operator can refuse them with their new names.
     """
     converted: dict[str, Any] = {key: schema[key] for key in _COPIED_KEYWORDS if key in schema}
     if "type" not in schema:
@@ -45,11 +41,6 @@ def to_structural_schema(schema: Json, rules: CelRules) -> Json:
         converted["properties"] = {
             name: to_structural_schema(property_schema, rules) for name, property_schema in schema["properties"].items()
         }
-        for old_name, new_name in former_names(schema["properties"]).items():
-            converted["properties"][old_name] = {
-                "description": f"Renamed. Use {new_name}.",
-                _PRESERVE_UNKNOWN_FIELDS: True,
-            }
     elif schema["type"] == "object":
         value_schema = schema.get("additionalProperties", True)
         converted |= (

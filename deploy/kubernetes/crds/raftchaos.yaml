@@ -38,6 +38,8 @@ spec:
           spec:
             description: The faults, their targets, and the safety limits.
             type: object
+            required:
+            - steps
             properties:
               description:
                 description: Free text that states the question that the experiment answers.
@@ -213,9 +215,6 @@ spec:
                       default: 1
                       minimum: 1
                       maximum: 100
-                    hiccupSeconds:
-                      description: Renamed. Use maxOutageSeconds.
-                      x-kubernetes-preserve-unknown-fields: true
               recoveryTimeoutSeconds:
                 description: Time that the service has to return to its steady state after the last fault, in seconds, above
                   0, at most a day; default 60.
@@ -396,9 +395,6 @@ spec:
                                       or always the same plain text. Otherwise the verdict is inconclusive.
                                     type: boolean
                                     default: false
-                              belowMs:
-                                description: Renamed. Use maxLatencyMs.
-                                x-kubernetes-preserve-unknown-fields: true
                     sequence:
                       description: Requests that are sent one after the other, with cookies, instead of a single request.
                         `url` is then only the scheme, host and port.
@@ -521,9 +517,6 @@ spec:
                                       or always the same plain text. Otherwise the verdict is inconclusive.
                                     type: boolean
                                     default: false
-                              belowMs:
-                                description: Renamed. Use maxLatencyMs.
-                                x-kubernetes-preserve-unknown-fields: true
                     sessionSeconds:
                       description: Time for which a login must stay valid, in seconds. The login is repeated shortly before
                         this time is over and never earlier, so a session that the service loses keeps failing. If omitted,
@@ -584,9 +577,6 @@ spec:
                                 the same plain text. Otherwise the verdict is inconclusive.
                               type: boolean
                               default: false
-                        belowMs:
-                          description: Renamed. Use maxLatencyMs.
-                          x-kubernetes-preserve-unknown-fields: true
                     caFile:
                       description: File on the sending node with the trusted certificates (PEM), instead of the system's.
                       type: string
@@ -739,9 +729,6 @@ spec:
                                           a final event, or always the same plain text. Otherwise the verdict is inconclusive.
                                         type: boolean
                                         default: false
-                                  belowMs:
-                                    description: Renamed. Use maxLatencyMs.
-                                    x-kubernetes-preserve-unknown-fields: true
                         missingStatus:
                           description: 'If `read` contains `{record}`: the status with which the service says that a record
                             does not exist, or a list; if omitted, 404 and 410.'
@@ -772,9 +759,6 @@ spec:
                           default: 15.0
                           minimum: 0
                           maximum: 86400.0
-                        backlog:
-                          description: Removed. Use `raftchaos scan --enqueue` to count the jobs of a queue.
-                          x-kubernetes-preserve-unknown-fields: true
                     name:
                       description: Name of the load, unique within the experiment. Traffic probes refer to the load by this
                         name.
@@ -789,12 +773,6 @@ spec:
                     from:
                       description: 'The nodes that send the load: one (the default; another node takes over if that one is
                         lost), targets, {names} or {selector}. The request rate is divided among them.'
-                      x-kubernetes-preserve-unknown-fields: true
-                    ledger:
-                      description: Renamed. Use audit.
-                      x-kubernetes-preserve-unknown-fields: true
-                    command:
-                      description: Removed. Use `raftchaos scan --enqueue` to count the jobs of a queue.
                       x-kubernetes-preserve-unknown-fields: true
               steps:
                 description: The steps, which run one after another.
@@ -1084,9 +1062,6 @@ spec:
                       description: The step that runs instead if `when` is false.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
-                    search:
-                      description: Renamed. Use bisect.
-                      x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-validations:
                   - rule: has(self.scenario) != has(self.faults)
                     message: one of scenario, faults and orchestration
@@ -1209,30 +1184,6 @@ spec:
                       type: integer
                       minimum: 0
                       maximum: 1000
-                    breakerOpensWithinSeconds:
-                      description: Renamed. Use maxBreakerTripSeconds.
-                      x-kubernetes-preserve-unknown-fields: true
-                    detectsWithinSeconds:
-                      description: Renamed. Use maxDetectionSeconds.
-                      x-kubernetes-preserve-unknown-fields: true
-                    holdsForShare:
-                      description: Renamed. Use minSuccessRate.
-                      x-kubernetes-preserve-unknown-fields: true
-                    recoversWithinSeconds:
-                      description: Renamed. Use maxRecoverySeconds.
-                      x-kubernetes-preserve-unknown-fields: true
-                    retryAmplificationBelow:
-                      description: Renamed. Use maxRetryAmplification.
-                      x-kubernetes-preserve-unknown-fields: true
-                    unexpectedAnomaliesAtMost:
-                      description: Renamed. Use maxUnexpectedAnomalies.
-                      x-kubernetes-preserve-unknown-fields: true
-                    load:
-                      description: Removed. Use `raftchaos scan --enqueue` to count the jobs of a queue.
-                      x-kubernetes-preserve-unknown-fields: true
-                    maxDrainSeconds:
-                      description: Removed. Use `raftchaos scan --enqueue` to count the jobs of a queue.
-                      x-kubernetes-preserve-unknown-fields: true
               safety:
                 description: Safety limits.
                 type: object
@@ -1286,9 +1237,6 @@ spec:
                       enum:
                       - selfHarm
                       - kubeletProbes
-                  disarm:
-                    description: Renamed. Use disableSafeguards.
-                    x-kubernetes-preserve-unknown-fields: true
               schedule:
                 description: 'When the cluster runs the experiment automatically: a cron expression, or {cron, at, meanSecondsBetween,
                   …}.'
@@ -1485,21 +1433,9 @@ spec:
                   x-kubernetes-validations:
                   - rule: '!has(self.count) || !has(self.percent)'
                     message: count or percent, not both
-              recoverWithinSeconds:
-                description: Renamed. Use recoveryTimeoutSeconds.
-                x-kubernetes-preserve-unknown-fields: true
-              explore:
-                description: Removed. Use steps instead of explore; to find weaknesses automatically, run `raftchaos scan`.
-                type: object
-                x-kubernetes-preserve-unknown-fields: true
             x-kubernetes-validations:
             - rule: '!has(self.targetPods) || !has(self.targetServices)'
               message: targetPods or targetServices, not both
-            - rule: '!has(self.explore)'
-              message: the field explore was removed. Use steps instead of explore; to find weaknesses automatically, run
-                `raftchaos scan`
-            - rule: has(self.steps)
-              message: the field steps is required
           status:
             description: The state of the experiment, mirrored from its task in the raftchaos cluster.
             type: object

@@ -161,7 +161,7 @@ def unpack(data: bytes) -> Snapshot:
 
     Raises:
         ValueError: If the bytes are damaged or inconsistent, or are not a snapshot.
-        UnsupportedFormat: If the snapshot has another format version.
+        UnsupportedFormat: If the snapshot has another format version, and cannot be converted.
     """
     try:
         header = unpack_record(data, _Header)
@@ -179,6 +179,9 @@ def unpack(data: bytes) -> Snapshot:
     try:
         snapshot = _from_stored(unpack_record(data, _StoredSnapshot))
     except ValueError as error:
+        if header.version != VERSION:  # A release may have kept tasks of a development build, which no longer fit.
+            message = f"cannot convert a snapshot of version {header.version}: {error}"
+            raise UnsupportedFormat(message, hint=EARLIER_BUILD_HINT) from None
         raise ValueError(f"the snapshot is damaged: {error}") from None
     violations = check_integrity(snapshot.state)
     if violations:

@@ -32,82 +32,6 @@ def _rewrite(data: bytes, convert: Callable[[Any], Any]) -> bytes:
         raise ValueError(f"the data does not have the layout of its version: {error!r}") from None
 
 
-# ---- The removal of loads that submit jobs, or that write directly to Redis, PostgreSQL or Kafka
-
-_SNAPSHOT_12_FINISHED_TASKS: Final = 10
-"""The position of the finished tasks in a snapshot. Each of them is encoded separately."""
-
-
-def _command_from_12(command: list[Any]) -> list[Any]:
-    _version, *content = command
-    return [13, *_without_removed_loads(content)]
-
-
-def _snapshot_from_12(snapshot: list[Any]) -> list[Any]:
-    summaries = snapshot[_SNAPSHOT_12_FINISHED_TASKS]
-    summaries[:] = [_rewrite(summary, _without_removed_loads) for summary in summaries]
-    magic, _version, *content = snapshot
-    return [magic, 13, *_without_removed_loads(content)]
-
-
-def _task_report_from_13(report: dict[str, Any]) -> Any:
-    report.pop("backlogs", None)
-    return _without_removed_loads(report)
-
-
-def _without_removed_loads(value: Any) -> Any:
-    """Convert all experiments within a value, and replace the results that only the removed loads could have.
-
-    No replacement is larger than the original, because the summary of a finished task has a size limit.
-    """
-    match value:
-        case {"steps": list(), "seed": int()}:  # An experiment. It holds the user's own data, which is not searched.
-            for load in value.get("load", ()):
-                load["parameters"] = _load_parameters_from_12(load["parameters"])
-            for assertion in value.get("assertions", ()):
-                if assertion["kind"] == "maxDrainSeconds":  # It keeps its position, by which results refer to it.
-                    assertion["kind"] = "audit"
-            return value
-        case ["jobsNotReady", str(load), None | dict()]:
-            return ["loadRemoved", load]
-        case {"code": "storeTlsFailed"}:
-            return {"code": "storeRequestFailed", "error": value.get("verifyError") or ""}
-        case dict():
-            return {key: _without_removed_loads(item) for key, item in value.items()}
-        case list():
-            return [_without_removed_loads(item) for item in value]
-        case _:
-            return value
-
-
-def _load_parameters_from_12(parameters: dict[str, Any]) -> dict[str, Any]:
-    """Convert the parameters of a load. A load of a removed kind is left without a target.
-
-    Such a load and the assertion of its audit stay in the experiment, which could otherwise pass without the audit.
-    """
-    has_command = parameters.pop("command", None) is not None
-    if has_command or (parameters.get("url") or "").startswith(("redis", "postgres", "kafka")):
-        return {"requestsPerSecond": parameters["requestsPerSecond"]}
-    if audit := parameters.get("audit"):
-        audit.pop("backlog", None)
-        if audit.get("settleSeconds") is None:
-            audit["settleSeconds"] = 15.0
-    return parameters
-
-
-# ---- The addition of captures by a regular expression, which leaves earlier data valid
-
-
-def _command_from_13(command: list[Any]) -> list[Any]:
-    _version, *content = command
-    return [14, *content]
-
-
-def _snapshot_from_13(snapshot: list[Any]) -> list[Any]:
-    magic, _version, *content = snapshot
-    return [magic, 14, *content]
-
-
 # ---- The changes of release 0.2.0
 
 _SNAPSHOT_14_UNREVERTED_RUNS: Final = 9
@@ -133,24 +57,14 @@ def _recording_from_1(recording: dict[str, Any]) -> dict[str, Any]:
 
 
 MIGRATIONS: Final[dict[tuple[str, int], Migration]] = {
-    ("backup", 12): _unchanged,
-    ("backup", 13): _unchanged,
     ("backup", 14): _unchanged,
-    ("commands", 12): lambda data: _rewrite(data, _command_from_12),
-    ("commands", 13): lambda data: _rewrite(data, _command_from_13),
     ("commands", 14): lambda data: _rewrite(data, _command_from_14),
-    ("data-directory", 11): _unchanged,
-    ("data-directory", 12): _unchanged,
     ("data-directory", 13): _unchanged,
     ("recording", 1): lambda data: _rewrite(data, _recording_from_1),
-    ("snapshot", 12): lambda data: _rewrite(data, _snapshot_from_12),
-    ("snapshot", 13): lambda data: _rewrite(data, _snapshot_from_13),
     ("snapshot", 14): lambda data: _rewrite(data, _snapshot_from_14),
-    ("task-report", 13): lambda data: _rewrite(data, _task_report_from_13),
-    ("task-report", 14): _unchanged,
     ("task-report", 15): _unchanged,
 }
-"""The migrations, by the name of the format and the version that they read."""
+"""The migrations, by the name of the format and the version that they read. The oldest are those of release 0.1.0."""
 
 
 def can_migrate(format_name: str, from_version: int, to_version: int) -> bool:

@@ -9,7 +9,6 @@ so that a user sees all of them at once.
 - `yaml_loader` parses YAML into plain data, and records the line of each value.
 - `validator` builds models from plain data, and reports the problems.
 - `violations` defines the violations, `errors` locates and collects them, and `error_text` puts them into words.
-- `renamed_fields` lists the former names of fields, for error messages.
 - `json_schema` generates JSON schemas from models.
 - `values` and `names` define constrained types that many models use.
 - `secrets` declares which fields are secret, and redacts them.

@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Mapping
 from functools import cache
-from typing import Any, ClassVar, Final, NamedTuple, dataclass_transform, get_args
+from typing import Any, Final, NamedTuple, dataclass_transform, get_args
 
 from msgspec import NODEFAULT, Struct, StructMeta, field, structs
 
@@ -89,9 +89,6 @@ class SpecModel(Struct, metaclass=_KeywordOnlyMeta, frozen=True, rename="camel")
     Each field is annotated with a description, or with `INTERNAL` if documents cannot set it. Documents spell field
     names in camelCase.
     """
-
-    removed_fields: ClassVar[Mapping[str, str]] = {}
-    """For each field that no longer exists, what to use instead. The text follows "expected" or "Use" in an error."""
 
     @classmethod
     def normalize(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:

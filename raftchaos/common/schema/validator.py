@@ -27,7 +27,6 @@ from raftchaos.common.schema.base import (
     document_keys,
 )
 from raftchaos.common.schema.errors import Origin, Path, Problems, format_value
-from raftchaos.common.schema.renamed_fields import RENAMED_FIELD, replacement_of
 from raftchaos.common.schema.violations import (
     Comparison,
     InvalidValue,
@@ -114,12 +113,7 @@ def _parse_fields(data: object, model_class: type[SpecModel], path: Path, report
             has_errors = True
     valid_keys = document_keys(model_class)
     for key in (key for key in normalized if key not in valid_keys):
-        if replacement := model_class.removed_fields.get(key):
-            report((*path, key), "a field that was removed", UnknownField((), replacement))
-        elif new_name := replacement_of(key, valid_keys):
-            report((*path, key), RENAMED_FIELD, UnknownField((new_name,)))
-        else:
-            report((*path, key), "an unknown field", UnknownField(valid_keys), word=str(key))
+        report((*path, key), "an unknown field", UnknownField(valid_keys), word=str(key))
         has_errors = True
     if has_errors:
         raise _InvalidValueError

@@ -11,7 +11,7 @@ node records its writes in a *write log*, and later compares that log with the s
 from __future__ import annotations
 
 from raftchaos.common.schema.reason import BaseReason
-from raftchaos.experiments.reasons.observations import LoadRemoved, TooFewBaselineRequests
+from raftchaos.experiments.reasons.observations import TooFewBaselineRequests
 from raftchaos.probes.results.probe_failures import ProbeFailure
 
 # ---- minSuccessRate
@@ -273,6 +273,5 @@ AssertionReason = (
     | AnomaliesNotReported
     | WritesVerified
     | WriteAuditGap
-    | LoadRemoved
 )
 """Any result of an assertion."""

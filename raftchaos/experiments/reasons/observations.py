@@ -198,12 +198,6 @@ class TooFewBaselineRequests(BaseReason, frozen=True):
     required_seconds: int
 
 
-class LoadRemoved(BaseReason, frozen=True):
-    """An earlier build stored a load of a kind that no longer exists."""
-
-    load: str
-
-
 class NoWriteConfirmed(BaseReason, frozen=True):
     """A load has a write audit, but the service has not confirmed any of the load's writes."""
 
@@ -240,7 +234,6 @@ Observation = (
     | NoTrafficToObserve
     | TooFewBaselineRequests
     | NoWriteConfirmed
-    | LoadRemoved
     | NoResponseBaseline
 )
 """Any reason why a service is unhealthy, or not known to be healthy."""

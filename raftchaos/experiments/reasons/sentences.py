@@ -145,8 +145,6 @@ def _observation(reason: observations.Observation) -> str:  # noqa: C901 - one f
         case observations.TooFewBaselineRequests():
             expected = f"expected at least {reason.required_requests} in {reason.required_seconds} s"
             return f"{reason.requests or 'no'} requests reached {reason.proxy} in {reason.seconds} s, {expected}"
-        case observations.LoadRemoved(load):
-            return f"the load {_quoted(load)} submits jobs or writes directly to a store, which is no longer supported"
         case observations.NoWriteConfirmed(load, node, failure):
             detail = f"on {node}: {describe_failure(failure)}" if failure else "yet"
             return f"no write of {_quoted(load)} has been confirmed {detail}"
@@ -370,8 +368,6 @@ def _assertion(reason: assertions.AssertionReason) -> str:
             return text
         case assertions.AnomaliesNotReported(node):
             return f"{node} has not reported its anomalies"
-        case observations.LoadRemoved():
-            return _observation(reason)
         case assertions.WritesVerified():
             return _verified_writes(reason)
         case _:

@@ -14,7 +14,6 @@ from raftchaos.common.schema.base import SpecModel
 from raftchaos.common.schema.values import Duration, ProxyName, StepName
 from raftchaos.common.schema.violations import FieldConflict, Violation
 from raftchaos.experiments.state.resolved import AssertionKind, ResolvedAssertion
-from raftchaos.probes.spec.write_audit import JOB_LOAD_REPLACEMENT
 
 SUBJECT_FIELDS: Final = {
     AssertionKind.MIN_SUCCESS_RATE: "probe",
@@ -29,8 +28,6 @@ SUBJECT_FIELDS: Final = {
 
 class Assertion(SpecModel):
     """A condition on a probe, on a proxy, or on all recorded metrics."""
-
-    removed_fields = dict.fromkeys(("load", "maxDrainSeconds"), JOB_LOAD_REPLACEMENT)
 
     probe: Annotated[StepName | None, "Name of the steady-state probe that the assertion applies to."] = None
     proxy: Annotated[

@@ -60,8 +60,6 @@ class Metadata(SpecModel):
 class OrchestrationSpec(SpecModel):
     """The faults of an experiment, their targets, the conditions for passing, and the safety limits."""
 
-    removed_fields = {"explore": "steps instead of explore; to find weaknesses automatically, run `raftchaos scan`"}
-
     description: Annotated[Description, "Free text that states the question that the experiment answers."] = ""
     environment: Annotated[
         Name | None,

@@ -28,7 +28,6 @@ from raftchaos.common.schema.errors import (
     quote_name,
 )
 from raftchaos.common.schema.fault_type import LOCATION_PARAMETERS
-from raftchaos.common.schema.renamed_fields import RENAMED_FIELD, replacement_of
 from raftchaos.common.schema.validator import ProblemReporter, parse_model
 from raftchaos.common.schema.violations import FieldConflict, InvalidValue, UnknownField, UnknownReference
 from raftchaos.experiments.spec.builtin_scenarios import BUILT_IN_SCENARIOS
@@ -227,8 +226,6 @@ def _check_unknown_parameters(
             actual = f"an unknown parameter of {' and '.join(dict.fromkeys(types))}"
             if key in location_hints:
                 context.problems.add(context.origin, (*path, key), actual, UnknownField((), location_hints[key]))
-            elif new_name := replacement_of(key, valid_keys):
-                context.problems.add(context.origin, (*path, key), RENAMED_FIELD, UnknownField((new_name,)))
             else:
                 context.problems.add(context.origin, (*path, key), actual, UnknownField(valid_keys), word=key)
 

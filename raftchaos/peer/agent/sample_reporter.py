@@ -377,8 +377,6 @@ class SampleReporter:
                     probes[f"{task_id}/{index}"] = probe
                     self._probe_sources[f"{task_id}/{index}"] = task_id, ProbeSource(index)
             for index, load in enumerate(task.orchestration.load):
-                if load.is_removed:
-                    continue
                 senders = assigned_nodes(load.source_nodes, task, state.nodes)
                 if self._peer.name in senders and load.parameters.audit is not None:
                     read_back_due = task.status is TaskStatus.RECOVERING

@@ -21,8 +21,6 @@ _Endpoint = Annotated[str, Meta(min_length=1, max_length=limits.MAX_EVENT_NAME_L
 class TrafficParameters(SpecModel):
     """The requests to evaluate, combined across all nodes."""
 
-    removed_fields = {"hiccupSeconds": "maxOutageSeconds, next to the probe's name and type"}
-
     proxy: Annotated[
         Annotated[str, Meta(min_length=1, max_length=limits.MAX_PROXY_NAME_LENGTH)] | None,
         "Evaluates only traffic through the proxies with this name; if omitted, all proxies, including those with "

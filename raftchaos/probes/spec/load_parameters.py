@@ -21,7 +21,7 @@ from raftchaos.probes.spec.http_requests import (
     split_origin,
     validate_sequence_base,
 )
-from raftchaos.probes.spec.write_audit import JOB_LOAD_REPLACEMENT, LoadUrl, WriteAuditSpec
+from raftchaos.probes.spec.write_audit import LoadUrl, WriteAuditSpec
 
 MAX_LOAD_RATE: Final = 1_000.0
 """The maximum number of requests per second of one load. One core can send about twice as many."""
@@ -30,8 +30,6 @@ _MAX_REQUEST_TIMEOUT_SECONDS: Final = 60.0
 
 class LoadParameters(SpecModel):
     """Requests that are sent at a constant rate, whether or not the service responds (an open-loop load)."""
-
-    removed_fields = {"command": JOB_LOAD_REPLACEMENT}
 
     url: Annotated[
         LoadUrl | None,

@@ -95,14 +95,9 @@ class ResolvedLoad(Record, frozen=True, omit_defaults=True):
     source_nodes: SourcePolicy | TargetRule = SourcePolicy.ONE
     """The nodes that send the requests."""
 
-    @property
-    def is_removed(self) -> bool:
-        """Whether an earlier build stored this load, and its kind no longer exists.
-
-        `raftchaos.common.records.migrations` leaves such a load without a target. No node sends it, and its audit has
-        no result.
-        """
-        return self.parameters.url is None and self.parameters.address is None
+    def __post_init__(self) -> None:
+        if self.parameters.url is None and self.parameters.address is None:
+            raise ValueError(f"the load {self.name!r} has neither a URL nor an address")
 
     @property
     def http_request_count(self) -> int:

@@ -24,19 +24,12 @@ Defect = Literal["lost", "duplicated", "outOfOrder"]
 """A way in which the store can mishandle a confirmed write: by losing, duplicating or reordering it."""
 
 
-JOB_LOAD_REPLACEMENT: Final = "`raftchaos scan --enqueue` to count the jobs of a queue"
-"""What to use instead of the removed fields with which an experiment submitted jobs."""
-
 _Status = Annotated[int, Meta(ge=300, le=599)]
 
 LoadUrl = Annotated[
     str,
     Meta(max_length=limits.MAX_PROBE_TEXT_LENGTH),
-    Constraint(
-        is_url,
-        "a URL, such as http://shop.example:8080/checkout (Redis, PostgreSQL and Kafka URLs are no longer supported: "
-        "write through your HTTP service)",
-    ),
+    Constraint(is_url, "a URL, such as http://shop.example:8080/checkout"),
     SECRET_URL,
     CONNECTS_TO_URL,
 ]
@@ -48,8 +41,6 @@ class WriteAuditSpec(SpecModel):
     Each request writes a numbered record. After the faults, the records are read back and compared with the confirmed
     writes.
     """
-
-    removed_fields = {"backlog": JOB_LOAD_REPLACEMENT}
 
     read: Annotated[
         LoadUrl,

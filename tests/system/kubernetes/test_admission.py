@@ -126,23 +126,6 @@ def test_a_destructive_fault_without_a_target_is_denied(operator: OperatorDriver
     assert "found process_kill without a target, expected targetServices or targetPods" in message
 
 
-@pytest.mark.parametrize("field_validation", ["Strict", "Ignore"])
-@pytest.mark.parametrize(
-    ("spec", "new_name"),
-    [
-        ({"recoverWithinSeconds": 30}, "recoveryTimeoutSeconds"),
-        ({"safety": {"disarm": ["selfHarm"]}}, "disableSafeguards"),
-        ({"steps": [{**step(), "search": {"parameter": "latencyMs", "from": 1, "to": 9}}]}, "bisect"),
-    ],
-)
-def test_a_renamed_field_is_denied_with_its_new_name(
-    operator: OperatorDriver, spec: Json, new_name: str, field_validation: str
-) -> None:
-    resource = experiment_resource({"name": "tried"}, {"steps": [step()], **spec})
-    with pytest.raises(ApiError, match=f"a field that was renamed, expected {new_name}"):
-        operator.api.create(resource, f"{DRY}&fieldValidation={field_validation}")
-
-
 def test_a_scenario_is_checked_too(operator: OperatorDriver) -> None:
     scenario = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosScenario", "metadata": {"name": "bad"}}
     with pytest.raises(ApiError, match="latencyMs"):
@@ -153,7 +136,6 @@ def test_without_an_operator_everything_can_be_applied_changed_and_deleted(opera
     operator.stop()
     try:
         operator.apply("unseen", steps=[step(latencyMs=-1)])
-        operator.apply("renamed", recoverWithinSeconds=30)
         operator.apply("wide", safety={"maxNodes": 3})
         operator.api.merge(f"{RESOURCES}/unseen", {"spec": {"steps": [step(latencyMs=-2)]}})
         operator.apply("dropped", **NO_TARGETS_SPEC)
@@ -163,10 +145,9 @@ def test_without_an_operator_everything_can_be_applied_changed_and_deleted(opera
         operator.start("--max-nodes", "2")
     assert "found -2" in operator.wait("unseen", "Refused")["message"]
     assert "found 3, expected at most 2" in operator.wait("wide", "Refused")["message"]
-    assert "expected recoveryTimeoutSeconds" in operator.wait("renamed", "Refused")["message"]
     # The spec is still invalid, but a change of the metadata is not validated.
     operator.api.merge(f"{RESOURCES}/unseen", {"metadata": {"labels": {"a": "b"}}})
-    for name in ("unseen", "renamed", "wide"):
+    for name in ("unseen", "wide"):
         operator.delete(name)
         wait_until(lambda name=name: operator.gone(name), 10, "it is gone")
     assert operator.api.get(f"{CUSTOM_API_PATH}/chaosorchestrations") is not None

@@ -87,17 +87,6 @@ def test_the_server_refuses_in_the_words_of_the_command_line(operator: OperatorD
     assert words in _server_error(operator, spec)
 
 
-@pytest.mark.parametrize("field_validation", ["Strict", "Ignore"])
-@pytest.mark.parametrize("steps", [{}, {"steps": [STEP]}])
-def test_a_removed_field_is_refused_and_not_pruned(
-    operator: OperatorDriver, steps: Json, field_validation: str
-) -> None:
-    resource = experiment_resource({"name": "tried"}, {**steps, "explore": {"entry": "shop"}})
-    with pytest.raises(ApiError) as refusal:
-        operator.api.create(resource, f"?dryRun=All&fieldValidation={field_validation}")
-    assert "`raftchaos scan`" in refusal.value.body["message"]
-
-
 def test_steps_are_required(operator: OperatorDriver) -> None:
     assert "steps" in _model_error({})
     assert "steps" in _server_error(operator, {})

@@ -280,10 +280,6 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         assertions.AuditStateLost("orders"),
         f"{UNVERIFIED_WRITES_TEXT}: a node that sent them was lost, along with its record of them",
     ),
-    (
-        observations.LoadRemoved("mail"),
-        "the load 'mail' submits jobs or writes directly to a store, which is no longer supported",
-    ),
     (execution.StepFailed("one", "", "notRun", "skipped"), "the step 'one' not run: skipped"),
     (
         execution.StepFailed("one", "n2", "lost", "nodeFailed", may_have_happened=True),

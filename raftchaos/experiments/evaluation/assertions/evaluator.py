@@ -14,7 +14,6 @@ from raftchaos.experiments.evaluation.retry_analysis import AssertionFinding, Fa
 from raftchaos.experiments.evaluation.samples import AssertionSource, ProbeSource, TaskSample
 from raftchaos.experiments.evaluation.slo import SloStatus
 from raftchaos.experiments.evaluation.write_audit import WriteAuditEvaluator
-from raftchaos.experiments.reasons.observations import LoadRemoved
 from raftchaos.experiments.state.evaluation import StoredAssertionResult, StoredProbeSummary
 from raftchaos.experiments.state.resolved import AssertionKind, ResolvedOrchestration
 
@@ -39,11 +38,10 @@ class AssertionEvaluator:
             for index, assertion in enumerate(self._assertions)
             if assertion.kind in (AssertionKind.MAX_RETRY_AMPLIFICATION, AssertionKind.MAX_BREAKER_TRIP_SECONDS)
         }
-        self._removed_loads = [load.name for load in orchestration.load if load.is_removed]
         self._write_audits = {
             index: WriteAuditEvaluator(orchestration, assertion.subject)
             for index, assertion in enumerate(self._assertions)
-            if assertion.kind is AssertionKind.AUDIT and assertion.subject not in self._removed_loads
+            if assertion.kind is AssertionKind.AUDIT
         }
         self._anomalies = AnomalyCounts()
         self._waiting_since_ms = 0  # When the task began to wait for enough baseline data.
@@ -68,7 +66,6 @@ class AssertionEvaluator:
         """Return whether each observed proxy and each write audit is ready for the first fault."""
         self._waiting_since_ms = self._waiting_since_ms or now_ms
         statuses = [rates.baseline_status(now_ms, self._waiting_since_ms) for rates in self._request_rates.values()]
-        statuses += [SloStatus(False, LoadRemoved(load), is_measurable=False) for load in self._removed_loads]
         for audit in self._write_audits.values():
             reason, timed_out = audit.not_ready_reason(now_ms)
             if reason:
@@ -120,8 +117,6 @@ class AssertionEvaluator:
                     outcome = self._request_rates[index].evaluate_amplification(period, assertion.threshold)
                 case AssertionKind.MAX_BREAKER_TRIP_SECONDS:
                     outcome = self._request_rates[index].evaluate_breaker(period, assertion.threshold)
-                case AssertionKind.AUDIT if assertion.subject in self._removed_loads:
-                    outcome = AssertionFinding(LoadRemoved(assertion.subject))
                 case AssertionKind.AUDIT:
                     outcome = AssertionFinding(*self._write_audits[index].evaluate(period.start_ms))
                 case AssertionKind.MAX_UNEXPECTED_ANOMALIES:

@@ -367,21 +367,11 @@ async def rerun(context: Context, request: web.Request) -> web.StreamResponse:
         )
     if task_id in state.tasks:
         orchestration = state.tasks[task_id].orchestration
-        _refuse_removed_loads(task_id, orchestration)
     else:
         orchestration = await _fetch_finished_experiment(context, task_id)
     if body.seed == "new":
         orchestration = replace(orchestration, seed=secrets.randbelow(MAX_SEED + 1))
     return await submit_and_respond(context, body.id or f"{orchestration.name}-{secrets.token_hex(4)}", orchestration)
-
-
-def _refuse_removed_loads(task: str, orchestration: ResolvedOrchestration) -> None:
-    for load in orchestration.load:
-        if load.is_removed:
-            raise Refused(
-                f'the task {task} cannot run again: its load "{load.name}" is of a kind that is no longer supported',
-                hint="check its file with `raftchaos validate`, which says what to use instead",
-            )
 
 
 async def _fetch_finished_experiment(context: Context, task: str) -> ResolvedOrchestration:
@@ -407,7 +397,6 @@ async def _fetch_finished_experiment(context: Context, task: str) -> ResolvedOrc
     )
     if orchestration is None:
         raise Refused(f"no node has the experiment of the task {task} any longer", hint="run its file again")
-    _refuse_removed_loads(task, orchestration)  # This comes first, because their removal changes the fingerprint too.
     if fingerprint(orchestration) != expected_fingerprint:
         raise Refused(
             f"the experiment of the task {task} had secrets, which are discarded when the task ends",

@@ -34,8 +34,8 @@ from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap, ClusterSpe
 from tests.stored_schemas import Schema, current_schemas, describe, pinned_schema, unversioned_changes
 
 DATA = Path(__file__).parents[3] / "data"
-UNVERSIONED = DATA / "unversioned"
-"""A data directory and a backup from before records had format versions. Never regenerate them."""
+SNAPSHOT_TASKS = 7
+"""The position of the unfinished tasks in a snapshot of 0.1.0."""
 
 
 def later(file_format: Format) -> Format:
@@ -50,9 +50,10 @@ def contents(folder: Path) -> dict[Path, tuple[int, bytes]]:
 
 @pytest.fixture
 def old_directory(tmp_path: Path) -> Path:
-    folder = tmp_path / "data"
-    shutil.copytree(UNVERSIONED / "peer", folder)
+    """A data directory whose version precedes that of the first release."""
+    folder = shutil.copytree(DATA / "0.1.0" / "log", tmp_path / "data")
     folder.chmod(0o700)
+    write_record(folder / "identity.msgpack", replace(formats.DATA_DIRECTORY, version=12), {})
     return folder
 
 
@@ -239,9 +240,20 @@ def test_a_snapshot_is_migrated(monkeypatch: pytest.MonkeyPatch) -> None:
 # ---- Files of an earlier build
 
 
-def test_a_backup_of_an_earlier_build_is_refused() -> None:
+@pytest.mark.parametrize("header", [b"raftchaos backup 13\n", b"raftchaos record 1\n"])
+def test_a_backup_of_an_earlier_build_is_refused(tmp_path: Path, header: bytes) -> None:
+    (tmp_path / "cluster.backup").write_bytes(checksummed.seal(header, b"content"))
     with pytest.raises(UnsupportedFormat, match=r"cluster\.backup was written by an earlier build"):
-        read_backup(UNVERSIONED / "cluster.backup")
+        read_backup(tmp_path / "cluster.backup")
+
+
+def test_a_task_that_a_release_has_kept_from_an_earlier_build_is_refused_and_not_called_damaged() -> None:
+    snapshot = msgpack.unpackb(read_backup(DATA / "0.1.0" / "cluster.backup").state)
+    (task,) = snapshot[SNAPSHOT_TASKS]
+    task["orchestration"]["load"] = [{"name": "mail", "parameters": {"requestsPerSecond": 5.0}}]
+    with pytest.raises(UnsupportedFormat, match="the load 'mail'") as refusal:
+        ReplicatedState().restore(msgpack.packb(snapshot))
+    assert refusal.value.hint == formats.EARLIER_BUILD_HINT
 
 
 def test_a_peer_refuses_the_data_directory_of_an_earlier_build_and_leaves_it_untouched(old_directory: Path) -> None:

@@ -249,7 +249,6 @@ def test_a_load_is_sent_by_the_nodes_that_it_names_and_seen_by_its_probes() -> N
         loads = (
             ResolvedLoad("others", parameters, TargetRule(names=("a",))),
             ResolvedLoad("shoppers", parameters, nodes),
-            ResolvedLoad("removed", LoadParameters(requests_per_second=1.0), nodes),
         )
         load_probe = ResolvedProbe("served", "traffic", {"load": "shoppers"}, {"maxErrorRate": 0.01})
         experiment = orchestration(steady_state=(TRAFFIC, load_probe), load=loads)

@@ -5,12 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from raftchaos.cluster.state_machine.task_history import TaskWithRuns, build_record
 from raftchaos.common.errors import NotFound, Refused
-from raftchaos.experiments.state.resolved import ResolvedLoad
-from raftchaos.probes.spec.load_parameters import LoadParameters
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 
 PROBE = {"name": "cart", "type": "http", "parameters": {"url": "http://shop/cart"}}
@@ -48,23 +45,6 @@ async def test_a_task_with_redacted_secrets_cannot_be_rerun(served: ServedPeers,
     await _run_to_end(served, document, headers={"Authorization": "Bearer x"})
     with pytest.raises(Refused, match="had secrets"):
         await served.client.rerun("old")
-
-
-@pytest.mark.parametrize("task_id", ["old", "unfinished"])
-async def test_a_task_with_a_removed_load_cannot_be_rerun(
-    served: ServedPeers, document: dict[str, Any], task_id: str
-) -> None:
-    await _run_to_end(served, document)
-    record = served.peers[0].kept["old"]
-    assert record.task_with_runs is not None
-    task = record.task_with_runs.task
-    migrated = replace(task.orchestration, load=(ResolvedLoad("orders", LoadParameters(requests_per_second=1.0)),))
-    task_with_runs = replace(record.task_with_runs, task=replace(task, orchestration=migrated))
-    for peer in served.peers:
-        peer.kept["old"] = replace(record, task_with_runs=task_with_runs)
-    await served.peers[0].submit("unfinished", migrated)
-    with pytest.raises(Refused, match='"orders" is of a kind that is no longer supported'):
-        await served.client.rerun(task_id)
 
 
 async def test_an_unknown_or_unrecorded_task_cannot_be_rerun(served: ServedPeers, document: dict[str, Any]) -> None:
