@@ -326,7 +326,7 @@ MUTANTS = (
     ),
     Mutant(
         "a starting peer reverts leftover faults first",
-        "peer.lifecycle.start:run_peer",
+        "peer.lifecycle.start:_run_peer",
         "start_reaper",
         "unit/peer/test_start.py",
         "pass",
