@@ -29,8 +29,18 @@ def list_judgments(scan: JudgedScan) -> str:
 def _findings(scan: JudgedScan) -> Iterator[str]:
     for finding in sorted(scan.findings(), key=lambda finding: finding.fingerprint):
         yield f"finding {finding.fingerprint} ({finding.severity}): {finding.description.title}"
-        yield f"  evidence of {finding.fingerprint}: {msgspec.json.encode(finding.evidence).decode()}"
+        yield f"  evidence of {finding.fingerprint}: {_brief(msgspec.to_builtins(finding.evidence))}"
         yield from (f"  symptom of {finding.fingerprint}: {symptom}" for symptom in finding.symptom_fingerprints)
+
+
+def _brief(data: object) -> str:
+    """Return plain data without its empty and false fields, so that a new field with a default changes no listing."""
+    if isinstance(data, dict):
+        fields = ((name, value) for name, value in data.items() if value is not False and value not in (None, "", ()))
+        return "{" + ", ".join(f"{name}: {_brief(value)}" for name, value in fields) + "}"
+    if isinstance(data, list | tuple):
+        return f"[{', '.join(map(_brief, data))}]"
+    return f"{data:.3g}" if isinstance(data, float) else str(data)
 
 
 def _weaknesses(scan: JudgedScan) -> Iterator[str]:

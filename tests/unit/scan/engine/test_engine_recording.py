@@ -15,7 +15,7 @@ from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from tests.support.scan_recordings.judgments import judge_recording
 from tests.support.scanned_services import SETTINGS, Dependencies, Endpoint, FragileService, fingerprints
 
-CHECKS = ("recovery", "retry_storm", "wrong_status")
+CHECKS = ("recovery", "unsafe_retry", "wrong_status")
 
 
 class WatchedWorkload(RequestWorkload):
@@ -34,7 +34,7 @@ async def test_each_live_judgment_is_made_again_from_the_recording(dependencies:
         return 200 if await dependencies.call("b") or await dependencies.call("b") else 404
 
     service = FragileService(dependencies)
-    endpoints = [Endpoint("GET /stock", service.handle), Endpoint("GET /orders", order)]
+    endpoints = [Endpoint("GET /stock", service.handle), Endpoint("POST /orders", order, writes=True)]
     file = tmp_path / "shop.scan.xz"
     with contextlib.closing(Recorder(file)) as recorder:
         recorder.add(ScanOptions(settings=SETTINGS, only_checks=CHECKS))
@@ -50,3 +50,4 @@ async def test_each_live_judgment_is_made_again_from_the_recording(dependencies:
     assert {name for name, _, judgment in judgments if isinstance(judgment, Weakness)} >= {"recovery", "wrong_status"}
     assert {finding.fingerprint for finding in scan.findings()} == fingerprints(result)
     assert scan.knowledge.profiles == workload._knowledge.profiles
+    assert scan.knowledge.baselines["POST /orders"].runs
