@@ -27,6 +27,7 @@ from raftchaos.scan.model.cases import Gap, NotApplicable
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.trials import Procedure, Stage
 from raftchaos.scan.planning import faults
+from raftchaos.scan.workloads.judging import judge_request
 from tests.support.scan_traces import (
     REJECTED,
     RESET,
@@ -169,3 +170,10 @@ def test_an_idle_service_must_subscribe_again(lost: tuple[str, ...]) -> None:
     trial = replace(faults.outage(request, ["redis"]), procedure=Procedure.IDLE)
     history = History(trial, good(), 10.0, took_effect=True, idle_aftermath=IdleAftermath(lost_subscriptions=lost))
     assert isinstance(background.CHECK.judge(history, request, knowledge_of(request)), Weakness) is bool(lost)
+
+
+@pytest.mark.parametrize(("name", "is_service"), [("GET /cart", True), ("import.py", False)])
+def test_only_a_service_has_to_recover_because_a_batch_job_starts_anew(name: str, is_service: bool) -> None:
+    request = profile(name, [QUERY])
+    history = replace(interrupted(request, [reset(QUERY)], bad()), recovery=Recovery(10.0, 40, bad(), False))
+    assert isinstance(judge_request(recovery.CHECK, history, knowledge_of(request)), Weakness) is is_service
