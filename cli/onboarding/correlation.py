@@ -18,7 +18,7 @@ from raftchaos.cli.onboarding.credentials import Secrets, looks_random
 from raftchaos.cli.onboarding.http_request import HttpRequest, Json, origin_of, path_of
 from raftchaos.common import limits
 
-CSRF_NAME: Final = re.compile(r"[cx]srf(?!-param)|authenticity|verificationtoken|nonce|^_token$", re.IGNORECASE)
+_CSRF_NAME: Final = re.compile(r"[cx]srf(?!-param)|authenticity|verificationtoken|nonce|^_token$", re.IGNORECASE)
 """The pattern for the names under which common frameworks send their CSRF tokens."""
 
 
@@ -83,7 +83,7 @@ async def correlate(
     page_url = referer if origin_of(referer) == request.origin else request.url
     hidden_values: Mapping[str, str] = {}
     page_step: Json | None = None
-    if request.form is not None or any(map(CSRF_NAME.search, given_fields)):
+    if request.form is not None or any(map(_CSRF_NAME.search, given_fields)):
         page = (await browser.visit(HttpRequest(page_url, headers=page_headers))).destination
         if page.status < 300:
             hidden_values = page.html.hidden_values
@@ -113,15 +113,15 @@ def _find_sources(
 ) -> dict[str, _Source]:
     """Return the source of each session-specific value among the fields of a request, by its name."""
     csrf_sources = [
-        *(_Source({"formField": name}, value) for name, value in hidden.items() if value and CSRF_NAME.search(name)),
-        *(_Source({"cookie": name}, value) for name, value in cookies.items() if value and CSRF_NAME.search(name)),
+        *(_Source({"formField": name}, value) for name, value in hidden.items() if value and _CSRF_NAME.search(name)),
+        *(_Source({"cookie": name}, value) for name, value in cookies.items() if value and _CSRF_NAME.search(name)),
     ]
     sources = {}
     for name in fields:
         value = hidden.get(name, "")
-        if value and (CSRF_NAME.search(name) or looks_random(value)):
+        if value and (_CSRF_NAME.search(name) or looks_random(value)):
             sources[name] = _Source({"formField": name}, value)
-        elif CSRF_NAME.search(name) and csrf_sources:
+        elif _CSRF_NAME.search(name) and csrf_sources:
             # By convention, a token named XSRF repeats a cookie. Other tokens are preferably in the page.
             sources[name] = csrf_sources[-1] if "xsrf" in name.lower() else csrf_sources[0]
     return sources

@@ -1,6 +1,6 @@
 """The data that a scan exchanges with the proxies: the faults of its trials, and the calls that they have seen.
 
-A *trial* is one request, or one run of a test command, with a chosen set of faults.
+A *trial* is one request, or one run of a batch job, with a chosen set of faults.
 """
 
 from __future__ import annotations

@@ -522,6 +522,7 @@ def test_a_halt_also_reaches_a_scan_whose_peer_has_other_ports(project: Project)
 JOB_WITH_LOCK = """
 import os, sys, urllib.request
 
+sys.tracebacklimit = 0  # The tests take a traceback for a crash of the scan.
 os.mkdir("lock")
 urllib.request.urlopen(f"http://127.0.0.1:{sys.argv[1]}/", timeout=0.5).close()
 os.rmdir("lock")
