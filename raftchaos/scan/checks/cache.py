@@ -87,6 +87,7 @@ class FailureCached(Evidence, frozen=True, tag="failure_cached"):
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    """Return the trials for each role that a call may have. Only a call that is not regular can have two."""
     items: list[Trial | Exemption] = []
     if not call.is_regular and (call.kind is CallKind.READ or may_write(call.example)):
         items += _plan_source(profile, call)
@@ -106,6 +107,7 @@ def _forged_miss(cache: str) -> TrialFault:
 
 
 def _plan_lookup(profile: RequestProfile, call: DistinctCall) -> Plan:
+    """Yield an outage of Redis, and then the forged miss that tells whether the request could do without it."""
     if not call.is_regular:
         yield Gap.COLD_CALL
     elif any(may_write(other.example) for other in profile.calls_to(call.dependency)):
@@ -117,6 +119,7 @@ def _plan_lookup(profile: RequestProfile, call: DistinctCall) -> Plan:
 
 
 def _plan_invalidation(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    """Yield the failures of a write to Redis and, if the request ignores one, the trial that reads the value back."""
     if call.protocol is not CallProtocol.REDIS:
         if unreadable := traits_of(call.protocol).unreadable:
             yield unreadable
@@ -142,6 +145,7 @@ def _plan_invalidation(profile: RequestProfile, call: DistinctCall, knowledge: K
 
 
 def _plan_source(profile: RequestProfile, call: DistinctCall) -> Plan:
+    """Yield the failures of a call that the request makes only after a start, or when Redis has no value for it."""
     cache = call.fallback_for if call.occurrence is Occurrence.AS_FALLBACK else None
     if not profile.is_concurrent:
         yield Gap.NOT_CONCURRENT

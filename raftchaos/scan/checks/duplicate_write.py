@@ -88,11 +88,13 @@ def _is_idempotent(write: Call, profile: RequestProfile) -> bool:
 
 
 def _is_guarded(write: Call, profile: RequestProfile) -> bool:
+    """Return whether a write belongs to a Redis transaction that normally follows WATCH."""
     guarded_writes = (each for group in normal_transactions(profile) if group.is_guarded for each in group.writes)
     return write.in_transaction and call_key(write) in map(call_key, guarded_writes)
 
 
 def _is_always_idempotent(call: DistinctCall, profile: RequestProfile) -> bool:
+    """Return whether all of the request's writes with the name of a call are idempotent."""
     return all(
         _is_idempotent(other, profile) for other in (call.example, *profile.last_calls) if call_key(other) == call.key
     )

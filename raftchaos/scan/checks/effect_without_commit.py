@@ -93,6 +93,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 
 
 def _may_be_effect(call: Call) -> bool:
+    """Return whether a call may write outside of the databases. In Redis, only a message or a script counts."""
     if traits_of(call.protocol).is_database or not may_write(call):
         return False
     return call.protocol is not CallProtocol.REDIS or call.kind is CallKind.UNKNOWN or call.is_message
@@ -107,6 +108,7 @@ def _is_sure_effect(call: Call, profile: RequestProfile) -> bool:
 
 
 def _creates(call: Call) -> bool:
+    """Return whether the protocol or the status of a call suggests that it has created something."""
     has_created = call.status in (HTTPStatus.CREATED, HTTPStatus.ACCEPTED)
     return has_created or bool(call.idempotency_key_digest) or call.is_message or call.protocol is CallProtocol.GRPC
 
@@ -138,6 +140,7 @@ def _compensates(history: History, failure: Call, profile: RequestProfile) -> bo
 
 
 def _announces_success(effect: Call, trial: Trial, knowledge: Knowledge) -> bool:
+    """Return whether the request has left the effect's dependency alone when one of its writes has failed for good."""
     write_names = names_of(filter(may_write, knowledge.profiles[trial.request].last_calls))
     return any(
         past.trial.stage is Stage.LASTING_FAILURE

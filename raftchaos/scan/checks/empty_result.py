@@ -104,6 +104,7 @@ def _is_empty(content: Content, normal: Content) -> bool:
 def _judge_cut_reply(
     history: History, profile: RequestProfile, call: DistinctCall, missing_values: int, knowledge: Knowledge
 ) -> Judgment:
+    """Judge a success after a cut reply. It is a weakness only if the request needs the call, and parses its reply."""
     failure = knowledge.past.get(faults.lasting_failures(profile, call)[0].key)
     if failure is None or failure.outcome.is_good:
         return MAY_BE_DEGRADED

@@ -137,6 +137,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 
 
 def _judge_refusal(history: History, profile: RequestProfile, later_writes: list[Call]) -> Judgment:
+    """Judge a request that is normally refused. Its success counts only if it has written or fetched data."""
     status = history.outcome.status
     usual_status = profile.outcome.status
     if status is None or usual_status is None or status >= HTTPStatus.BAD_REQUEST:
@@ -165,6 +166,7 @@ def _judge_refusal(history: History, profile: RequestProfile, later_writes: list
 
 
 def _judge_unusual_writes(history: History, profile: RequestProfile, later_writes: list[Call]) -> Judgment:
+    """Judge the updates and deletions that have followed a failed read, by comparing them with the known writes."""
     judgment = None
     for write in later_writes:
         if not traits_of(write.protocol).is_database or not write.name.upper().startswith(("UPDATE", "DELETE")):

@@ -160,6 +160,7 @@ def _has_unhandled_error(comparison: Comparison) -> bool:
 
 
 def _rejected_write(comparison: Comparison) -> Call | None:
+    """Return the first usual call that a server has answered with an error during the race."""
     rejected = {call_key(call) for call in comparison.history.trace if call.outcome is CallOutcome.ERROR}
     return next((call for call in comparison.baseline.profile.last_calls if call_key(call) in rejected), None)
 

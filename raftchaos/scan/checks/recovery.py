@@ -200,6 +200,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 
 
 def _judge_skipped_work(history: History, skipped: SkippedWork, knowledge: Knowledge) -> Judgment:
+    """Judge a request that has kept succeeding with another status, and without some of its usual calls."""
     recovery = history.recovery
     # Such damage cannot be reproduced, so it must at least be new. The scan may have emptied a queue before the trial.
     if recovery.survives_restart and history.outcome.status == skipped.outcome.status:

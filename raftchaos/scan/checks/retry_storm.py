@@ -139,6 +139,7 @@ def _pauses(attempts: Sequence[Call], calls: Sequence[Call]) -> list[float]:
 
 
 def _judge_retry_after(history: History, profile: RequestProfile) -> Weakness | None:
+    """Judge the time from a reply with status 429 until the last repetition of its call."""
     rejected = next((call for call in history.affected_calls if call.status == HTTPStatus.TOO_MANY_REQUESTS), None)
     normal = profile.distinct_call(rejected) if rejected else None
     if rejected is None or normal is None:

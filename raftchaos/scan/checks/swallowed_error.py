@@ -235,6 +235,7 @@ def _abandoned_work(comparison: _Comparison) -> WorkAbandoned | None:
 
 
 def _lost_writes(comparison: _Comparison, knowledge: Knowledge) -> _Evidence | None:
+    """Return the evidence if the missing writes are those that the request stands for, and otherwise None."""
     history = comparison.history
     trial = history.trial
     # A single failed write is judged once it fails for good. Outages and new connections add nothing to that.

@@ -7,7 +7,7 @@ A service that does not recover is restarted.
 A success is no recovery if it has another status than usual *and* lacks usual calls. Either alone is normal, as with a
 cache. If a restart does not help, the cause is stored, and the weakness cannot be reproduced. An empty queue looks the
 same, so it counts as damage only if the request stops between two writes to one place, as between taking and releasing
-a lock. Otherwise the scan goes on with the request as it is now.
+a lock. Otherwise the scan continues with the request as it is now.
 """
 
 from __future__ import annotations
