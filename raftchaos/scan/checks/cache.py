@@ -19,6 +19,7 @@ a counter, and a value that changes with each refill.
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Collection
 from dataclasses import replace
 from http import HTTPStatus
 from typing import Final
@@ -86,14 +87,18 @@ class FailureCached(Evidence, frozen=True, tag="failure_cached"):
     outcome: Outcome
 
 
-def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
-    """Return the trials for each role that a call may have. Only a call that is not regular can have two."""
+def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge, left_out: Collection[str] = ()) -> Plan:
+    """Return the trials for each role that a call may have. Only a call that is not regular can have two.
+
+    Args:
+        left_out: The kinds of weakness that the user does not look for, by the last word of their causes.
+    """
     items: list[Trial | Exemption] = []
-    if not call.is_regular and (call.kind is CallKind.READ or may_write(call.example)):
+    if "poisoned" not in left_out and not call.is_regular and (call.kind is CallKind.READ or may_write(call.example)):
         items += _plan_source(profile, call)
-    if _is_lookup(call):
+    if "no_fallback" not in left_out and _is_lookup(call):
         items += _plan_lookup(profile, call)
-    if profile.writes and may_write(call.example):
+    if "stale" not in left_out and profile.writes and may_write(call.example):
         items += _plan_invalidation(profile, call, knowledge)
     return items or [_NO_CALL_OF_CACHE]
 

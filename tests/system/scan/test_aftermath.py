@@ -18,7 +18,8 @@ from tests.support.services.sample_shops.scans import run_scan, running_peer
 @pytest.mark.parametrize(
     ("check", "work", "evidence"),
     [
-        ("cache", "GET /cached", "cache_required"),
+        # This former name selects only the lookups. The scan cannot reach the source while the cache is warm.
+        ("cache_fallback", "GET /cached", "cache_required"),
         ("failover", "POST /sql_write", "stays_on_replica"),
         ("failover", "POST /rarely_pooled_write", "stays_on_replica"),
         ("failover", "POST /redis_write", "stays_on_replica"),

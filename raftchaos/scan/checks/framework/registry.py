@@ -9,6 +9,7 @@ import pkgutil
 import re
 import sys
 from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from importlib.metadata import entry_points
 from pathlib import Path
 from types import ModuleType
@@ -97,8 +98,8 @@ def _merged_into(check: BaseCheck) -> dict[str, FormerCheck]:
 
 
 def _without_weaknesses_of(former_checks: Sequence[FormerCheck], check: BaseCheck) -> BaseCheck:
-    """Return a merged check that does not report what some of its former checks have reported."""
-    merged: Any = check  # The arguments of its judge depend on its workload.
+    """Return a merged check that neither provokes nor reports the weaknesses of some of its former checks."""
+    merged: Any = check  # The arguments of its functions depend on its workload.
 
     def judge(*arguments: object) -> Judgment:
         judgment: Judgment = merged.judge(*arguments)
@@ -107,6 +108,9 @@ def _without_weaknesses_of(former_checks: Sequence[FormerCheck], check: BaseChec
         )
         return _LEFT_OUT if is_left_out else judgment
 
+    if isinstance(check, Check):  # The trials of a worker do not depend on its checks.
+        suffixes = [former.cause_suffix for former in former_checks]
+        merged = dataclasses.replace(merged, plan=partial(merged.plan, left_out=suffixes))
     narrowed: BaseCheck = dataclasses.replace(merged, judge=judge)
     return narrowed
 

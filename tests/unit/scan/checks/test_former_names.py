@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import dataclasses
+
 import pytest
 
 from raftchaos.common.errors import UsageError
@@ -11,6 +13,7 @@ from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.history.requests import History, Response
 from raftchaos.scan.model.cases import NotApplicable
 from raftchaos.scan.model.former_names import FORMER_CHECKS, current_fingerprint
+from raftchaos.scan.model.profiles import Occurrence
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.wording.accepted import accepted_document, parse_accepted
@@ -71,6 +74,24 @@ def test_a_former_name_selects_or_skips_only_its_own_weaknesses(options, is_repo
     (check,) = select_checks(Check, **options).checks
     history = History(READ_BACK, good(), 0.1, took_effect=True, wrong_responses=(Response("GET /name", good(), 0.1),))
     assert isinstance(check.judge(history, RENAME, knowledge_of(RENAME)), Weakness if is_reported else NotApplicable)
+
+
+@pytest.mark.parametrize(
+    ("name", "calls"),
+    [
+        ("cache", {"GET", "SET", "SELECT users"}),
+        ("cache_fallback", {"GET"}),
+        ("stale_cache", {"SET"}),
+        ("poisoned_cache", {"SELECT users"}),
+    ],
+)
+def test_a_former_name_has_only_its_own_cases(name, calls):
+    request = profile("PUT /name", [call("redis", "GET"), call("redis", "SET"), call("postgresql", "SELECT users")])
+    lookup, invalidation, source = request.calls
+    sites = (lookup, invalidation, dataclasses.replace(source, occurrence=Occurrence.SOMETIMES))
+    (check,) = select_checks(Check, only=[name]).checks
+    plans = {site.name: check.plan(request, site, knowledge_of(request)) for site in sites}
+    assert {call_name for call_name, items in plans.items() if not isinstance(items[0], NotApplicable)} == calls
 
 
 def test_the_result_names_a_former_check_that_is_left_out():
