@@ -50,7 +50,7 @@ UntouchedSource = Callable[[], Sequence["UntouchedDestination"]]
 class _Phase(Enum):
     """The parts of a scan, each with the line that announces it in a log."""
 
-    LEARNING = "Learning the calls of each request."
+    LEARNING = "Learning which calls are made without faults."
     REQUESTS = "Injecting faults into the calls."
     DEPLOYMENT = "Testing how the service starts and stops."
     WORKER = "Injecting faults into the worker."
@@ -111,7 +111,9 @@ class ScanDisplay:
                 self._enter(_Phase.LEARNING)
                 self._set_activity(f"Learning the calls of {request}")
             case progress.LearningFinished(dependencies, requests):
-                self._print_targets(f"Scanning {count_of(len(requests), 'request')}.", dependencies)
+                is_batch_job = any(request.normal_outcome.exit_code is not None for request in requests)
+                subject = "the command as a batch job" if is_batch_job else count_of(len(requests), "request")
+                self._print_targets(f"Scanning {subject}.", dependencies)
             case progress.WorkerMeasured(dependencies, jobs_per_second, backlog):
                 self.print_line(f"The worker does {jobs_per_second:.1f} jobs per second.")
                 self._print_targets(f"Scanning it with backlogs of {count_of(backlog, 'job')}.", dependencies)

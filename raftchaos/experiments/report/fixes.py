@@ -27,7 +27,7 @@ def add_timeout(names: str) -> str:
         return "Find out what the request waits for, and limit that wait with a timeout."
     return (
         f"Give calls to {names} a shorter timeout that also covers retries and the wait for a connection. When it "
-        "expires, discard the connection, and use a fallback or respond with 503."
+        "expires, discard the connection, and use a fallback or fail, for example with status 503."
     )
 
 
@@ -47,8 +47,8 @@ def keep_running(names: str) -> str:
 def report_failure(names: str) -> str:
     """Return the fix for a service that reports a success although a dependency failed."""
     return (
-        f"Check where the service ignores {errors_from(names)}, and make it report an error when it cannot complete "
-        "the response."
+        f"Check where the code ignores {errors_from(names)}, and make it report an error when it cannot complete "
+        "its work."
     )
 
 

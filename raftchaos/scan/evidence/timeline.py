@@ -52,7 +52,9 @@ class Milestone(NamedTuple):
 
 
 def response_text(outcome: Outcome, request: str = "") -> str:
-    """Return the text of a response's milestone. It names the request if a trial has several."""
+    """Return the text of a response's milestone, or a batch job's. It names the request if a trial has several."""
+    if outcome.exit_code is not None:
+        return f"exit code {outcome.exit_code}"
     result = outcome.status or _RESPONSES.get(outcome.kind, "failure")
     return f"response to {request}: {result}" if request else f"response: {result}"
 

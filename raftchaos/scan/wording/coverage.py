@@ -62,7 +62,7 @@ _GAPS: Final = {
     "turn it off, or vary the request with `${unique}`",
     Gap.UNATTRIBUTED_CALL: "the calls may be background traffic. Stop pollers and other clients during the scan",
     Gap.NOT_SAMPLED: "these trials are slow, so a step of a flow or a batch job gets them at only three calls to "
-    "each dependency. A request that can be repeated gets all with `--url`",
+    "each dependency. A step that can be repeated gets all with `--url`",
     Gap.NOT_PLANNED: "the check planned nothing. Let its `plan` yield a trial or a reason",
     Gap.NO_OUTCOME: "the request was still waiting when the fault ended. Shorten its timeouts and retries",
     Gap.CALL_GONE: "the call no longer occurs. Scan again without `--replay`",

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.experiments.results.scan_report import CaseStatus
 from tests.support.services import deployed_service
 from tests.support.services.real_servers import redis
 from tests.support.services.sample_shops.scans import run_scan, running_peer
@@ -42,6 +43,10 @@ def test_only_all_shards_together_pass(tmp_path: Path) -> None:
     assert merge(first, second).returncode == 0
     assert merge(second).returncode == 4
     assert merge(first, first).returncode == 2
+    earlier = json.loads(second.read_bytes())
+    earlier["result"]["cases"][0] |= {"status": CaseStatus.NOT_TESTED, "reason": "test_skipped", "explanation": ""}
+    second.write_text(json.dumps(earlier))
+    assert b"'test_skipped', which this version lacks" in merge(first, second).stdout
     second.write_bytes(second.read_bytes()[:100])
     assert merge(first, second).returncode == 2
 
