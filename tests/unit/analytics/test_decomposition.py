@@ -14,6 +14,7 @@ from raftchaos.analytics.series import Series
 from raftchaos.common.errors import UsageError
 from tests.support.analytics.autoregressive_series import ar1
 from tests.support.analytics.seasonal_series import daily, hourly, wave
+from tests.support.sweeps import sweep
 
 
 def test_periods_are_found_by_the_calendar_and_by_the_periodogram() -> None:
@@ -23,7 +24,9 @@ def test_periods_are_found_by_the_calendar_and_by_the_periodogram() -> None:
     assert find_periods(hourly(np.ones(100))) == ()
 
 
-@pytest.mark.parametrize(("step", "count", "rho"), [(3600.0, 336, 0.6), (60.0, 2880, 0.9)])
+@pytest.mark.parametrize(
+    ("step", "count", "rho"), sweep([(3600.0, 336, 0.6), (60.0, 2880, 0.9)], quick=[(3600.0, 336, 0.6)])
+)
 def test_autocorrelation_is_not_mistaken_for_a_season(step: float, count: int, rho: float) -> None:
     periods = [find_periods(Series.regular(0.0, step, ar1(count, rho, seed))) for seed in range(20)]
     assert sum(map(bool, periods)) <= 1
@@ -168,7 +171,7 @@ def test_extra_readings_do_not_change_the_step() -> None:
     assert resample(times, times).step == 3600.0
 
 
-@pytest.mark.parametrize(("minutes", "height"), [(1, 1000), (5, 1000), (1, 15), (120, 100)])
+@pytest.mark.parametrize(("minutes", "height"), sweep([(1, 1000), (5, 1000), (1, 15), (120, 100)], quick=[(1, 15)]))
 def test_a_nightly_job_is_part_of_the_season(minutes: int, height: float) -> None:
     phase = np.arange(5 * 1440) % 1440
     job = height * ((phase >= 180) & (phase < 180 + minutes))

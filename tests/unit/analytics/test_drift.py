@@ -17,6 +17,7 @@ from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.views import Anomaly
 from raftchaos.analytics.series import Floats
 from tests.support.analytics.traffic import START, Traffic, record_traffic
+from tests.support.sweeps import sweep
 
 DAY = 1_440
 SHAPES: dict[str, Callable[[Floats, float], Floats]] = {
@@ -57,7 +58,9 @@ def error_incidents(shares: Floats, requests: int) -> list[Anomaly]:
 
 
 @pytest.mark.parametrize("shape", SHAPES)
-@pytest.mark.parametrize(("begin", "duration"), [(17, 10), (17, 360), (300, 120), (DAY + 200, 360)])
+@pytest.mark.parametrize(
+    ("begin", "duration"), sweep([(17, 10), (17, 360), (300, 120), (DAY + 200, 360)], quick=[(17, 10), (300, 120)])
+)
 def test_a_gradual_rise_is_one_incident_that_ends_after_the_repair(shape: str, begin: int, duration: int) -> None:
     repair = begin + duration + 60
     latencies = 100 * rise(shape, begin, duration, 3)

@@ -10,6 +10,7 @@ from raftchaos.analytics.forecasts.model import Prediction, fit_model
 from raftchaos.analytics.series import Floats, Series
 from tests.support.analytics.autoregressive_series import ar1
 from tests.support.analytics.seasonal_series import hourly, wave
+from tests.support.sweeps import sweep
 
 CALM = np.full(34, 150.0)
 RISE = np.linspace(158, 480, 40)
@@ -110,7 +111,7 @@ def test_logarithms_do_not_make_an_interval_far_wider_than_all_readings() -> Non
 
 
 @pytest.mark.parametrize("amplitude", [0, 22])
-@pytest.mark.parametrize("length", [20, 30, 40])
+@pytest.mark.parametrize("length", sweep([20, 30, 40], quick=[20]))
 def test_a_rise_that_goes_on_is_continued(length: int, amplitude: float) -> None:
     levels = np.r_[CALM, 150 + 8.5 * np.arange(1, length + 31)]
     for seed in range(4):

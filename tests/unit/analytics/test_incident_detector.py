@@ -17,6 +17,7 @@ from tests.support.analytics.arrivals import arrivals_in_a_minute
 from tests.support.analytics.proxied_service import Conditions, ProxiedService, endpoint_name
 from tests.support.analytics.traffic import Traffic, record_traffic
 from tests.support.fakes.fake_clock import FakeClock
+from tests.support.sweeps import sweep
 
 START = 1_700_000_000 // 86_400 * 86_400
 
@@ -194,7 +195,7 @@ def test_a_minute_waits_for_late_buckets() -> None:
         (Traffic(error_ratio=0.3), "high_error_rate"),
     ],
 )
-@pytest.mark.parametrize("onset_minute", [6, 170])
+@pytest.mark.parametrize("onset_minute", sweep([6, 170], quick=[6]))
 def test_a_gross_anomaly_is_one_incident_from_the_first_minutes_on(
     degraded: Traffic, anomaly_type: str, onset_minute: int
 ) -> None:

@@ -20,6 +20,7 @@ from raftchaos.analytics.results.views import Insight, InsightStatus, Limit, NoI
 from raftchaos.common.errors import UsageError
 from raftchaos.peer.config import peer_settings
 from tests.support.analytics.traffic import START, Traffic, record_traffic
+from tests.support.sweeps import sweep
 
 
 def engine_after(
@@ -198,8 +199,8 @@ def test_readings_that_leave_the_forecast_change_the_insight_without_a_new_model
     assert engine.insight_tracker.outdated_metrics == {"latency_p95"}
 
 
-@pytest.mark.parametrize("rise_minutes", [3, 20])
-@pytest.mark.parametrize("minutes_since_repair", [4, 20])
+@pytest.mark.parametrize("rise_minutes", sweep([3, 20], quick=[20]))
+@pytest.mark.parametrize("minutes_since_repair", sweep([4, 20], quick=[4]))
 @pytest.mark.parametrize("has_new_model", [False, True])
 def test_a_rise_that_has_ended_is_not_extrapolated(
     rise_minutes: int, minutes_since_repair: int, has_new_model: bool
@@ -295,21 +296,22 @@ def test_after_days_of_recording_a_warning_still_comes_and_goes_within_minutes()
     assert warnings_of(engine) == []
 
 
-@pytest.mark.parametrize(
-    "degraded_at",
-    [
-        lambda minute: Traffic(latency_p95=100 + 0.7 * (minute - 30)),
-        lambda minute: Traffic(latency_p95=500),
-        lambda minute: Traffic(error_ratio=0.04),
-        lambda minute: Traffic(requests=0),
-    ],
-    ids=["slow rise", "latency", "errors", "no traffic"],
-)
-def test_a_lasting_degradation_does_not_become_usual(degraded_at: Callable[[float], Traffic]) -> None:
+DEGRADATIONS: dict[str, Callable[[float], Traffic]] = {
+    "slow rise": lambda minute: Traffic(latency_p95=100 + 0.7 * (minute - 30)),
+    "latency": lambda minute: Traffic(latency_p95=500),
+    "errors": lambda minute: Traffic(error_ratio=0.04),
+    "no traffic": lambda minute: Traffic(requests=0),
+}
+
+
+@pytest.mark.parametrize("degradation", sweep(DEGRADATIONS, quick=["slow rise"]))
+def test_a_lasting_degradation_does_not_become_usual(degradation: str) -> None:
+    degraded_at = DEGRADATIONS[degradation]
     (warning,) = warnings_of(engine_after(220, lambda minute: degraded_at(minute) if minute >= 30 else Traffic()))
     assert warning.status is InsightStatus.BREACHED
 
 
+@pytest.mark.simulation
 def test_a_brief_peak_that_recurs_is_no_warning() -> None:
     hourly_job = Traffic(requests=900, latency_p95=400)
     assert warnings_of(engine_after(336, lambda minute: hourly_job if 30 <= minute % 60 < 35 else Traffic())) == []
@@ -375,6 +377,7 @@ def test_a_refresh_loads_no_library_for_statistics() -> None:
 import pickle, sys
 from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
 from tests.support.analytics.traffic import record_traffic
+from tests.support.sweeps import sweep
 engine = AdvancedAnalyticsEngine(record_traffic(ChaosAnalytics(), 0, 20))
 loaded = set(sys.modules)  # The anomaly detectors need scipy.special.
 engine.insight_tracker.update(pickle.load(sys.stdin.buffer), engine.history())

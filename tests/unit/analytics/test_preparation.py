@@ -13,6 +13,7 @@ from raftchaos.analytics.series import Floats, Series
 from raftchaos.analytics.trends.trend import find_trend
 from tests.support.analytics.autoregressive_series import ar1
 from tests.support.analytics.seasonal_series import wave
+from tests.support.sweeps import sweep
 
 
 def series(values: Floats, step: float = 60.0) -> Series:
@@ -31,7 +32,7 @@ def rising_latency(count: int, step: float = 60.0, seed: int = 1) -> Floats:
 # ---- periods
 
 
-@pytest.mark.parametrize("step", [10, 30, 60])
+@pytest.mark.parametrize("step", sweep([10, 30, 60], quick=[60]))
 def test_the_fundamental_period_is_steady_as_a_series_grows(step: int) -> None:
     values = rising_latency(240 * 60 // step, step)
     for minutes in (*range(15, 40), 119, 120, 121, 240):

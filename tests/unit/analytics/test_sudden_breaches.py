@@ -12,6 +12,7 @@ from raftchaos.analytics.insights.models import fit_all
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.views import Insight, InsightStatus
 from tests.support.analytics.traffic import START, Traffic, record_traffic
+from tests.support.sweeps import sweep
 
 HEALTHY = Traffic(requests=360, error_ratio=0.005)
 OUTAGE = replace(HEALTHY, error_ratio=0.6)
@@ -44,13 +45,16 @@ def warnings_by_second(
 
 @pytest.mark.parametrize(
     ("metric", "degraded", "seconds"),
-    [
-        ("error_ratio", OUTAGE, 180),
-        ("error_ratio", OUTAGE, 90),
-        ("latency_p95", replace(HEALTHY, latency_p95=500), 180),
-        ("requests", replace(HEALTHY, requests=2000), 180),
-        ("requests", replace(HEALTHY, requests=0), 180),
-    ],
+    sweep(
+        [
+            ("error_ratio", OUTAGE, 180),
+            ("error_ratio", OUTAGE, 90),
+            ("latency_p95", replace(HEALTHY, latency_p95=500), 180),
+            ("requests", replace(HEALTHY, requests=2000), 180),
+            ("requests", replace(HEALTHY, requests=0), 180),
+        ],
+        quick=[("error_ratio", OUTAGE, 90)],
+    ),
 )
 def test_a_breach_is_announced_from_its_second_minute_until_its_repair(
     metric: str, degraded: Traffic, seconds: int

@@ -16,6 +16,7 @@ from raftchaos.analytics.trends.regime import MAX_POINTS, downsample, find_regim
 from raftchaos.analytics.trends.significance import least_squares, mann_kendall, regime_test
 from raftchaos.analytics.trends.trend import find_trend
 from tests.support.analytics.autoregressive_series import ar1
+from tests.support.sweeps import sweep
 
 
 def minutes(values: object) -> Series:
@@ -131,7 +132,7 @@ def test_variation_is_reported_apart_from_the_season() -> None:
     assert "apart from its seasons it varies by less than 30 % of its median" in trend.summary
 
 
-@pytest.mark.parametrize("days", [2, 3])
+@pytest.mark.parametrize("days", sweep([2, 3], quick=[2]))
 @pytest.mark.parametrize(("height", "length"), [(60.0, 8), (-60.0, 8), (30.0, 48)])
 def test_a_bump_on_one_day_is_neither_a_season_nor_a_trend(days: int, height: float, length: int) -> None:
     """With two days, the season is their mean, so a bump in one day must not become a dip in the other."""
