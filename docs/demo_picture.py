@@ -1,4 +1,4 @@
-"""Draw the README's picture, `docs/img/demo.svg`, from a real run (`make demo-svg`).
+"""Draw the README's picture, `docs/img/demo.svg`, from a real run (`make pictures`).
 
 It shows the final output of `raftchaos demo` without the tables, which are too wide for a phone.
 """

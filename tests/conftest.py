@@ -52,6 +52,14 @@ def private_runtime_directory() -> Iterator[None]:
         yield
 
 
+@pytest.fixture(scope="session", autouse=True)
+def no_inherited_pytest_options() -> Iterator[None]:
+    """Keep the options of this run, such as the path of its report, from any pytest that a test starts."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delenv("PYTEST_ADDOPTS", raising=False)
+        yield
+
+
 @pytest.fixture(autouse=True)
 def private_state_directory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """Hide the data directories of the developer's peers and of other tests, which `fault revert --all` would find."""

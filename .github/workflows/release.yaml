@@ -20,7 +20,7 @@ jobs:
       - run: apt-get update -q && apt-get install -qy git ca-certificates
       - uses: actions/checkout@v4
       - uses: ./.github/actions/debian
-      - run: make release
+      - run: make dist && .venv/bin/pytest -v tests/release
       - uses: actions/upload-artifact@v4
         with:
           name: dist

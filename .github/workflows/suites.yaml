@@ -1,4 +1,4 @@
-# Runs all suites of .ci/suites every night, before a release, and on request.
+# Runs all three tiers of .ci/suites every night, before a release, and on request.
 name: suites
 on:
   schedule:
@@ -12,9 +12,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [gate, cluster, faults, interfaces, simulations, vm, release, applications, application-scans, repetition-shops, repetition-others, scans, shop-scans, data-scans, advice-python, advice-node-java, job-queues, mutants]
+        suite:
+          [gate, simulations, timing, scans, system, wheel, vm, image, guides, mutants, verdicts, experiments, weaknesses, repaired-shops,
+           applications, advice, queues, busy-leader, busy-scans]
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 120
     container:
       image: debian:12
       # The tests create network namespaces and mounts, and orphaned processes need an init process that reaps them.
@@ -50,10 +52,9 @@ jobs:
           node_image: kindest/node:v1.34.0
           kubeconfig: kind.yaml
       - run: sudo apt-get update -q && sudo apt-get install -qy nftables conntrack busybox-static prometheus
-      # The environment is installed first. Otherwise make would find the image older, and build it from Debian's packages.
       - run: make .venv/.ready
       - run: docker build -f deploy/Dockerfile -t raftchaos . && mkdir -p dist && docker save raftchaos -o dist/raftchaos-image.tar
-      - run: sudo --preserve-env env "PATH=$PATH" make test-pods
+      - run: sudo --preserve-env env "PATH=$PATH" .venv/bin/pytest -v --timeout 600 tests/system/kubernetes/pods
 
   # The private engine needs cgroup v1 too, so this suite uses the runner's own engine, and the official images.
   compose:
@@ -68,4 +69,4 @@ jobs:
       - run: docker pull python:3.13-slim && docker pull redis:7
       # Some tests run raftchaos as another user.
       - run: chmod o+x ~ && make .venv/.ready
-      - run: sudo --preserve-env env "PATH=$PATH" make test-compose ENGINE=
+      - run: sudo --preserve-env env "PATH=$PATH" .venv/bin/pytest -v --timeout 600 tests/compose

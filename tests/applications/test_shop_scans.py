@@ -36,7 +36,7 @@ class Deployment:
         return run_scan(self.peer, *options, *urls, "--", *command.arguments, name=name)
 
 
-@pytest.fixture(params=SHOPS)
+@pytest.fixture(params=[name if name == "python" else pytest.param(name, marks=pytest.mark.release) for name in SHOPS])
 def deployment(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deployment]:
     if request.param == "java":
         require(all(map(Path.exists, JARS)), "the packages libpostgresql-jdbc-java and libhikaricp-java")

@@ -1,4 +1,4 @@
-"""These tests need a Docker engine to themselves. `make test-compose` provides one."""
+"""These tests need a Docker engine to themselves. `python -m tests.support.docker` provides one."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.requirements import require
 
 @pytest.fixture
 def project() -> Iterator[ComposeProject]:
-    require(Path("/run/docker.sock").is_socket(), "a Docker engine; use `make test-compose`")
+    require(Path("/run/docker.sock").is_socket(), "a Docker engine; see CONTRIBUTING.md")
     with compose_project() as new_project:
         yield new_project
 

@@ -6,6 +6,8 @@ import json
 import shlex
 import sys
 
+import pytest
+
 from tests.support.docker.images import PYTHON_IMAGE, REDIS_IMAGE
 from tests.support.docker.projects import RAFTCHAOS
 from tests.support.docker.scripted_shop import ScriptedShop
@@ -68,6 +70,7 @@ def test_the_copy_has_all_that_compose_gives_the_service(shop: ScriptedShop) -> 
     shop.wait_for("Path('/uploads/file').read_text()", "kept")
 
 
+@pytest.mark.release
 def test_a_stopped_project_starts_in_the_order_of_its_conditions(shop: ScriptedShop) -> None:
     def python(code: str) -> list[str]:
         return ["python3", "-c", f"import socket, time; {code}"]
@@ -95,6 +98,7 @@ def test_a_stopped_project_starts_in_the_order_of_its_conditions(shop: ScriptedS
     assert shop.project.engine_state() == before
 
 
+@pytest.mark.release
 def test_refusals_arrive_as_refusals_even_at_a_new_address(shop: ScriptedShop) -> None:
     shop.sections["networks"]["back"] = {
         "enable_ipv6": True,
@@ -125,6 +129,7 @@ def test_refusals_arrive_as_refusals_even_at_a_new_address(shop: ScriptedShop) -
     capture.wait_for('the proxy "cache:7000"')
 
 
+@pytest.mark.release
 def test_dependencies_that_swap_their_addresses_keep_their_proxies(shop: ScriptedShop) -> None:
     shop.services["sessions"] = shop.services["cache"]
     shop.write()
@@ -142,6 +147,7 @@ def test_dependencies_that_swap_their_addresses_keep_their_proxies(shop: Scripte
     shop.wait_for("ping('sessions')", "+PONG")
 
 
+@pytest.mark.release
 def test_other_destinations_get_faults_only_if_they_are_allowed(shop: ScriptedShop) -> None:
     project = shop.project
     certificate, key = write_certificate(project.folder, "api.example.com")
@@ -176,6 +182,7 @@ def test_container_faults_take_the_name_of_a_service(shop: ScriptedShop) -> None
     shop.wait_for("ping(timeout=3)", "TimeoutError")
 
 
+@pytest.mark.release
 def test_the_copy_stands_in_for_all_replicas_until_one_is_started(shop: ScriptedShop) -> None:
     project = shop.project
     shop.write(ports=["127.0.0.1::8080"], deploy={"replicas": 2})

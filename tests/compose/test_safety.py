@@ -36,6 +36,7 @@ def wait_until_restored(project: ComposeProject, state: set[str]) -> None:
     assert project.engine_state() == state
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("victim", "number"),
     [
@@ -73,6 +74,7 @@ def test_a_kill_or_freeze_leaves_nothing_and_is_no_finding(shop: ScriptedShop, v
     wait_until(lambda: not project.processes(), 60, "all processes have ended")
 
 
+@pytest.mark.release
 def test_a_freeze_that_ends_within_the_lease_discards_the_trial(shop: ScriptedShop) -> None:
     scan = shop.project.start(
         RAFTCHAOS, "scan", *shop.scan_options, "--check=timeout", "--timeout=4", "--report=report.json"
@@ -104,6 +106,7 @@ def test_the_lease_and_the_undo_record_outlast_the_watchdog(shop: ScriptedShop) 
     assert project.engine_state() == before
 
 
+@pytest.mark.release
 def test_a_kill_while_the_original_stops_starts_it_again(shop: ScriptedShop) -> None:
     shop.write(stop_signal="SIGWINCH", stop_grace_period="5s")
     shop.up()
@@ -178,6 +181,7 @@ def test_problems_are_reported_before_anything_changes(shop: ScriptedShop) -> No
     assert shop.evaluate("'FIRST_RUN' in os.environ")
 
 
+@pytest.mark.release
 def test_a_scan_that_was_suspended_does_not_claim_what_the_user_has_created(shop: ScriptedShop) -> None:
     project = shop.project
     shop.sections["volumes"] = {"data": {}}
@@ -197,6 +201,7 @@ def test_a_scan_that_was_suspended_does_not_claim_what_the_user_has_created(shop
     assert "Traceback" not in scan.log.read_text()
 
 
+@pytest.mark.release
 def test_a_stopped_service_with_other_data_than_its_files_is_refused(shop: ScriptedShop) -> None:
     volumes = shop.service["volumes"]
     shop.sections["volumes"] = {"test": {}, "real": {}}
@@ -206,6 +211,7 @@ def test_a_stopped_service_with_other_data_than_its_files_is_refused(shop: Scrip
     assert "other values of `command`, `volumes`" in shop.project.run(RAFTCHAOS, "scan", *shop.scan_options, codes=(2,))
 
 
+@pytest.mark.release
 async def test_bind_mounts_are_compared_with_the_files(shop: ScriptedShop) -> None:
     options = ComposeOptions("shop", (f"--project-directory={shop.project.folder}",))
     (shop.project.folder / "test").mkdir()
@@ -219,6 +225,7 @@ async def test_bind_mounts_are_compared_with_the_files(shop: ScriptedShop) -> No
             await running_originals(await Project.load(options))
 
 
+@pytest.mark.release
 def test_during_a_build_the_project_is_locked_and_new_volumes_are_the_users(shop: ScriptedShop) -> None:
     project = shop.project
     with socket.create_server(("127.0.0.1", 0)) as server:
@@ -240,6 +247,7 @@ def test_during_a_build_the_project_is_locked_and_new_volumes_are_the_users(shop
     assert f"{project.folder.name}_data" in project.engine_state()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
 def test_the_copy_has_time_to_save_the_users_data(shop: ScriptedShop, number: int) -> None:
     saved = shop.project.folder / "saved"
@@ -255,6 +263,7 @@ def test_the_copy_has_time_to_save_the_users_data(shop: ScriptedShop, number: in
     assert saved.read_text() == "cart"
 
 
+@pytest.mark.release
 def test_a_network_that_differs_from_the_files_is_not_replaced(shop: ScriptedShop) -> None:
     shop.project.compose("up", "--detach", "cache")
     before = shop.project.engine_state()

@@ -51,6 +51,7 @@ def test_an_ordinary_user_follows_the_guide(project: ComposeProject) -> None:
     assert not list(project.folder.rglob("hooks"))
 
 
+@pytest.mark.release
 def test_a_built_image_is_scanned_and_replayed_without_linux(shop: ScriptedShop) -> None:
     project = shop.project
     (project.folder / "Dockerfile").write_text(f"FROM {PYTHON_IMAGE}\nCOPY shop.py /app/\nSTOPSIGNAL SIGUSR1\n")
@@ -74,6 +75,7 @@ def test_a_built_image_is_scanned_and_replayed_without_linux(shop: ScriptedShop)
     project.scan(*shop.scan_options, replay, codes=(0,))
 
 
+@pytest.mark.release
 def test_a_report_knows_the_drivers_and_the_secrets_of_the_container(shop: ScriptedShop) -> None:
     project = shop.project
     (project.folder / "dev.env").write_text('LOGIN="first\\ncorrecthorse"\nDB_PASSWORD=opensesame\n')
@@ -106,6 +108,7 @@ def test_a_service_that_exits_without_its_dependency_starts_after_it(shop: Scrip
     assert "cache (cache:6379)" in shop.project.run(RAFTCHAOS, "scan", *shop.scan_options, "--dry-run")
 
 
+@pytest.mark.release
 def test_a_worker_loses_the_job_during_which_it_is_ended(project: ComposeProject) -> None:
     port = free_port()
     worker = with_host_programs(
@@ -121,6 +124,7 @@ def test_a_worker_loses_the_job_during_which_it_is_ended(project: ComposeProject
     assert result.stopped_by is None
 
 
+@pytest.mark.release
 def test_init_recognizes_the_project_and_saves_its_scan(shop: ScriptedShop) -> None:
     project = shop.project
     before = project.engine_state()
@@ -132,6 +136,7 @@ def test_init_recognizes_the_project_and_saves_its_scan(shop: ScriptedShop) -> N
     assert project.engine_state() == before
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("language", SHOPS)
 def test_a_sample_shop_has_the_same_findings_as_on_the_host(project: ComposeProject, language: str) -> None:
     command, _ = add_shop(project, language)

@@ -23,6 +23,7 @@ def wait_for_watchdog(project: ComposeProject) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
+@pytest.mark.release
 def test_exec_keeps_its_volumes_and_says_how_to_remove_them(shop: ScriptedShop, number: int) -> None:
     project = shop.project
     shop.sections["volumes"] = {"data": {}}

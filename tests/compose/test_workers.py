@@ -51,6 +51,7 @@ def addresses(project: ComposeProject) -> str:
     return project.run("docker", "inspect", template, *sorted(project.run("docker", "ps", "--quiet").split()))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("network", ["back", "jobs"])
 def test_a_worker_shares_the_proxies_of_its_service(shop: ScriptedShop, network: str) -> None:
     project = shop.project
@@ -72,6 +73,7 @@ def test_a_worker_shares_the_proxies_of_its_service(shop: ScriptedShop, network:
     assert project.engine_state() == before
 
 
+@pytest.mark.release
 def test_a_service_that_shares_a_dependency_is_listed_as_not_tested(shop: ScriptedShop) -> None:
     idle = {"image": REDIS_IMAGE, "networks": ["back"]}
     shop.services |= {"unrelated": idle, "mailer": idle | {"depends_on": ["cache"]}}
@@ -100,6 +102,7 @@ def test_a_finding_has_its_line_and_a_replay_with_the_worker(shop: ScriptedShop)
     assert finding.details.location[0].function == "read_cart"
 
 
+@pytest.mark.release
 def test_a_flow_gets_a_finding_in_the_work_of_its_last_step_and_its_replay_passes_after_the_fix(
     shop: ScriptedShop,
 ) -> None:
@@ -122,6 +125,7 @@ def test_a_flow_gets_a_finding_in_the_work_of_its_last_step_and_its_replay_passe
     assert shop.project.scan(*options, f"--replay={finding.replay}").result.passed
 
 
+@pytest.mark.release
 def test_a_container_is_killed_during_a_step_and_gets_that_request_again(shop: ScriptedShop) -> None:
     shutil.copy(queued_shop.__file__, shop.project.folder / "shop.py")
     shop.write()
@@ -134,6 +138,7 @@ def test_a_container_is_killed_during_a_step_and_gets_that_request_again(shop: S
     assert shop.project.engine_state() == before
 
 
+@pytest.mark.release
 def test_a_worker_that_exits_is_restarted_and_keeps_the_scan_from_passing(shop: ScriptedShop) -> None:
     add_worker(shop, environment={"IS_FRAGILE": "1"}, depends_on=["cache"])
     options = (*shop.scan_options, "--compose=worker", "--check=recovery", "--report=report.json")
@@ -145,6 +150,7 @@ def test_a_worker_that_exits_is_restarted_and_keeps_the_scan_from_passing(shop: 
     assert shop.project.report().result.stopped_by in (None, Gap.UNEXPLAINED_DAMAGE)
 
 
+@pytest.mark.release
 def test_a_kill_restores_the_service_and_its_worker_at_their_addresses(shop: ScriptedShop) -> None:
     project = shop.project
     shop.services["cache"]["networks"] = ["default"]
@@ -165,6 +171,7 @@ def test_a_kill_restores_the_service_and_its_worker_at_their_addresses(shop: Scr
     assert (project.engine_state(), addresses(project)) == before
 
 
+@pytest.mark.release
 async def test_the_entry_ports_are_those_of_the_service_and_of_all_in_front_of_it(
     shop: ScriptedShop, monkeypatch: pytest.MonkeyPatch
 ) -> None:

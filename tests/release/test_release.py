@@ -1,4 +1,4 @@
-"""Tests that the artifacts that `make release` puts into `dist` work without the source tree."""
+"""Tests that the artifacts that `make dist` puts into `dist` work without the source tree."""
 
 from __future__ import annotations
 
@@ -58,13 +58,12 @@ def installed() -> Iterator[Run]:
             return process.stdout
 
         run(sys.executable, "-m", "venv", str(programs.parent))
-        (wheel,) = DIST.glob("*.whl")  # `make release` builds it before it starts these tests.
+        (wheel,) = DIST.glob("*.whl")  # `make dist` builds it before it starts these tests.
         run(str(programs / "pip"), "install", str(wheel))
         _finish_writing()
         yield run
 
 
-@pytest.mark.gate
 def test_the_wheel_runs_the_demonstration(installed: Run) -> None:
     assert installed("raftchaos", "--version") == f"raftchaos {VERSION}\n"
     assert "passed" in installed("raftchaos", "demo")
@@ -80,6 +79,7 @@ def runtime(container: Containerd) -> Containerd:
 
 @pytest.mark.root
 @pytest.mark.servers
+@pytest.mark.release
 def test_the_image_runs_what_the_wheel_does(runtime: Containerd) -> None:
     def run(*arguments: str) -> str:
         command = ["ctr", "--address", runtime.socket, "run", "--rm", _CPU_SHARES, IMAGE, "release", *arguments]
@@ -124,6 +124,7 @@ def _running_image(runtime: Containerd, options: list[str], command: list[str]) 
 
 @pytest.mark.root
 @pytest.mark.servers
+@pytest.mark.release
 def test_the_image_stands_in_for_that_of_toxiproxy(runtime: Containerd, tmp_path: Path) -> None:
     proxy = {"name": "web", "listen": "0.0.0.0:8666", "upstream": "127.0.0.1:8080"}
     proxies_url = "http://127.0.0.1:8474/proxies"

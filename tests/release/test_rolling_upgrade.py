@@ -23,7 +23,7 @@ from tests.support.services import real_servers
 DIST: Final = Path(__file__).parents[2] / "dist"
 NEXT_VERSION: Final = "99.0.0"
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 
 
 def run(*command: str | Path) -> str:
@@ -70,7 +70,7 @@ def test_a_rolling_upgrade_fails_no_request_and_the_new_code_relays(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("PYTHONPATH", raising=False)
-    (wheel,) = DIST.glob("*.whl")  # `make release` builds it before it starts these tests.
+    (wheel,) = DIST.glob("*.whl")  # `make dist` builds it before it starts these tests.
     next_wheel = build_next_wheel(wheel, tmp_path / "next")
     with contextlib.ExitStack() as stack:
         upstreams = {

@@ -62,7 +62,7 @@ def main() -> int:
     parser.add_argument("command", nargs=argparse.REMAINDER)
     options = parser.parse_args()
     if os.geteuid() != 0 or not (_CGROUP_ROOT / "memory").is_dir():
-        parser.error("this needs root and cgroup v1; to use this machine's engine, run `make test-compose ENGINE=`")
+        parser.error("this needs root and cgroup v1; to use this machine's engine, run the command directly")
     (compose, *_) = install_from_conda_forge("docker-compose", COMPOSE_VERSION).parent.rglob("docker-compose")
     programs = unpack_from_debian("docker", _PACKAGES)
     # No registry can be reached from inside.

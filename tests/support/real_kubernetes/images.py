@@ -13,7 +13,7 @@ from typing import Final
 from deploy.image.pack import pack
 
 RELEASE_ARCHIVE: Final = Path(__file__).parents[3] / "dist" / "raftchaos-image.tar"
-"""The image that `make release` builds."""
+"""The image that `make dist` builds."""
 RAFTCHAOS_IMAGE: Final = "localhost/raftchaos:1"
 """The name of the release image in the cluster. Its Python and BusyBox also run the tests' sample services."""
 UPGRADED_IMAGE: Final = "localhost/raftchaos:2"

@@ -45,7 +45,7 @@ def missing_pod_cluster_requirement() -> str:
     if os.geteuid() != 0:
         return "root, who may enter the namespaces of pods"
     if not images.RELEASE_ARCHIVE.exists():
-        return "the image dist/raftchaos-image.tar, which `make test-pods` builds"
+        return "the image dist/raftchaos-image.tar, which `make dist` builds"
     if shutil.which("busybox") is None:
         return "busybox (Debian's busybox-static)"
     if _KUBECONFIG_VARIABLE not in os.environ:

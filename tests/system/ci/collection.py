@@ -23,7 +23,8 @@ def collected_tests(arguments: list[str]) -> list[str]:
         exit_code = pytest.main([*arguments, "--collect-only", "--verbosity=-1", "--runs=1"])
     if exit_code not in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED):
         sys.exit(f"pytest could not collect the tests of {arguments}:\n{output.getvalue()}")
-    return re.findall(r"^tests/\S+\.py::.+", output.getvalue(), re.M)
+    # pytest escapes the backslashes of some IDs once more each time that a process collects them.
+    return re.findall(r"^tests/\S+\.py::.+", re.sub(r"\\+", r"\\", output.getvalue()), re.M)
 
 
 if __name__ == "__main__":

@@ -14,7 +14,7 @@ from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import Cluster, orchestration
 from tests.support.processes.http_traffic import Sampler, Upstream
 
-pytestmark = [pytest.mark.timing, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.release, pytest.mark.timing, pytest.mark.timeout(600)]
 
 BUSY_PROCESSES = 16
 VERDICTS = 10

@@ -86,6 +86,7 @@ def simulate_new_machine(terminal: UserTerminal) -> None:
 
 @pytest.mark.timeout(1200)  # The test installs everything from the package index.
 @pytest.mark.servers
+@pytest.mark.release
 def test_the_first_ten_minutes(terminal: UserTerminal, tmp_path: Path) -> None:
     demo, tests = shell_commands(page_section(README, "See it"))
     assert tests == "make test"

@@ -20,8 +20,6 @@ from tests.support.processes.cluster_driver import (
     wait_until,
 )
 
-pytestmark = pytest.mark.gate
-
 MAX_REVERT_SECONDS = limits.LEASE_SECONDS + limits.REVERT_BUDGET
 """The time within which a fault is reverted (guarantee G1). A proxy fault ends with the lease itself."""
 
@@ -68,6 +66,7 @@ def test_a_frozen_follower_reverts_its_fault(cluster: Cluster, shop: Shop) -> No
 
 
 @pytest.mark.timing
+@pytest.mark.gate
 def test_the_fault_of_a_killed_main_process_is_reverted(cluster: Cluster, shop: Shop) -> None:
     shop.start(3)
     leader = cluster.leader()

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import itertools
-import os
 
 import pytest
 
 from tests.support.processes.cluster_driver import Cluster, Shop, injection_counts, orchestration, outage, wait_until
 
-MODES = ["parallel", "sequential", "leaderAssigned", "peerToPeer"]
-REPEAT = 20 if os.environ.get("RAFTCHAOS_SOAK") else 1
+MODES = ["parallel", pytest.param("sequential", marks=pytest.mark.gate), "leaderAssigned", "peerToPeer"]
 
 
 def overlap(a: tuple[float, float], b: tuple[float, float]) -> float:
@@ -98,11 +96,9 @@ def test_each_mode_does_what_it_says(cluster: Cluster, shop: Shop) -> None:
         check(cluster, shop)
 
 
-@pytest.mark.parametrize("attempt", range(REPEAT))
 @pytest.mark.parametrize("mode", MODES)
 @pytest.mark.timing
-@pytest.mark.gate
-def test_the_leader_dies_in_the_middle_of_a_step(cluster: Cluster, shop: Shop, mode: str, attempt: int) -> None:
+def test_the_leader_dies_in_the_middle_of_a_step(cluster: Cluster, shop: Shop, mode: str) -> None:
     shop.start(3)
     leader = cluster.leader()
     others = [peer for peer in cluster.running() if peer is not leader]
@@ -128,3 +124,23 @@ def test_the_leader_dies_in_the_middle_of_a_step(cluster: Cluster, shop: Shop, m
     cluster.wait_ready()
     next_task = cluster.submit(orchestration("parallel", [outage("three", 1)]), leader)
     assert cluster.wait_task(next_task, 30, leader)["verdict"] == "observed"
+
+
+@pytest.mark.gate
+def test_the_limit_of_a_task_counts_the_nodes_of_other_tasks(cluster: Cluster, shop: Shop) -> None:
+    shop.start(2)
+    limited = orchestration("parallel", [outage("one", 300)], {"names": ["node-1"]}, safety={"maxNodes": 1})
+    limited_task = cluster.submit(limited)
+    wait_until(cluster["node-1"].injected_faults, 60, "the first fault is on")
+
+    other_task = cluster.submit(orchestration("parallel", [outage("two", 300)], {"names": ["node-2"]}))
+
+    def is_waiting_for_the_limit() -> bool:
+        return f"{limited_task} allows 1" in str(cluster["node-1"].get(f"/api/v1/tasks/{other_task}"))
+
+    wait_until(is_waiting_for_the_limit, 60, "the other task waits")
+    assert 503 not in [status for _, _, status in shop.samplers["node-2"].samples]
+    assert not cluster["node-2"].injected_faults()
+    cluster["node-1"].post(f"/api/v1/tasks/{limited_task}/cancel", timeout=60)
+    wait_until(lambda: shop.samplers["node-2"].samples[-1][2] == 503, 60, "the second fault is on")
+    assert not cluster["node-1"].injected_faults()

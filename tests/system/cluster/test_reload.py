@@ -68,7 +68,6 @@ def start_outage(cluster: Cluster, client: KeptAliveHttp) -> None:
     wait_until(lambda: client.ask() == 503, 30, "the fault reaches the connection")
 
 
-@pytest.mark.gate
 def test_an_upgrade_loses_no_request_and_old_connections_obey_faults_halts_and_leases(
     shop: Shop, cluster: Cluster, peer: CopiedPeer, client: KeptAliveHttp
 ) -> None:

@@ -17,6 +17,7 @@ from tests.support.processes.cluster_driver import Cluster, Shop, orchestration
         (200, "http://169.254.169.254/", "inconclusive", "to allow it, start the peer with --probe-link-local"),
     ],
 )
+@pytest.mark.gate
 def test_the_verdict_comes_from_probes_on_a_node_that_is_not_a_target(
     status: int, url: str, verdict: str, reason: str, cluster: Cluster, shop: Shop
 ) -> None:

@@ -11,7 +11,6 @@ from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, o
 
 
 @pytest.mark.parametrize("who", ["leader", "follower"])
-@pytest.mark.gate
 def test_sigterm_in_the_middle_of_a_step(cluster: Cluster, shop: Shop, who: str) -> None:
     shop.start(3)
     leader = cluster.leader()

@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage
 
-pytestmark = [pytest.mark.timing, pytest.mark.gate]
+pytestmark = pytest.mark.timing
 
 STEADY_STATE = [{"name": "requests work", "type": "traffic", "expect": {"maxErrorRate": 0.1}}]
 

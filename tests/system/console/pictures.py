@@ -1,6 +1,6 @@
 """Regenerate the screenshots of the console and a report in docs/img, from a real experiment in the demo's shop.
 
-Run it with `make console-png`.
+Run it with `make pictures`.
 """
 
 from __future__ import annotations

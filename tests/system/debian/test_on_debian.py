@@ -19,6 +19,7 @@ TIMEOUT_SECONDS: Final = 1_800.0
 @pytest.mark.parametrize("check", CHECKS)
 @pytest.mark.root
 @pytest.mark.vm
+@pytest.mark.release
 def test_on_debian(check: str, request: pytest.FixtureRequest) -> None:
     require(not kernel.missing(), kernel.missing())
     debian: DebianMachine = request.getfixturevalue("debian")

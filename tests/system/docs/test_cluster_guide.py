@@ -21,7 +21,7 @@ from tests.support.host.simulated_hosts import Host, simulated_hosts
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.requirements import require_programs
 
-pytestmark = [pytest.mark.root, pytest.mark.servers, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.servers, pytest.mark.timeout(900)]
 
 PAGE: Final = read_page("guides/cluster")
 INSTALL, START_FIRST, JOIN, PROMETHEUS, GRAFANA, EXPORT_AGAIN, _ = (

@@ -21,7 +21,7 @@ from tests.support.paths import REPOSITORY_ROOT
 from tests.support.processes.shell import COMMAND_TIMEOUT_SECONDS, Shell
 from tests.support.requirements import require_programs
 
-pytestmark = [pytest.mark.root, pytest.mark.timing, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.root, pytest.mark.timeout(900)]
 
 NOBODY: Final = 65534
 AS_NOBODY: Final = ("setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups")
@@ -94,6 +94,8 @@ def test_scan_fix_and_replay(shell: Shell) -> None:
 
 
 @pytest.mark.servers
+@pytest.mark.release
+@pytest.mark.timing
 def test_three_peers_with_a_failover_prometheus_and_a_forecast(shell: Shell) -> None:
     require_programs("curl", "prometheus", "promtool")
     page = read_page("tutorials/cluster")

@@ -82,7 +82,6 @@ IOREDIS = """const client = new (require("ioredis"))({port, enableReadyCheck: fa
 
 
 @pytest.mark.parametrize("error", ERROR_STATES)
-@pytest.mark.gate
 def test_redis(raftchaos: Chaos, tmp_path: Path, node: Callable[..., str], error: str) -> None:
     """The error state begins in the middle of a transaction."""
 
@@ -166,7 +165,6 @@ NODE_POSTGRES = """const client = new (require("pg").Client)({
         console.log(await client.query(...query).then((found) => found.rows, (error) => [error.code, error.message]))"""
 
 
-@pytest.mark.gate
 def test_a_read_only_postgresql(raftchaos: Chaos, postgres: int, node: Callable[..., str]) -> None:
     statements = (
         "update orders set id = 1",
@@ -288,7 +286,6 @@ def test_tls_of_postgresql(raftchaos: Chaos, postgres: int, certificate: dict[st
 # ---- MariaDB
 
 
-@pytest.mark.gate
 def test_mariadb(raftchaos: Chaos, tmp_path: Path, certificate: dict[str, str]) -> None:
     """The proxy terminates TLS in this test."""
 

@@ -238,7 +238,6 @@ def cancel_task(cluster: Cluster, task: str) -> dict[str, Any]:
     return cluster.wait_task(task, 20)
 
 
-@pytest.mark.gate
 def test_every_client_receives_the_injected_responses(cluster: Cluster, clients: dict[str, Client]) -> None:
     healthy = dict.fromkeys(clients, "200")
     assert request_all(clients) == healthy

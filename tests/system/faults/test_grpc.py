@@ -81,7 +81,6 @@ async def world(tmp_path: Path) -> AsyncIterator[ProxiedShop]:
     await server.stop(None)
 
 
-@pytest.mark.gate
 async def test_a_status_is_injected_and_reverted_on_an_open_channel(world: ProxiedShop) -> None:
     for number in range(50):
         assert await world.echo(b"%d" % number, trace=f"id-{number}") == b"%d" % number

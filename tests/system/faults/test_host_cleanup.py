@@ -28,8 +28,6 @@ from tests.support.processes.peer_failures import (
 )
 from tests.support.requirements import require
 
-pytestmark = pytest.mark.gate
-
 REVERT_BOUND_SECONDS = limits.LEASE_SECONDS + limits.REVERT_BUDGET
 MEBI = 1024 * 1024
 SLEEPER_SCRIPT = "import time; print('up', flush=True); time.sleep(600)"
@@ -169,6 +167,7 @@ def test_a_stressor_killed_from_outside_fails_its_step(cluster: Cluster) -> None
 
 
 @pytest.mark.parametrize("harm", PEER_FAILURES)
+@pytest.mark.gate
 def test_whatever_is_killed_the_host_is_as_before(
     harm: Callable[[PeerProcess], None], cluster: Cluster, victims: Victims
 ) -> None:

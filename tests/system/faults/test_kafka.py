@@ -88,7 +88,6 @@ PRODUCER_ERRORS = (
 RETRIED_FOREVER = ("not_leader_or_follower", "kafka_storage_error")
 
 
-@pytest.mark.gate
 def test_producers_report_an_injected_error_like_the_real_one(brokers: MockKafkaCluster, proxy: Proxy) -> None:
     def confluent(refusing: AbstractContextManager[Any]) -> str:
         producer = confluent_kafka.Producer(

@@ -233,7 +233,6 @@ def test_a_write_is_retried_without_waiting_for_the_monitor_after_a_step_down(pr
     assert fault.affected == 1
 
 
-@pytest.mark.gate
 def test_a_lost_reply_is_retried_without_a_second_write(replica_set: ReplicaSet, proxy: Proxy, driver: Driver) -> None:
     count_before = replica_set.count()
     with proxy.lose_reply(call={"name": "insert orders", "count": 1}) as fault:

@@ -20,7 +20,7 @@ from tests.support.processes.peer_failures import (
 )
 from tests.support.requirements import require
 
-pytestmark = [pytest.mark.root, pytest.mark.gate]
+pytestmark = pytest.mark.root
 
 REVERT_BOUND_SECONDS = limits.LEASE_SECONDS + limits.REVERT_BUDGET
 SERVER_IPV4, SERVER_IPV6 = TwoHosts.THERE
@@ -116,6 +116,7 @@ def test_faults_outlive_the_proxy_and_the_reaper_and_end_with_their_steps(cluste
     assert wire.is_clean()
 
 
+@pytest.mark.gate
 def test_the_kernel_ends_the_faults_if_all_processes_are_killed(cluster: Cluster, wire: Wire) -> None:
     """No process is left to revert, so inactive tables may remain until the peer starts again."""
     cluster.start(1)

@@ -26,8 +26,6 @@ from tests.support.processes.peer_failures import HELPER_MODULES, PEER_FAILURES,
 from tests.support.protocols import amqp_wire, kafka_wire, mongodb_wire
 from tests.support.proxy.engine_driver import complete_parameters
 
-pytestmark = pytest.mark.gate
-
 REVERT_BOUND_SECONDS = limits.LEASE_SECONDS + limits.REVERT_BUDGET
 MAX_NORMAL_SECONDS = 1.2  # This allows for a busy machine.
 BODY = b'{"data":{"a":"%s"}}' % (b"x" * 300)
@@ -213,6 +211,7 @@ def start_faults(cluster: Cluster, street: ProxiedServices, seconds: float) -> l
 
 
 @pytest.mark.parametrize("harm", PEER_FAILURES)
+@pytest.mark.gate
 def test_whatever_is_killed_all_proxies_relay_as_before(
     harm: Callable[[PeerProcess], None], cluster: Cluster, street: ProxiedServices
 ) -> None:

@@ -236,7 +236,6 @@ def test_a_missing_queue_closes_only_its_channel(raftchaos: Chaos, node: RabbitM
         assert error_of_get(connection) == injected_error
 
 
-@pytest.mark.gate
 def test_a_lost_confirm_leaves_the_message_and_a_lost_ack_requeues_it(
     raftchaos: Chaos, node: RabbitMq, admin: Any
 ) -> None:

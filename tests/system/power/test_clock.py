@@ -11,7 +11,7 @@ from tests.support.processes.virtual_machine import GuestMessage
 from tests.support.requirements import require
 from tests.system.power.virtual_machine import VirtualMachine, make_disk, missing
 
-pytestmark = pytest.mark.timing
+pytestmark = [pytest.mark.release, pytest.mark.timing]
 
 TIMEOUT_SECONDS = 400.0
 MAX_OVERRUN_SECONDS = 3 * (limits.LEASE_SECONDS + limits.REVERT_BUDGET)

@@ -20,6 +20,7 @@ WRITES = {"cluster": 150, "single": 50}
 @pytest.mark.timing  # A busy host can stall the guest's disk for seconds, which the reaper logs as an error.
 @pytest.mark.timeout(1_300)
 @pytest.mark.root
+@pytest.mark.release
 def test_acknowledged_writes_survive_a_power_cut(tmp_path: Path) -> None:
     require(not missing(), missing())
     disk = make_disk(tmp_path / "disk")

@@ -24,7 +24,7 @@ from tests.applications.installation import install_from_npm
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.services import real_servers
 
-pytestmark = [pytest.mark.servers, pytest.mark.gate]
+pytestmark = pytest.mark.servers
 
 PROGRAM = Path(real_servers.__file__).with_name("timeout_clients.js")
 STEP_TIMEOUT_SECONDS = 60

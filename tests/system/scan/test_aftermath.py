@@ -13,6 +13,7 @@ from tests.support.services.sample_shops.deployment import SOURCES, running_depe
 from tests.support.services.sample_shops.scans import run_scan, running_peer
 
 
+@pytest.mark.release
 @pytest.mark.servers
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
@@ -69,6 +70,7 @@ def test_a_failover_is_tried_at_each_step_of_a_flow(tmp_path: Path, repaired: bo
     assert {case.site.request for case in result.passed} == set(steps if repaired else ())
 
 
+@pytest.mark.release
 @pytest.mark.servers
 @pytest.mark.timeout(300)
 def test_a_read_only_connection_that_stays_open_and_unused_is_not_a_passed_failover(tmp_path: Path) -> None:

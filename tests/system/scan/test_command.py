@@ -346,7 +346,6 @@ def test_a_finding_prints_a_command_that_replays_it(project: Project, peer: str)
     project.type(replay.replace("/account", "/health"), code=4)
 
 
-@pytest.mark.gate
 def test_init_saves_its_scan_and_an_experiment_with_a_verdict(project: Project) -> None:
     options = f"--force --url {project.origin}/account --timeout 1 -o json"
     output = json.loads(project.type(f"raftchaos init {options} -- {shlex.join(project.service)}"))

@@ -40,6 +40,7 @@ def scan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ScanService]:
         yield scan_service
 
 
+@pytest.mark.release
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     ("mode", "repaired_mode", "requests", "fingerprint"),
@@ -68,16 +69,19 @@ def test_a_weakness_replays_until_it_is_repaired(
     assert not repaired.findings
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("mode", ["strict", "patient"])
 def test_a_service_may_exit_or_wait_without_a_required_dependency(scan: ScanService, mode: str) -> None:
     assert [case.check for case in scan(mode, ["/settings", "/stock"], "--check=startup").passed] == ["startup"]
 
 
+@pytest.mark.release
 def test_a_slow_heartbeat_does_not_count_as_finished_work(scan: ScanService) -> None:
     result = scan("abandons-work-with-heartbeat", ["POST /exports"], "--check=accepted_work", "--check=wrong_status")
     assert {case.check for case in result.passed} == {"wrong_status"}
 
 
+@pytest.mark.release
 def test_a_failover_meets_a_pool_that_closes_idle_connections(scan: ScanService) -> None:
     (finding,) = scan("sound", ["PUT /notes"], "--check=failover").findings
     assert scan("sound", ["PUT /notes"], f"--replay={finding.replay}").has_replayed_finding
@@ -88,6 +92,7 @@ def test_the_stop_signal_can_be_chosen(scan: ScanService) -> None:
     assert finding.evidence["signal"] == "SIGUSR1"
 
 
+@pytest.mark.release
 def test_a_value_that_each_login_changes_costs_no_further_start(tmp_path: Path) -> None:
     port = free_port()
     spec = {
@@ -105,6 +110,7 @@ def test_a_value_that_each_login_changes_costs_no_further_start(tmp_path: Path) 
     assert (tmp_path / "starts").read_text().count("start") == 2
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("mode", "fingerprints"), [("abandons-work", ["invariant:restart:deployment"]), ("sound", [])])
 def test_the_users_verification_follows_a_restart(tmp_path: Path, mode: str, fingerprints: list[str]) -> None:
     port = free_port()

@@ -74,6 +74,7 @@ def test_asyncio_tasks_and_their_threads(project: Path) -> None:
     assert located_lines(result) == marked_lines(source)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("workers", ["--workers 2 --preload", "--worker-class gevent"])
 def test_forked_workers_and_greenlets_without_secrets(project: Path, workers: str) -> None:
     source = project / "wsgi_service.py"
@@ -92,6 +93,7 @@ def test_forked_workers_and_greenlets_without_secrets(project: Path, workers: st
     assert lines == set(marked_lines(source).values())
 
 
+@pytest.mark.release
 def test_promises_in_compiled_typescript(project: Path) -> None:
     source = project / "service.ts"
     (project / "node_modules").symlink_to(install_from_npm(PINS))
@@ -100,6 +102,7 @@ def test_promises_in_compiled_typescript(project: Path) -> None:
     assert located_lines(scan(source, "node dist/service.js")) == marked_lines(source)
 
 
+@pytest.mark.release
 def test_the_findings_are_the_same_without_locations(project: Path) -> None:
     source = project / "wsgi_service.py"
     result = scan(source, f"{install_from_pypi(PINS)}/flask --app wsgi_service run --port $PORT", "--no-locations")
@@ -107,6 +110,7 @@ def test_the_findings_are_the_same_without_locations(project: Path) -> None:
     assert located_lines(result) == {}
 
 
+@pytest.mark.release
 def test_blocking_java_code(tmp_path: Path) -> None:
     shutil.copy(SOURCES / "JavaShop.java", tmp_path)
     with running_dependencies(tmp_path) as ports, running_peer(tmp_path) as peer:

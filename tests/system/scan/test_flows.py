@@ -92,7 +92,9 @@ def flow_command(client: str) -> list[object]:
     return [install_from_pypi("playwright") / "python", FLOWS / "checkout_with_browser.py"]
 
 
-@pytest.mark.parametrize("client", ["curl", "pytest", "playwright"])
+@pytest.mark.parametrize(
+    "client", ["curl", *(pytest.param(name, marks=pytest.mark.release) for name in ("pytest", "playwright"))]
+)
 def test_a_flow_gets_a_finding_in_its_last_step_and_its_replay_passes_after_the_fix(shop: Shop, client: str) -> None:
     flow = shop.flow(*flow_command(client))
 
@@ -110,12 +112,14 @@ def test_a_flow_gets_a_finding_in_its_last_step_and_its_replay_passes_after_the_
     assert shop.scan(flow, f"--replay={finding.replay}", repaired=True).passed
 
 
+@pytest.mark.release
 def test_a_finding_is_printed_with_its_line_before_the_scan_ends(shop: Shop) -> None:
     progress = shop.run(shop.flow(*flow_command("curl")), "--check=swallowed_error").stderr
 
     assert "check_out" in progress
 
 
+@pytest.mark.release
 def test_a_sequence_is_a_flow(shop: Shop) -> None:
     sequence = [
         {"path": "/carts", "method": "POST", "capture": {"code": {"jsonPath": "$.code"}}},
@@ -136,6 +140,7 @@ def test_a_sequence_is_a_flow(shop: Shop) -> None:
     )
 
 
+@pytest.mark.release
 def test_no_fault_leaves_data_behind_that_stops_the_next_run(shop: Shop) -> None:
     """A shift cannot start twice. Its steps get resets and lost replies, and the last trial stops the service."""
     checks = ["--check=recovery", "--check=duplicate_write", "--check=partial_write", "--check=shutdown"]
@@ -150,6 +155,7 @@ def test_no_fault_leaves_data_behind_that_stops_the_next_run(shop: Shop) -> None
     assert shop.execute("SELECT * FROM shifts").fetchall() == []
 
 
+@pytest.mark.release
 def test_a_step_that_only_reads_is_also_sent_many_times_at_once(shop: Shop) -> None:
     result = shop.scan(shop.flow(*flow_command("curl")), "--check=leak", "--check=retry_storm")
 
@@ -160,6 +166,7 @@ def test_a_step_that_only_reads_is_also_sent_many_times_at_once(shop: Shop) -> N
     assert needs_flow == {"GET /products": False, "POST /carts": True, CHECKOUT: True}
 
 
+@pytest.mark.release
 def test_work_after_the_response_belongs_to_its_request(shop: Shop) -> None:
     options = [f"--url=POST {shop.url}/newsletters {{}}", "--check=swallowed_error", "--check=duplicate_write"]
 

@@ -51,6 +51,7 @@ def bank(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bank]:
         yield bank
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("action", "check", "kind", "table"),
     [
@@ -88,6 +89,7 @@ def test_a_race_in_a_flow_really_damages_the_data_and_names_the_read_and_the_wri
     assert calls == [(1, "SELECT members"), (2, "SELECT members"), (2, "INSERT members"), (1, "INSERT members")]
 
 
+@pytest.mark.release
 def test_a_replay_lists_the_upsert_of_a_fix_as_not_tested(bank: Bank) -> None:
     request = bank.request("deposit")
     (finding,) = bank.scan(*request, "--check=race_condition").findings
@@ -98,6 +100,7 @@ def test_a_replay_lists_the_upsert_of_a_fix_as_not_tested(bank: Bank) -> None:
     assert [case.reason for case in result.not_tested] == ["unreadable_write"]
 
 
+@pytest.mark.release
 def test_sound_requests_get_no_finding(bank: Bank) -> None:
     actions = ("deposit", "join", "pay", "export", "reward", "note")
 
@@ -108,6 +111,7 @@ def test_sound_requests_get_no_finding(bank: Bank) -> None:
         assert len({case.site.request for case in result.passed if case.check == check}) == len(actions)
 
 
+@pytest.mark.release
 def test_a_service_with_one_thread_is_not_tested_for_races(bank: Bank) -> None:
     result = bank.scan(*bank.request("join"), *CHECKS, variant="single-threaded")
 
@@ -115,6 +119,7 @@ def test_a_service_with_one_thread_is_not_tested_for_races(bank: Bank) -> None:
     assert {case.reason for case in result.not_tested if case.check == "race_condition"} == {Gap.ONE_AT_A_TIME}
 
 
+@pytest.mark.release
 def test_a_late_attempt_of_the_service_belongs_to_the_trial_that_has_caused_it(bank: Bank) -> None:
     result = bank.scan(*bank.request("ship"), "--check=unsafe_retry", "--check=race_condition")
 

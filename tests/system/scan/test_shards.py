@@ -15,7 +15,7 @@ from tests.support.services import deployed_service
 from tests.support.services.real_servers import redis
 from tests.support.services.sample_shops.scans import run_scan, running_peer
 
-pytestmark = [pytest.mark.servers, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.release, pytest.mark.servers, pytest.mark.timeout(300)]
 
 
 def scan_shard(folder: Path, number: int, mode: str, paths: list[str]) -> Path:

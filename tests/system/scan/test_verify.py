@@ -38,6 +38,7 @@ def test_verify_decides_what_the_scan_can_only_note(tmp_path):
         assert not scan(verify, repaired=True, name="samples/separate-commits-repaired").findings
 
 
+@pytest.mark.release
 def test_a_saved_verification_that_fails_without_faults_is_an_error(tmp_path):
     config = tmp_path / "scan.yaml"
     config.write_text("verify: sh -c 'echo no such table >&2; exit 3'\ntimeout: 2s\n")

@@ -97,20 +97,19 @@ def queue(tmp_path: Path, ports: tuple[int, int]) -> Queue:
     return Queue(tmp_path, *ports)
 
 
-@pytest.mark.gate
 def test_a_sound_worker_passes_even_if_the_producer_gets_the_faults(queue: Queue) -> None:
     report, trials = queue.counted_scan("sound", "--trial=resets", "--trial=kill", "--fault-producer", code=0)
     assert [trial.trial.name for trial in trials] == ["resets", "kill"]
     assert not report.not_tested
 
 
-@pytest.mark.gate
 def test_stranded_jobs_are_blamed_on_their_own_trial(queue: Queue) -> None:
     report, (restart, _) = queue.counted_scan("strands", "--trial=restart", "--recover-within=3s", code=1)
     assert [finding.fingerprint for finding in report.findings] == ["unfinished_jobs:redis:error"]
     assert 0 < restart.not_done < restart.backlog
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("mode", "trial"), [("pops", "kill"), ("pops", "stop"), ("naps", "kill"), ("pops-two-queues", "lost_reply LPOP")]
 )
@@ -120,11 +119,13 @@ def test_a_fault_meets_a_job_although_most_moments_and_calls_have_none(queue: Qu
     assert not result.may_have_missed_jobs
 
 
+@pytest.mark.release
 def test_a_lost_reply_that_affects_no_call_has_not_met_a_job(queue: Queue) -> None:
     _, (result,) = queue.counted_scan("naps", "--trial=lost_reply EXISTS", code=4)
     assert result.may_have_missed_jobs
 
 
+@pytest.mark.release
 def test_a_restart_of_a_stalled_worker_does_not_hide_its_backlog(queue: Queue) -> None:
     report, (restart, _) = queue.counted_scan("stalls", "--trial=restart", "--recover-within=3s", code=1)
     assert [finding.fingerprint for finding in report.findings] == ["recovery:redis:worker_stalled"]
@@ -132,6 +133,7 @@ def test_a_restart_of_a_stalled_worker_does_not_hide_its_backlog(queue: Queue) -
     assert queue.errors.count("Found:") == 1
 
 
+@pytest.mark.release
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     ("mode", "repaired_mode", "trial", "check"),
@@ -156,11 +158,13 @@ def test_a_weakness_replays_until_it_is_repaired(
         queue.scan(repaired_mode, f"--replay={finding.replay}", code=0)
 
 
+@pytest.mark.release
 def test_a_recovery_that_is_too_late_for_the_second_restart_does_not_pass(queue: Queue) -> None:
     _, (restart, _) = queue.counted_scan("backs-off", "--trial=restart", "--recover-within=5s", code=1)
     assert (restart.injections, restart.worker) == (1, WorkerState.STALLED)
 
 
+@pytest.mark.release
 def test_jobs_that_are_repeated_without_a_fault_are_not_blamed_on_one(queue: Queue) -> None:
     producer = shlex.join(["sh", "-c", 'while read id; do echo "$id $id" >>done.log; echo ok; done'])
     output = queue.scan("sound", "--exactly-once", code=4, producer=producer)

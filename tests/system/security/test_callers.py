@@ -10,8 +10,6 @@ import pytest
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
 from tests.support.secure_cluster import run_cli
 
-pytestmark = pytest.mark.gate
-
 
 @pytest.fixture
 def peer(cluster: Cluster) -> PeerProcess:
@@ -23,6 +21,7 @@ def peer(cluster: Cluster) -> PeerProcess:
     return process
 
 
+@pytest.mark.gate
 def test_a_token_and_a_login_call_from_elsewhere(peer: PeerProcess, tmp_path: Path) -> None:
     local_address = f"127.0.0.1:{peer.api}"
     remote_address = f"127.0.0.2:{peer.api}"

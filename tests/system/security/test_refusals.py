@@ -28,8 +28,6 @@ from tests.support.requirements import require_programs
 from tests.support.secure_cluster import create_join_token, curl, run_cli, write_trusted_cas
 from tests.system.torture.machines import build_wall_clock
 
-pytestmark = pytest.mark.gate
-
 YEAR = 365 * 86_400
 
 
@@ -127,6 +125,7 @@ def raft_context(trusted: Path, chain: Path) -> ssl.SSLContext:
     return context
 
 
+@pytest.mark.gate
 def test_a_member_cannot_speak_as_another_one(cluster: Cluster) -> None:
     cluster.start(3)
     first, second, third = (cluster[f"node-{number}"] for number in (1, 2, 3))
@@ -148,6 +147,7 @@ def test_a_member_cannot_speak_as_another_one(cluster: Cluster) -> None:
     first.post("/api/v1/nodes/node-1/uncordon")
 
 
+@pytest.mark.gate
 def test_certificates_of_another_cluster_open_neither_port(cluster: Cluster, tmp_path: Path) -> None:
     peer = cluster.start(1)["node-1"]
     trusted = write_trusted_cas(peer, cluster.root / "ca.pem")

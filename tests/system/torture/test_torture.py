@@ -1,6 +1,6 @@
 """The torture test: five peers on five simulated machines must keep every guarantee under every disturbance.
 
-`make torture MINUTES=10` runs it for longer, with a new seed each time. SEED=n repeats a run.
+RAFTCHAOS_TORTURE_MINUTES=10 runs it for longer, with a new seed each time. RAFTCHAOS_TORTURE_SEED=n repeats a run.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Each function or class states one rule and what the library does instead. Section numbers refer to the Raft paper, and
 "dissertation" refers to Ongaro's dissertation. Each correction has a test in
-`tests/unit/cluster/consensus/test_corrections.py`, and `make mutants` checks that the test fails without the
+`tests/unit/cluster/consensus/test_corrections.py`, and `.ci/run mutants` checks that the test fails without the
 correction.
 
 The *journal* stores the log, and its `stable_index` is the last entry that is synced to disk. A *tick* is one call in

@@ -33,7 +33,7 @@ from raftchaos.testing.shared_peer import join_shared_peer
 from tests.support.requirements import require
 from tests.support.services.forward_proxy import forward_proxy, serving
 
-pytestmark = [pytest.mark.gate, pytest.mark.usefixtures("closing_connections")]
+pytestmark = pytest.mark.usefixtures("closing_connections")
 
 TIMEOUT_SECONDS = 60
 BUCKET_HOSTS = ("a.s3.test", "b.s3.test", "s3.test", "a.b.s3.test")

@@ -25,7 +25,7 @@ from raftchaos.testing.chaos import Chaos
 from tests.support.processes.capture_driver import PROGRAM, GreetingServer, ProgramDriver, has_exited
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.gate, pytest.mark.usefixtures("closing_connections")]
+pytestmark = pytest.mark.usefixtures("closing_connections")
 
 WITHOUT_PIDFD_GETFD = """
 import ctypes, os, struct, sys

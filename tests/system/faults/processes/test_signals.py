@@ -12,8 +12,6 @@ from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.target_processes import TargetProcesses, process_state, target_name
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.gate
-
 # ---- kill
 
 

@@ -156,7 +156,6 @@ async def app(world: ProxyProcessDriver) -> AsyncIterator[tuple[web.Application,
 
 
 @pytest.mark.timing
-@pytest.mark.gate
 async def test_websocket_messages_are_dropped_delayed_and_damaged(
     world: ProxyProcessDriver, app: tuple[web.Application, str]
 ) -> None:

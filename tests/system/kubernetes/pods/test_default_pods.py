@@ -16,7 +16,7 @@ from tests.support.real_kubernetes.operator_driver import experiment_resource
 from tests.support.real_kubernetes.pod_cluster import PodCluster
 from tests.support.real_kubernetes.pod_shop import PodShop
 
-pytestmark = [pytest.mark.root, pytest.mark.kubernetes, pytest.mark.timeout(300, func_only=True)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.kubernetes, pytest.mark.timeout(300, func_only=True)]
 
 LATENCY = {"name": "test", "scenario": "latency"}
 DELAY_SECONDS = 0.1

@@ -12,7 +12,7 @@ from tests.support.real_kubernetes.api_server import ROOT
 from tests.support.real_kubernetes.pod_cluster import PodCluster
 from tests.support.real_kubernetes.pod_shop import PodShop
 
-pytestmark = [pytest.mark.root, pytest.mark.kubernetes, pytest.mark.timeout(300, func_only=True)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.kubernetes, pytest.mark.timeout(300, func_only=True)]
 
 STEADY = {"name": "up", "type": "tcp", "parameters": {"address": "web.shop:80"}, "failureThreshold": 1}
 

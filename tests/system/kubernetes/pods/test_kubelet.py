@@ -17,7 +17,7 @@ from tests.support.real_kubernetes.images import ETCD_IMAGE, pack_static_program
 from tests.support.real_kubernetes.pod_cluster import PodCluster
 from tests.support.real_kubernetes.pod_shop import NAMESPACE, PodShop
 
-pytestmark = [pytest.mark.root, pytest.mark.kubernetes, pytest.mark.timeout(400, func_only=True)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.kubernetes, pytest.mark.timeout(400, func_only=True)]
 
 _FRONT: Final = """
 import http.server, urllib.request

@@ -24,7 +24,7 @@ from tests.support.real_kubernetes.pod_cluster import PodCluster
 from tests.support.requirements import require_programs
 from tests.system.dashboards.scraping import SHIPPED
 
-pytestmark = [pytest.mark.root, pytest.mark.kubernetes, pytest.mark.timeout(300, func_only=True)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.kubernetes, pytest.mark.timeout(300, func_only=True)]
 
 VALUES = {"$__rate_interval": "10s", "$__range": "60s", "$job": ".+", "$instance": ".+"}
 """The dashboard's variables, with "All" selected in each."""

@@ -11,7 +11,7 @@ from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.pod_cluster import PodCluster
 from tests.support.real_kubernetes.pod_shop import NAMESPACE, PodShop
 
-pytestmark = [pytest.mark.root, pytest.mark.kubernetes, pytest.mark.timeout(300, func_only=True)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.kubernetes, pytest.mark.timeout(300, func_only=True)]
 
 SCALE_TO_ONE = {"name": "one is left", "scenario": "scale", "durationSeconds": 120, "parameters": {"replicas": 1}}
 

@@ -7,7 +7,7 @@ import pytest
 from tests.support.real_kubernetes.api_server import RbacPermission, granted_permissions, used_permissions
 from tests.support.real_kubernetes.pod_cluster import PodCluster
 
-pytestmark = [pytest.mark.root, pytest.mark.kubernetes, pytest.mark.timeout(300, func_only=True)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.kubernetes, pytest.mark.timeout(300, func_only=True)]
 
 
 def test_the_peers_have_used_all_their_rights_and_have_no_more(pods: PodCluster) -> None:

@@ -12,7 +12,7 @@ from tests.support.real_kubernetes.kubectl import Json
 from tests.support.real_kubernetes.pod_cluster import PodCluster
 from tests.support.real_kubernetes.pod_shop import NAMESPACE, PodShop
 
-pytestmark = [pytest.mark.root, pytest.mark.kubernetes, pytest.mark.timeout(300, func_only=True)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.kubernetes, pytest.mark.timeout(300, func_only=True)]
 
 SELECTOR = {"app": "meshed"}
 

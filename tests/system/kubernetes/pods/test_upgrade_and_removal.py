@@ -16,7 +16,7 @@ from tests.support.real_kubernetes.kubectl import Json
 from tests.support.real_kubernetes.pod_cluster import PodCluster, container_pid
 from tests.support.real_kubernetes.pod_shop import PodShop
 
-pytestmark = [pytest.mark.root, pytest.mark.kubernetes, pytest.mark.timeout(600, func_only=True)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.kubernetes, pytest.mark.timeout(600, func_only=True)]
 
 VOTERS = ("raftchaos-0", "raftchaos-1", "raftchaos-2")
 

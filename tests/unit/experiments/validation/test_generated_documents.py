@@ -6,15 +6,16 @@ Each document must resolve to an experiment, or be refused with the location of 
 from __future__ import annotations
 
 import json
-import os
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftchaos.common.errors import InvalidDocument
 from raftchaos.experiments.spec.variables import VariableOverrides
 from raftchaos.experiments.validation.loader import load_files, parse_submission, resolve
+from tests.support.sweeps import sweep
 
 EXPRESSION_TEXTS = """
 ms|slow.ms|slow['ms']|ms + 1|ms ~ 's'|ms * 2|list[0]|list[9]|zone == 'eu'|not ms|true|false|none|nobody|1 / 0||{%|
@@ -65,9 +66,12 @@ SPEC = _mapping(
 )
 
 
-@settings(max_examples=int(os.environ.get("RAFTCHAOS_DOCUMENTS", "200")), deadline=None)
-@given(SPEC)
-def test_a_document_resolves_or_is_refused_with_a_location(spec: dict[str, Any]) -> None:
+@pytest.mark.parametrize("count", sweep([200, 2000], quick=[200]))
+def test_a_document_resolves_or_is_refused_with_a_location(count: int) -> None:
+    settings(max_examples=count)(given(SPEC)(check_document))()
+
+
+def check_document(spec: dict[str, Any]) -> None:
     document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "a"}, "spec": spec}
     problems: list[dict[str, Any]] = []
     try:

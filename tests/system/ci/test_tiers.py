@@ -1,0 +1,153 @@
+"""Tests that CI runs every test in exactly one tier, and reports every failure."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from collections import Counter
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+import yaml
+
+from tests.support.paths import REPOSITORY_ROOT
+from tests.support.requirements import require_programs
+
+MAX_MAKE_TARGETS = 15
+COLLECTION_TIMEOUT_SECONDS = 900
+"""The collection imports every test module, and competes for the processor with clusters and browsers."""
+REPETITION = re.compile(r" --(runs|busy|seeds|userland-proxy)\b")
+"""The options with which a suite runs tests again, under other conditions."""
+
+
+class Suite(NamedTuple):
+    """A line of `.ci/suites`."""
+
+    tier: str
+    name: str
+    command: str
+
+
+def read(path: str) -> str:
+    return (REPOSITORY_ROOT / path).read_text()
+
+
+SUITES = [Suite(*line.split(maxsplit=2)) for line in re.findall(r"^[a-z].*", read(".ci/suites"), re.M)]
+
+
+def run(command: list[str], timeout_seconds: float = 300) -> subprocess.CompletedProcess[str]:
+    """Run a command in the repository, without the options of a make that runs this test."""
+    return subprocess.run(
+        command,
+        cwd=REPOSITORY_ROOT,
+        env={name: value for name, value in os.environ.items() if name != "MAKEFLAGS"},
+        capture_output=True,
+        text=True,
+        timeout=timeout_seconds,
+        check=False,
+    )
+
+
+def pytest_arguments_of(suite: Suite) -> list[list[str]]:
+    """Return the arguments of each pytest command that a suite would run."""
+    commands = suite.command.removesuffix(" &")
+    if commands.startswith("make ") and "pytest" not in commands:
+        dry_run = run([*shlex.split(commands), "--dry-run"])
+        assert dry_run.returncode == 0, dry_run.stderr
+        commands = dry_run.stdout
+    return [shlex.split(arguments) for arguments in re.findall(r"\bpytest (.+)", commands)]
+
+
+def collected_tests(argument_lists: list[list[str]]) -> list[set[str]]:
+    """Return, for each list of arguments, the IDs of the tests that pytest selects."""
+    command = [sys.executable, "-m", "tests.system.ci.collection", json.dumps(argument_lists)]
+    collection = run(command, COLLECTION_TIMEOUT_SECONDS)
+    assert collection.returncode == 0, collection.stderr
+    return [set(test_ids) for test_ids in json.loads(collection.stdout)]
+
+
+@pytest.mark.timeout(COLLECTION_TIMEOUT_SECONDS)
+def test_every_test_is_in_exactly_one_suite_and_so_in_one_tier() -> None:
+    commands = [(suite, arguments) for suite in SUITES for arguments in pytest_arguments_of(suite)]
+    all_tests, *selections = collected_tests([["tests"], *(arguments for _, arguments in commands)])
+
+    suite_counts: Counter[str] = Counter()
+    for (suite, _), selection in zip(commands, selections, strict=True):
+        assert selection, f"the suite {suite.name} selects no test"
+        if not REPETITION.search(suite.command):
+            suite_counts.update(selection)
+    assert {test: suite_counts[test] for test in all_tests if suite_counts[test] != 1} == {}, "correct .ci/suites"
+
+
+@pytest.mark.gate
+def test_the_gate_has_a_test_of_each_guarantee() -> None:
+    page = read("docs/explanations/guarantees.md")
+    named_tests = dict(re.findall(r"^\| (G\d+) \| `(\S+)` \|$", page, re.M))
+    assert list(named_tests) == re.findall(r"^## (G\d+) ", page, re.M)
+
+    test_ids = {f"tests/system/{test}" for test in named_tests.values()}
+    (gate_tests,) = collected_tests([["-m", "gate", *{test_id.partition("::")[0] for test_id in test_ids}]])
+
+    assert test_ids <= {test_id.partition("[")[0] for test_id in gate_tests}
+
+
+@pytest.mark.gate
+def test_the_hosted_workflow_runs_every_suite() -> None:
+    jobs = yaml.safe_load(read(".github/workflows/suites.yaml"))["jobs"]
+    suites_in_container = jobs.pop("suite")["strategy"]["matrix"]["suite"]
+    # The job `compose` runs all of tests/compose.
+    names = {"gate" if suite.tier == "gate" else re.sub("^compose-.*", "compose", suite.name) for suite in SUITES}
+    assert {*suites_in_container, *jobs} == names
+
+
+@pytest.mark.gate
+def test_the_guide_for_contributors_says_when_to_run_each_suite_of_the_release_tier() -> None:
+    cells = re.findall(r"^\| (`[a-z`, -]+`) \|", read("CONTRIBUTING.md"), re.M)
+    assert set(re.findall("[a-z-]+", " ".join(cells))) == {suite.name for suite in SUITES if suite.tier == "release"}
+
+
+@pytest.mark.gate
+def test_make_help_lists_all_of_the_few_targets() -> None:
+    listed = re.findall(r"^make (\S+)", run(["make", "help"]).stdout, re.M)
+    assert {*listed, "help"} == set(re.findall(r"^([a-z-]+):", read("Makefile"), re.M))
+    assert len(listed) <= MAX_MAKE_TARGETS
+
+
+@pytest.mark.gate
+@pytest.mark.parametrize(
+    ("arguments", "exit_code", "summary"),
+    [
+        ([], 0, "passed waits, passed signals"),
+        (["full"], 1, "passed waits, passed signals, FAILED background, passed other"),
+        (["release"], 1, "passed waits, passed signals, FAILED background, passed other, FAILED last"),
+        (["background"], 1, "FAILED background"),
+        (["last", "other"], 1, "passed other, FAILED last"),
+        (["gate", "unknown"], 2, ""),
+    ],
+)
+def test_a_run_reports_all_of_its_suites(tmp_path: Path, arguments: list[str], exit_code: int, summary: str) -> None:
+    require_programs("micromamba")
+    scripts = tmp_path / ".ci"
+    scripts.mkdir()
+    shutil.copy(REPOSITORY_ROOT / ".ci/run", scripts)
+    (scripts / "install-packages").touch()
+    (scripts / "suites").write_text(
+        "gate     waits       timeout 60 sh -c 'until [ -e signal ]; do sleep 0.1; done' &\n"
+        "gate     signals     touch signal\n"
+        "full     background  exit 3 &\n"
+        "full     other       true\n"
+        "release  last        false\n"
+    )
+    (tmp_path / "Makefile").write_text(".venv/.ready:\n")
+
+    result = run(["bash", str(scripts / "run"), *arguments])
+
+    assert result.returncode == exit_code, result.stderr
+    outcomes = re.findall(r"^(passed|FAILED) .* (\S+)$", result.stdout.partition("==== summary")[2], re.M)
+    assert ", ".join(map(" ".join, outcomes)) == summary
