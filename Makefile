@@ -93,7 +93,7 @@ bench: $(READY)
 	$(BIN)/python benchmarks/fairness.py
 	$(BIN)/python benchmarks/rest.py
 	$(BIN)/python benchmarks/verdicts.py
-	$(BIN)/python benchmarks/scan.py demo wide
+	$(BIN)/python benchmarks/scan.py
 
 # The image is built from Debian 12 packages, without Docker. Elsewhere, use: docker build -f deploy/Dockerfile -t raftchaos:0.2.0 .
 $(IMAGE): $(READY) deploy/Dockerfile $(wildcard $(shell git ls-files raftchaos cli deploy/image 2> /dev/null))

@@ -1,1 +1,1 @@
-"""The parts of `scan.py`: the scanned services, and the measurement of a single run."""
+"""The parts of `scan.py`: the scanned service, the measurement of one scan, and the stored figures."""

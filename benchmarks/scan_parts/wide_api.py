@@ -17,6 +17,7 @@ import os
 import string
 import uuid
 from http import HTTPStatus
+from pathlib import Path
 from typing import Any
 
 import httpx
@@ -26,6 +27,7 @@ from fastapi import FastAPI, HTTPException, Request
 from fastapi.responses import JSONResponse
 from sqlalchemy.exc import SQLAlchemyError
 from sqlalchemy.orm import Session
+from starlette.types import Receive, Scope, Send
 
 CACHE_TIMEOUT_SECONDS = 1
 PROVIDER_TIMEOUT_SECONDS = 2
@@ -166,6 +168,13 @@ async def _ping() -> str:
 @app.exception_handler(json.JSONDecodeError)
 def _report_unavailable(_: Request, error: Exception) -> JSONResponse:
     return JSONResponse({"error": type(error).__name__}, HTTPStatus.SERVICE_UNAVAILABLE)
+
+
+async def counted_app(scope: Scope, receive: Receive, send: Send) -> None:
+    """Run `app`, and add a line to `events.log`: "lifespan" for each start, and "http" for each request."""
+    with Path("events.log").open("a") as events:  # noqa: ASYNC230 - A thread would add to the pool that is scanned.
+        print(scope["type"], file=events)
+    await app(scope, receive, send)
 
 
 def create_resources(count: int) -> list[Resource]:
