@@ -43,6 +43,17 @@ def reduce_garbage_collection() -> None:
     gc.set_threshold(100_000)
 
 
+def defer_signals_of_peer() -> None:
+    """Block SIGTERM and SIGINT if the command is `raftchaos peer`, which unblocks them once it has its handler.
+
+    They would otherwise end it during its imports, and leave running the proxies that it was about to take over.
+    """
+    if sys.argv[1:2] == ["peer"]:
+        import signal
+
+        signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGTERM, signal.SIGINT))
+
+
 def start() -> int:
     """Run the command line; this is the entry point of the installed `raftchaos` script.
 
@@ -51,6 +62,7 @@ def start() -> int:
     if sys.platform == "win32":
         print("error: raftchaos does not run on Windows itself; install and run it in WSL", file=sys.stderr)
         return _EXIT_UNUSABLE_MACHINE
+    defer_signals_of_peer()
     reduce_garbage_collection()
     try:
         from raftchaos.cli.main import run_and_exit

@@ -6,14 +6,14 @@ Commands are imported on first use, so that `raftchaos --help` imports little mo
 from __future__ import annotations
 
 import contextlib
-import gc
 import os
 import sys
 
-if __name__ == "__main__":
-    # Collect garbage less often, which speeds up the imports. The installed command does this in `raftchaos.cli.start`,
-    # which `python -m` bypasses.
-    gc.set_threshold(100_000)
+from raftchaos.cli import EXIT_INTERRUPTED, defer_signals_of_peer, reduce_garbage_collection
+
+if __name__ == "__main__":  # The installed command does this in `raftchaos.cli.start`, which `python -m` bypasses.
+    defer_signals_of_peer()
+    reduce_garbage_collection()
 # The current folder may contain untrusted modules, so it is removed from the import path. Python puts it there under
 # `python -m`, and also if PYTHONPATH has an empty entry.
 if __name__ == "__main__" and not sys.flags.safe_path:
@@ -32,7 +32,6 @@ from typing import NoReturn
 import click
 
 from raftchaos._version import VERSION
-from raftchaos.cli import EXIT_INTERRUPTED
 from raftchaos.cli.error_text import complete_hint, format_error, usage_error
 from raftchaos.common.errors import HostEnvironmentError, InvalidDocument, RaftchaosError, UsageError
 from raftchaos.common.hints import DidYouMean, Hint, RunCommand

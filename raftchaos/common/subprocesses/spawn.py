@@ -177,15 +177,8 @@ def start_user_command(command: Sequence[bytes], environment: Mapping[bytes, byt
     return subprocess.Popen(command, env=environment, **options)
 
 
-def replace_this_process(
-    command: Sequence[str], environment: Mapping[str, str], blocked_signals: Sequence[signal.Signals]
-) -> NoReturn:
-    """Execute a program in this process, which keeps only its standard streams. Raises OSError.
-
-    The `blocked_signals` stay pending until the program unblocks them.
-    """
-    reset_inherited_state()
-    signal.pthread_sigmask(signal.SIG_BLOCK, blocked_signals)
+def replace_this_process(command: Sequence[str], environment: Mapping[str, str]) -> NoReturn:
+    """Execute a program in this process. Call `reset_inherited_state` first. Raises OSError."""
     resolved_command = _resolve_command(command)
     os.execve(resolved_command[0], resolved_command, environment)
 

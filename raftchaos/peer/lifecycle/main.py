@@ -12,7 +12,7 @@ import gc
 import logging
 import resource
 import signal
-from collections.abc import Coroutine, Sequence
+from collections.abc import Coroutine
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -32,7 +32,7 @@ from raftchaos.peer.config import PeerSettings
 from raftchaos.peer.lifecycle.membership import open_replica
 from raftchaos.peer.lifecycle.reload import Invocation, Reloader
 from raftchaos.peer.lifecycle.shutdown import await_unwrapped
-from raftchaos.peer.lifecycle.stop_signals import STOP_SIGNALS, set_shutdown_deadline
+from raftchaos.peer.lifecycle.stop_signals import StopSignals, set_shutdown_deadline
 from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.peer.wiring import Peer
 from raftchaos.proxy.control.inherited import shut_down_inherited
@@ -55,7 +55,7 @@ def run(
     settings: PeerSettings,
     directory: DataDirectory,
     token_text: str,
-    early_signals: Sequence[signal.Signals],
+    stop_signals: StopSignals,
     *,
     invocation: Invocation | None = None,
     eager: bool = False,
@@ -65,7 +65,7 @@ def run(
 
     Args:
         token_text: The token for joining a cluster, taken from the environment. It is empty if there is none.
-        early_signals: Receives the stop signals that arrive before the event loop handles them.
+        stop_signals: The handler of those signals, which the caller has installed.
         invocation: How the peer is started again after a reload, or None if it cannot be reloaded.
         eager: Whether to start the child processes for document validation and for probes immediately. By default, they
             start on demand.
@@ -81,18 +81,20 @@ def run(
         LOGGER.warning(
             "--insecure: anyone who can connect to %s or %s controls this peer", settings.listen, settings.raft_listen
         )
-    with asyncio.Runner(loop_factory=new_event_loop) as runner:
-        stop_requested = asyncio.Event()
-        reloader = Reloader(settings, invocation, partial(_request_stop, stop_requested))
-
-        async def run_with_signal_handlers() -> None:
-            _install_signal_handlers(stop_requested, reloader, early_signals)
-            await _run(settings, directory, token_text, usage_lock, stop_requested, reloader, eager=eager)
-
-        runner.run(run_with_signal_handlers())
-    if reloader.is_cancelled:  # The signal may have come before the peer had control of its proxies, or after.
-        shut_down_inherited(settings.proxy_socket)
-    return reloader.is_requested
+    try:
+        with asyncio.Runner(loop_factory=new_event_loop) as runner:
+            stop_requested = asyncio.Event()
+            reloader = Reloader(settings, invocation, partial(_request_stop, stop_requested))
+            loop = runner.get_loop()
+            stop_for_good = partial(_stop_for_good, stop_requested, reloader)
+            with stop_signals.reported_to(lambda cause: loop.call_soon_threadsafe(stop_for_good, cause)):
+                runner.run(_run(settings, directory, token_text, usage_lock, stop_requested, reloader, eager=eager))
+    finally:
+        # The signal may have come before the peer had control of its proxies, or after it had left them running.
+        is_stopped = stop_signals.received is not None
+        if is_stopped:
+            shut_down_inherited(settings.proxy_socket)
+    return reloader.is_requested and not is_stopped
 
 
 def _raise_descriptor_limit() -> None:
@@ -177,18 +179,10 @@ def _stop_without_owners(usage_lock: UsageLock, owners_lock: UsageLock, stop_req
         )
 
 
-def _install_signal_handlers(
-    stop_requested: asyncio.Event, reloader: Reloader, early_signals: Sequence[signal.Signals]
-) -> None:
-    def on_signal(number: signal.Signals) -> None:
-        LOGGER.info("%s: shutting down", number.name)
-        reloader.cancel()
-        _request_stop(stop_requested)
-
-    for number in STOP_SIGNALS:
-        asyncio.get_running_loop().add_signal_handler(number, on_signal, number)
-    if early_signals:
-        on_signal(early_signals[0])
+def _stop_for_good(stop_requested: asyncio.Event, reloader: Reloader, cause: signal.Signals) -> None:
+    LOGGER.info("%s: shutting down", cause.name)
+    reloader.cancel()
+    stop_requested.set()
 
 
 def _request_stop(stop_requested: asyncio.Event) -> None:

@@ -29,7 +29,7 @@ from raftchaos.common.subprocesses import spawn
 from raftchaos.common.text import join_names
 from raftchaos.peer.agent.proxy_config import listen_on, parse_configured_proxy, validate_proxy
 from raftchaos.peer.config import PeerSettings
-from raftchaos.peer.lifecycle.stop_signals import STOP_SIGNALS
+from raftchaos.peer.lifecycle.stop_signals import StopSignals
 from raftchaos.peer.toxiproxy.config_file import read_definitions
 from raftchaos.proxy.control.inherited import inherited_proxy_addresses
 
@@ -57,14 +57,16 @@ class Invocation:
             return cls((os.path.abspath(sys.argv[0]), *sys.argv[1:]), environment)
         return cls((sys.executable, *sys.orig_argv[1:]), environment)
 
-    def execute(self) -> NoReturn:
+    def execute(self, stop_signals: StopSignals) -> NoReturn:
         """Replace this process by a new start of the same command. Raises `HostEnvironmentError`."""
         child_pids = " ".join(str(child.pid) for child in psutil.Process().children())
-        signal.alarm(0)  # The deadline of the shutdown would otherwise kill the new program.
         for handler in logging.getLogger().handlers:
             handler.flush()
+        spawn.reset_inherited_state()
+        stop_signals.defer_to_next_program()
+        signal.alarm(0)  # The deadline of the shutdown would otherwise kill the new program.
         try:
-            spawn.replace_this_process(self.command, {**self.environment, _CHILDREN_VARIABLE: child_pids}, STOP_SIGNALS)
+            spawn.replace_this_process(self.command, {**self.environment, _CHILDREN_VARIABLE: child_pids})
         except OSError as error:
             raise HostEnvironmentError(
                 f"cannot execute {self.command[0]}: {error.strerror}",

@@ -12,7 +12,6 @@ import gc
 import importlib
 import logging
 import os
-import signal
 from typing import Final
 
 from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, UnsupportedFormat
@@ -26,7 +25,7 @@ from raftchaos.faults.journal.mirror import JournalMirror
 from raftchaos.faults.reaper.supervisor import restore_journal, start_reaper, start_reaper_for_dead_main
 from raftchaos.peer.agent.data_directory import DataDirectory
 from raftchaos.peer.config import TOXIPROXY_TOKEN_VARIABLE, PeerSettings
-from raftchaos.peer.lifecycle.stop_signals import remember_stop_signals
+from raftchaos.peer.lifecycle.stop_signals import StopSignals
 
 JOIN_TOKEN_VARIABLE: Final = "RAFTCHAOS_JOIN_TOKEN"
 LOGGER = logging.getLogger(__name__)
@@ -43,13 +42,11 @@ def run_peer(settings: PeerSettings, *, eager: bool = False, usage_lock: UsageLo
     Raises:
         RaftchaosError: If an error stops the peer.
     """
-    with remember_stop_signals() as early_signals:
-        return _run_peer(settings, early_signals, eager=eager, usage_lock=usage_lock)
+    with StopSignals().handled() as stop_signals:
+        return _run_peer(settings, stop_signals, eager=eager, usage_lock=usage_lock)
 
 
-def _run_peer(
-    settings: PeerSettings, early_signals: list[signal.Signals], *, eager: bool, usage_lock: UsageLock | None
-) -> int:
+def _run_peer(settings: PeerSettings, stop_signals: StopSignals, *, eager: bool, usage_lock: UsageLock | None) -> int:
     original_environment = dict(os.environ)
     # Remove the tokens first, so that no child process inherits them.
     token_text = os.environ.pop(JOIN_TOKEN_VARIABLE, "")
@@ -94,7 +91,7 @@ def _run_peer(
                 settings,
                 directory,
                 token_text,
-                early_signals,
+                stop_signals,
                 invocation=invocation,
                 eager=eager,
                 usage_lock=usage_lock,
@@ -102,7 +99,7 @@ def _run_peer(
         finally:
             directory.close()
         if is_reload and invocation is not None:
-            invocation.execute()
+            invocation.execute(stop_signals)
     except RaftchaosError as error:
         if settings.log_format == logs.JSON_FORMAT:  # With other formats, the caller prints the error.
             LOGGER.critical("%s is exiting: %s", settings.name, error)

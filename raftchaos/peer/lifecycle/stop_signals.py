@@ -1,14 +1,15 @@
-"""Keeps SIGTERM and SIGINT from ending a peer that is still starting.
+"""Handles SIGTERM and SIGINT from the start of a peer until its process ends or is replaced.
 
-Such a peer may have inherited proxy processes, which it must close when it is stopped. So a signal that arrives before
-the event loop handles it is remembered. During a reload, the signals are blocked until the new code can remember them.
+A peer may own proxy processes before its event loop runs and after it has ended, and must close them when it is
+stopped. So one handler covers all that time, rather than those of the event loop. The signals are blocked while the
+command line starts and during a reload, until the new code has its own handler.
 """
 
 from __future__ import annotations
 
 import contextlib
 import signal
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from raftchaos.common import limits
@@ -21,19 +22,44 @@ def set_shutdown_deadline() -> None:
     signal.alarm(limits.SHUTDOWN_TIMEOUT)
 
 
-@contextlib.contextmanager
-def remember_stop_signals() -> Iterator[list[signal.Signals]]:
-    """Yield a list, to which each stop signal is added until other handlers are installed."""
-    received: list[signal.Signals] = []
+class StopSignals:
+    """Remembers the first stop signal, and tells a listener about it."""
 
-    def remember(number: int, _frame: object) -> None:
-        if not received:
-            set_shutdown_deadline()
-        received.append(signal.Signals(number))
+    def __init__(self) -> None:
+        self.received: signal.Signals | None = None
+        self._listener: Callable[[signal.Signals], object] | None = None
 
-    previous_handlers = {number: signal.signal(number, remember) for number in STOP_SIGNALS}
-    try:
-        yield received
-    finally:
-        for number, handler in previous_handlers.items():
-            signal.signal(number, handler)
+    @contextlib.contextmanager
+    def handled(self) -> Iterator[StopSignals]:
+        """Handle the stop signals during the block."""
+        previous_handlers = {number: signal.signal(number, self._handle) for number in STOP_SIGNALS}
+        try:
+            yield self
+        finally:
+            for number, handler in previous_handlers.items():
+                signal.signal(number, handler)
+
+    @contextlib.contextmanager
+    def reported_to(self, listener: Callable[[signal.Signals], object]) -> Iterator[None]:
+        """Call `listener` if a signal has arrived or arrives during the block. It may run within a signal handler."""
+        self._listener = listener
+        try:
+            if self.received is not None:
+                listener(self.received)
+            yield
+        finally:
+            self._listener = None
+
+    def defer_to_next_program(self) -> None:
+        """Block the stop signals, and make one that has arrived pending again, so that it outlasts `exec`."""
+        signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
+        if self.received is not None:
+            signal.raise_signal(self.received)
+
+    def _handle(self, number: int, _frame: object) -> None:
+        if self.received is not None:
+            return
+        self.received = signal.Signals(number)
+        set_shutdown_deadline()
+        if self._listener is not None:
+            self._listener(self.received)

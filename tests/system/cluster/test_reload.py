@@ -23,6 +23,15 @@ from tests.support.processes.kept_alive import KeptAliveHttp, SteadyTraffic, rel
 from tests.support.processes.stuck_plugin import write_stuck_plugin
 
 NAME = "node-1"
+SIGNAL_AFTER_EVENT_LOOP = """
+import signal, sys
+
+def signal_before_exec(frame, event, _):
+    if event == "call" and frame.f_code.co_qualname == "Invocation.execute":
+        signal.raise_signal(signal.SIGTERM)
+
+sys.settrace(signal_before_exec)
+"""
 
 
 class CopiedPeer(PeerProcess):
@@ -196,6 +205,27 @@ def test_a_signal_during_a_reload_stops_the_peer_for_good(peer: CopiedPeer, clie
     assert "closing the proxy web" in peer.output()
     peer.wait_childless()
     assert client.ask() != 200
+
+
+def test_a_signal_just_before_the_new_code_starts_is_not_lost(shop: Shop, cluster: Cluster) -> None:
+    cluster.peers[NAME] = peer = CopiedPeer(NAME, cluster.root, shop.proxies(NAME))
+    peer.command()  # This creates the copy.
+    peer.version_file.write_text(SIGNAL_AFTER_EVENT_LOOP + peer.version_file.read_text())
+    peer.start()
+    cluster.wait_ready()
+    peer.post("/api/v1/reload", timeout=60)
+    assert peer.wait_exit(60) == 0
+    assert "closing the proxy web" in peer.output()
+    peer.wait_childless()
+
+
+def test_a_signal_while_a_killed_peer_starts_again_closes_its_proxies(peer: CopiedPeer) -> None:
+    peer.kill()
+    command_file = peer.version_file.parent / "cli" / "commands" / "peer.py"
+    command_file.write_text(command_file.read_text() + "import signal\nsignal.raise_signal(signal.SIGTERM)\n")
+    assert peer.start().wait_exit(60) == 0
+    assert "closing the proxy web" in peer.output()
+    peer.wait_childless()
 
 
 def test_peers_that_reload_together_change_their_protocol_without_losing_traffic(

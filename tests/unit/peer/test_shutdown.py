@@ -23,20 +23,17 @@ from raftchaos.peer.lifecycle.shutdown import ShutdownMonitor
 _HANGING_PEER_SCRIPT = """
 import asyncio, os, signal, time
 from raftchaos.common import limits
-from raftchaos.peer.lifecycle.main import _install_signal_handlers
-from raftchaos.peer.lifecycle.reload import Reloader
+from raftchaos.peer.lifecycle.stop_signals import StopSignals
 
 limits.SHUTDOWN_TIMEOUT = 1
 
 async def main():
-    asked = asyncio.Event()
-    _install_signal_handlers(asked, Reloader(None, None, asked.set), [])
     hanging = asyncio.get_running_loop().run_in_executor(None, time.sleep, 50)
     os.kill(os.getpid(), signal.SIGTERM)
-    await asked.wait()
     await hanging
 
-asyncio.run(main())
+with StopSignals().handled():
+    asyncio.run(main())
 """
 
 
