@@ -7,6 +7,7 @@ unknown program is a batch job whatever its arguments are.
 
 from __future__ import annotations
 
+import itertools
 import re
 from collections.abc import Sequence
 from pathlib import PurePath
@@ -21,35 +22,51 @@ _RUNNERS: Final = frozenset(
 _TEST_SUBCOMMANDS: Final = frozenset(
     {
         *("manage.py", "django", "django-admin", "npm", "yarn", "pnpm", "bun", "deno", "playwright", "go", "cargo"),
-        *("dotnet", "mix", "rails", "rake", "artisan", "composer", "make"),
+        *("dotnet", "mix", "rails", "artisan", "composer", "hatch", "setup.py"),
     }
 )
 """The programs that run tests if their first operand is `test`."""
 _SCRIPT_RUNNERS: Final = frozenset({"npm", "yarn", "pnpm", "bun", "composer"})
 """Those of them for which `run test` means the same."""
-_BUILD_TOOLS: Final = frozenset({"mvn", "mvnw", "gradle", "gradlew"})
-_TEST_TASKS: Final = frozenset({"test", "check", "verify", "integration-test", "integrationTest"})
+_TEST_SUBCOMMAND: Final = re.compile(r"test(:(all|api|ci|cov|coverage|e2e|integration|system|unit|watch))*")
+"""A script with another suffix may do anything, as `test:seed` and `test:server` do."""
+_BUILD_TOOLS: Final = frozenset({"mvn", "mvnw", "gradle", "gradlew", "make", "rake"})
+"""The programs that take several tasks."""
+_SKIPS_TESTS: Final = re.compile(r"-D(skipTests|maven\.test\.skip)(=true)?")
+_TEST_TASKS: Final = frozenset({"test", "tests", "check", "verify", "integration-test", "integrationTest"})
 _TEST_SESSION: Final = re.compile(r"py\d*|tests?|unit|integration")
 """The usual names of the environments of tox and the sessions of nox that run tests. Others may run anything."""
 _SESSION_OPTIONS: Final = ("-e", "-s", "--session", "--sessions", "-m", "-f", "-t", "--tags", "-k", "--keywords")
 
-_LAUNCHERS: Final = frozenset({"env", "python", "php", "npx", "bunx", "uvx", "yarn", "pnpm"})
+_LAUNCHERS: Final = frozenset(
+    {
+        *("env", "nice", "time", "timeout", "xvfb-run", "cross-env", "dotenv", "nyc", "c8"),
+        *("python", "php", "node", "npx", "bunx", "uvx", "yarn", "pnpm"),
+    }
+)
 """The programs whose operands are another command."""
 _LAUNCHING_SUBCOMMANDS: Final = {
-    **dict.fromkeys(("uv", "poetry", "pipenv", "pdm", "hatch", "coverage", "yarn"), "run"),
+    **dict.fromkeys(("uv", "poetry", "pipenv", "pdm", "hatch", "pixi", "pipx", "coverage", "dotenv", "yarn"), "run"),
     **dict.fromkeys(("npm", "pnpm", "bundle"), "exec"),
 }
 _OPTIONS_WITH_VALUE: Final = {
     "env": ("-u", "--unset", "-C", "--chdir"),
+    "nice": ("-n",),
     "python": ("-W", "-X"),
+    "node": ("-r", "--require", "--import", "--loader"),
+    "coverage": ("--source", "--rcfile"),
+    "make": ("-C", "-f"),
     **dict.fromkeys(
         ("uv", "uvx"),
-        ("--with", "--from", "--extra", "--group", "--python", "-p", "--package", "--project", "--directory"),
+        (
+            *("--with", "--from", "--extra", "--group", "--python", "-p"),
+            *("--package", "--project", "--directory", "--env-file"),
+        ),
     ),
     **dict.fromkeys(("npm", "npx"), ("--package", "-p", "--prefix", "--workspace", "-w")),
     **dict.fromkeys(("yarn", "pnpm"), ("--cwd", "--dir", "-C", "--filter", "-F")),
-    **dict.fromkeys(("make", "go", "poetry"), ("-C",)),
-    **dict.fromkeys(_BUILD_TOOLS, ("-f", "-p", "-pl", "-P", "-x", "--exclude-task", "--tests")),
+    **dict.fromkeys(("go", "poetry"), ("-C",)),
+    **dict.fromkeys(("mvn", "mvnw", "gradle", "gradlew"), ("-f", "-p", "-pl", "-P", "-x", "--exclude-task", "--tests")),
 }
 """The common options whose value is the next word. That word is no operand, as in `uv run --with pytest import.py`."""
 
@@ -61,7 +78,8 @@ def refuse_test_runner(command: Sequence[str]) -> None:
             f"found the test runner `{runner}`, expected the command of a service, a worker or a batch job",
             hint="if the tests send HTTP requests to your service, make them a flow: "
             "`raftchaos scan --flow 'TEST COMMAND' -- SERVICE COMMAND`; otherwise scan its API: "
-            "`raftchaos scan --openapi http://localhost:8000/openapi.json -- SERVICE COMMAND`",
+            "`raftchaos scan --openapi http://localhost:8000/openapi.json -- SERVICE COMMAND`. "
+            "If the command is a batch job after all, start it from a script",
         )
 
 
@@ -71,11 +89,17 @@ def find_test_runner(command: Sequence[str]) -> str | None:
         return None
     program = _program_name(command[0])
     arguments = _from_first_operand(program, command[1:])
+    if program == "timeout":
+        arguments = arguments[1:]  # Its first operand is a duration.
     if program in _RUNNERS or (program in ("tox", "nox") and _selects_only_tests(command[1:])):
         return program
     if program == "node" and "--test" in command[1 : len(command) - len(arguments)]:
         return "node --test"
-    if program in _BUILD_TOOLS and _has_only_test_tasks(program, arguments):
+    if (
+        program in _BUILD_TOOLS
+        and _has_only_test_tasks(program, arguments)
+        and not any(map(_SKIPS_TESTS.fullmatch, command))
+    ):
         return f"{program} test"
     if program in _TEST_SUBCOMMANDS and _has_test_subcommand(program, arguments):
         return f"{program} test"
@@ -86,7 +110,8 @@ def find_test_runner(command: Sequence[str]) -> str | None:
 
 def _program_name(word: str) -> str:
     """Return a program's name without its folder and its version, as in `bin/python3.12` or `jest@29`."""
-    name = PurePath(word).name.partition("@")[0]
+    path = PurePath(word)
+    name = path.stem if "node_modules" in path.parts else path.name.partition("@")[0]
     return "python" if re.fullmatch(r"python[\d.]*", name) else name
 
 
@@ -101,7 +126,7 @@ def _from_first_operand(program: str, arguments: Sequence[str]) -> Sequence[str]
 def _has_test_subcommand(program: str, arguments: Sequence[str]) -> bool:
     if program in _SCRIPT_RUNNERS and arguments and arguments[0] == "run":
         arguments = _from_first_operand(program, arguments[1:])
-    return bool(arguments) and arguments[0].partition(":")[0] == "test"  # A script is often named like `test:e2e`.
+    return bool(arguments) and _TEST_SUBCOMMAND.fullmatch(arguments[0]) is not None
 
 
 def _has_only_test_tasks(program: str, arguments: Sequence[str]) -> bool:
@@ -116,10 +141,16 @@ def _has_only_test_tasks(program: str, arguments: Sequence[str]) -> bool:
 
 def _selects_only_tests(arguments: Sequence[str]) -> bool:
     """Return whether tox or nox runs its default sessions, or only some whose names stand for tests."""
-    for position, argument in enumerate(arguments):
-        option = next((each for each in _SESSION_OPTIONS if argument.startswith(each)), None)
-        if option is not None:
-            attached_value = argument.partition("=")[2] if option.startswith("--") else argument.removeprefix(option)
-            names = attached_value or "".join(arguments[position + 1 : position + 2])
-            return all(_TEST_SESSION.fullmatch(name.partition("-")[0]) for name in names.split(","))
-    return True
+    if arguments and arguments[0] == "exec":  # This runs any command in an environment of tox.
+        return False
+    names: list[str] = []
+    is_in_selection = False  # nox takes several names after one option.
+    for argument in itertools.takewhile(lambda each: each != "--", arguments):
+        if argument.startswith("-"):
+            option = next((each for each in _SESSION_OPTIONS if argument.startswith(each)), None)
+            is_in_selection = option is not None
+            if option is not None:
+                names.append(argument.partition("=")[2] if option.startswith("--") else argument.removeprefix(option))
+        elif is_in_selection:
+            names.append(argument)
+    return all(_TEST_SESSION.fullmatch(name.partition("-")[0]) for name in ",".join(names).split(",") if name)

@@ -47,6 +47,16 @@ spec: {baseUrl: "http://localhost:8000", requests: [{name: cart, path: /cart}]}
         ("bundle exec rspec", "rspec"),
         ("php vendor/bin/phpunit", "phpunit"),
         ("php artisan test", "artisan test"),
+        ("timeout 600 nice -n 5 xvfb-run pytest", "pytest"),
+        ("uv run --env-file .env pytest", "pytest"),
+        ("coverage run --source shop -m pytest", "pytest"),
+        ("dotenv run pytest", "pytest"),
+        ("hatch test", "hatch test"),
+        ("tox -- -k cart", "tox"),
+        ("npx cross-env NODE_ENV=test nyc mocha", "mocha"),
+        ("node --experimental-vm-modules node_modules/jest/bin/jest.js", "jest"),
+        ("node --import tsx --test", "node --test"),
+        ("make clean test", "make test"),
     ],
 )
 def test_a_test_runner_is_recognized(command: str, runner: str) -> None:
@@ -76,6 +86,17 @@ def test_a_test_runner_is_recognized(command: str, runner: str) -> None:
         "tox -e nightly-import",
         "tox -eimport",
         "nox --sessions import",
+        "nox -s tests import",
+        "tox -e py -e import",
+        "tox exec -e py -- python import.py",
+        "make test import",
+        "make -f test import",
+        "mvn verify -DskipTests -Pimport",
+        "rake test:seed",
+        "npm run test:server",
+        "php artisan test:import",
+        "node jobs/mocha.js",
+        "timeout 600 ./import-orders pytest",
         "uv run",
         "env",
     ],
@@ -119,4 +140,4 @@ def test_the_python_api_refuses_tests() -> None:
 )
 def test_any_command_may_start_a_service_or_a_worker(project: Path, options: str) -> None:
     (project / "chaos/application.yaml").write_text(APPLICATION)
-    assert plan_from_arguments([*options.split(), "--", "npm", "run", "test:server"]).command[0] == "npm"
+    assert plan_from_arguments([*options.split(), "--", "npm", "test"]).command[0] == "npm"
