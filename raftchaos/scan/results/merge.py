@@ -59,9 +59,9 @@ def _shard_of(result: ScanResult) -> ScannedShard:
 
 def _validate(results: Sequence[ScanResult]) -> None:
     first, *others = map(_shard_of, results)
-    expected = _options_of(first)
-    for shard in others:
-        if differing := [name for name, value in _options_of(shard).items() if value != expected[name]]:
+    expected = _options_of(results[0])
+    for result, shard in zip(results[1:], others, strict=True):
+        if differing := [name for name, value in _options_of(result).items() if value != expected[name]]:
             raise UsageError(
                 f"the shards {first.number}/{first.total} and {shard.number}/{shard.total} differ in {differing[0]}",
                 hint="merge the reports of one scan, whose shards all have the same options",
@@ -74,10 +74,11 @@ def _validate(results: Sequence[ScanResult]) -> None:
         )
 
 
-def _options_of(shard: ScannedShard) -> dict[str, object]:
+def _options_of(result: ScanResult) -> dict[str, object]:
+    shard = _shard_of(result)
     return {
         "the number of shards": shard.total,
-        "their checks": shard.checks,
+        "their checks": (shard.checks, result.skipped_checks),  # A former name leaves out only a part of a check.
         "--accepted": {entry.fingerprint for entry in shard.accepted},
         "--fail-on": shard.fail_on,
         "--min-coverage": shard.min_coverage,
