@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import functools
+import os
 import re
 import shlex
 import signal
@@ -410,7 +411,7 @@ def command(**values: Any) -> int:
     for file in options.reports:
         check_report(file, format_for_path(file, SCAN_FORMATS))
     if options.record is not None:
-        check_report(options.record, "recording")
+        _check_recording_file(options.record, options)
     accepted = _read_accepted(options)
     plan = _build_plan(options, accepted)
     findings = FindingsView(functools.partial(replay_arguments, click.get_current_context()), verbose=options.verbose)
@@ -537,6 +538,18 @@ def _operation_options(options: _Options) -> OperationOptions:
 def _compose_options(options: _Options) -> ComposeOptions | None:
     service, *workers = dict.fromkeys(options.compose or [""])
     return parse_compose_options(service, options.compose_options, options.docker_host, options.program, workers)
+
+
+def _check_recording_file(file: Path, options: _Options) -> None:
+    """Raise `UsageError` unless the recording can be written to a regular file that the scan has no other use for."""
+    from raftchaos.cli.files import check_report
+
+    check_report(file, "recording")
+    if file.exists() and not file.is_file():  # It is written during the trials, which a pipe could block.
+        raise UsageError(f"--record {file} is a pipe or a device, expected a regular file", hint="name another file")
+    other_files = filter(None, (*options.reports, options.accepted, options.config))
+    if os.path.realpath(file) in map(os.path.realpath, other_files):
+        raise UsageError(f"--record {file} would overwrite another file of this scan", hint="name another file")
 
 
 def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanPlan:

@@ -17,7 +17,7 @@ import hashlib
 import math
 import re
 import secrets
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from enum import Enum
 from typing import Any, Final, TypeVar, cast
 
@@ -35,6 +35,10 @@ _Adapter = Callable[[Any], Any]
 _CONTENT_FIELD: Final = "content"
 _FIELD_NAME: Final = re.compile(r"[A-Za-z_$-]{0,32}(\[\*\])*")
 """A part of a JSON path that names a field. Any other key may be data, such as an address or a token."""
+_EMAIL_ADDRESS: Final = re.compile(r"(?<![\w.+-])[\w.+-]+(?:@|%40)[A-Za-z][\w-]*(?:\.[\w-]+)+")
+"""It may be in the path of a request, in a JSON key, or in the name that a client gives itself."""
+_MIN_WORD_SECRET_LENGTH: Final = 8
+"""A secret that is a shorter word, such as the service's name, would make the paths of requests unreadable."""
 _HASH_BYTES: Final = 6
 """Among a million different values, two have the same hash with a probability of 0.2 %."""
 _CACHED_TEXTS: Final = 10_000
@@ -44,8 +48,9 @@ _CACHED_TEXTS: Final = 10_000
 class Encoder:
     """Encodes the values of one recording. Equal texts stay equal and different ones different, even if masked."""
 
-    def __init__(self, redactor: Redactor) -> None:
-        self._redactor = redactor
+    def __init__(self, known_secrets: Collection[str]) -> None:
+        self._redactor = Redactor(known_secrets)
+        self._url_redactor = Redactor(secret for secret in known_secrets if len(secret) >= _MIN_WORD_SECRET_LENGTH)
         self._hash_key = secrets.token_bytes()  # It is never stored, so that nobody can test a guess against a hash.
         self._cached_text = functools.lru_cache(_CACHED_TEXTS)(self._text)
 
@@ -86,8 +91,10 @@ class Encoder:
 
     def _text(self, text: str) -> str:
         if text.startswith((f"{WHOLE_BODY}.", f"{WHOLE_BODY}[")):
-            return ".".join(map(self._path_part, text.split(".")))
-        masked = self._redactor.name(text)
+            path = _EMAIL_ADDRESS.sub(lambda address: f".#{self._hash(address[0])}", text)
+            return ".".join(map(self._path_part, path.split(".")))
+        masked = self._redactor.name(self._url_redactor.known_secrets(text) if "/" in text else text)
+        masked = _EMAIL_ADDRESS.sub("…", masked)
         return text if masked == text else f"{masked}#{self._hash(text)}"
 
     def _path_part(self, part: str) -> str:

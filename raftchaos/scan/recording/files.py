@@ -19,7 +19,6 @@ from raftchaos.common.errors import UsageError
 from raftchaos.common.records.formats import MAX_HEADER_BYTES, Format
 from raftchaos.scan.recording.encoding import Encoder, decode
 from raftchaos.scan.recording.entries import ENTRY_TYPES, Entry, Occasion
-from raftchaos.scan.secrets.redaction import Redactor
 
 log = logging.getLogger(__name__)
 
@@ -29,6 +28,8 @@ _FAST_PRESET: Final = 1
 """Compression shares the event loop with the trials. This level of xz needs 9 MB of memory."""
 _RECENT_VALUES: Final = 64
 """Most histories are stored twice in short order: when they are added to the knowledge, and when they are judged."""
+_MAX_LINE_BYTES: Final = 64 * 2**20
+"""A recording may come from a stranger, and a small file can expand to any size. Real entries are far shorter."""
 _TYPE_NAMES: Final = {value_type: name for name, value_type in ENTRY_TYPES.items()}
 
 
@@ -53,7 +54,7 @@ class Recorder:
 
     def __init__(self, file: Path, secrets: Iterable[str] = (), preset: int = _FAST_PRESET) -> None:
         self._file = file
-        self._encoder = Encoder(Redactor(secrets))
+        self._encoder = Encoder(list(secrets))
         self._has_failed = False
         try:
             self._stream = lzma.LZMAFile(file, "w", preset=preset)  # noqa: SIM115 - `close` closes it.
@@ -99,7 +100,9 @@ def read_recording(file: Path) -> Iterator[Entry]:
             FORMAT.check_version(header, file)
             if header != FORMAT.header:
                 raise ValueError(f"found {header!r} at its start, expected {FORMAT.header!r}")
-            for text in stream:
+            while text := stream.readline(_MAX_LINE_BYTES + 1):
+                if len(text) > _MAX_LINE_BYTES:
+                    raise ValueError(f"found an entry of more than {_MAX_LINE_BYTES} bytes")
                 line = msgspec.json.decode(text, type=_Line)
                 yield Entry(decode_value(line.type, bytes(line.value)), line.occasion)
         except (EOFError, lzma.LZMAError, ValueError) as error:

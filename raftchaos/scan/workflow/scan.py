@@ -268,7 +268,9 @@ class Scan:
             return
         from raftchaos.scan.recording.files import Recorder  # Some builds of Python lack the module `lzma`.
 
-        self._recorder = Recorder(plan.recording_file, self._secrets())
+        # A batch job is named after its command, including the paths of the user's files.
+        private_names = [] if self._batch_job is None else [self._batch_job.name]
+        self._recorder = Recorder(plan.recording_file, [*self._secrets(), *private_names])
         stack.callback(self._recorder.close)
         options = ScanOptions(
             settings=settings,

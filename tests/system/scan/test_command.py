@@ -536,6 +536,17 @@ def test_a_batch_job_that_a_trial_has_broken_is_quoted_and_cannot_be_scanned_aga
     assert error["details"]["problem"] == StartProblem.BATCH_JOB_FAILS
 
 
+def test_the_recording_of_a_batch_job_does_not_name_its_files(project: Project, peer: str) -> None:
+    job = project.folder / "payroll.py"
+    job.write_text(f"import urllib.request; urllib.request.urlopen('http://127.0.0.1:{project.dependency_port}/')")
+
+    project.scan(peer, "--record=job.scan.xz", "--check=retry_storm", "--", sys.executable, str(job), code=0)
+
+    text = lzma.decompress((project.folder / "job.scan.xz").read_bytes()).decode()
+    assert "request_history" in text
+    assert job.name not in text
+
+
 def test_another_client_of_a_dependency_is_listed_until_the_command_starts_it(project: Project, peer: str) -> None:
     connection = f"socket.create_connection(('127.0.0.1', {project.dependency_port}))"
     worker = [sys.executable, "-c", f"import signal, socket; held = {connection}; print(flush=True); signal.pause()"]

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.cli.commands.scan import plan_from_arguments
+from raftchaos.cli.commands.scan import command, plan_from_arguments
 from raftchaos.cli.onboarding.credentials import command_has_credential
 from raftchaos.cli.scan_config import DEFAULT_CONFIG
 from raftchaos.common.errors import UsageError
@@ -100,3 +100,13 @@ def test_the_coverage_that_a_pass_needs_can_be_saved(tmp_path):
     config.write_text("command: [import-orders]\nmin-coverage: 20\n")
     assert plan_from_arguments(["--config", str(config)]).min_coverage == 20
     assert plan_from_arguments(["--", "import-orders"]).min_coverage == ScanPlan().min_coverage
+
+
+@pytest.mark.parametrize(
+    ("file", "message"),
+    [("pipe", "expected a regular file"), ("scan.json", "would overwrite"), (DEFAULT_CONFIG, "would overwrite")],
+)
+def test_a_recording_needs_a_regular_file_of_its_own(file: str, message: str) -> None:
+    os.mkfifo("pipe")
+    with pytest.raises(UsageError, match=message):
+        command.main([f"--record={file}", "--report=scan.json"], standalone_mode=False)

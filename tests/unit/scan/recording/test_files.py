@@ -127,6 +127,26 @@ def test_no_secret_and_no_value_of_a_response_is_stored(file: Path) -> None:
     assert stored.trial == history.trial
 
 
+def test_names_have_no_email_address_and_no_secret_that_is_a_long_word(file: Path) -> None:
+    names = ("GET /users/ada.lovelace@example.com", "GET /users/ada%40example.com", "POST /hooks/correcthorse")
+    content = Content.of(json.dumps({"members": {"ada.lovelace@example.com": 1, "ada.byron@example.com": 2}}))
+    history = changed(trace=tuple(call("payments", name) for name in names), outcome=good().with_content(content))
+
+    text = write(file, [Entry(history)], secrets=["correcthorse"])
+
+    assert [value for value in ("ada", "lovelace", "example", "correcthorse") if value in text] == []
+    ((stored, _),) = read_recording(file)
+    assert (len({each.name for each in stored.trace}), len(stored.outcome.content.hashes)) == (3, 2)
+
+
+def test_an_entry_of_any_size_is_not_read_into_memory(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    write(file, [Entry(HISTORY)])
+    monkeypatch.setattr("raftchaos.scan.recording.files._MAX_LINE_BYTES", 100)
+
+    with pytest.raises(ValueError, match="more than 100 bytes"):
+        list(read_recording(file))
+
+
 def test_another_version_is_refused(file: Path) -> None:
     file.write_bytes(lzma.compress(dataclasses.replace(FORMAT, version=FORMAT.version + 1).header))
 
