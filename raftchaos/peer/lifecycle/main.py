@@ -33,6 +33,7 @@ from raftchaos.peer.lifecycle.membership import open_replica
 from raftchaos.peer.lifecycle.reload import Invocation, Reloader
 from raftchaos.peer.lifecycle.shutdown import await_unwrapped
 from raftchaos.peer.lifecycle.stop_signals import StopSignals, set_shutdown_deadline
+from raftchaos.peer.lifecycle.upgrade import check_upgrade
 from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.peer.wiring import Peer
 from raftchaos.proxy.control.inherited import shut_down_inherited
@@ -76,6 +77,7 @@ def run(
     """
     # Register the fault types of installed plugins.
     packages.load()
+    check_upgrade(directory.path)
     _raise_descriptor_limit()
     if settings.insecure:
         LOGGER.warning(

@@ -120,6 +120,17 @@ def _parse_log(data: bytes) -> _LogContent:
     return _LogContent(header, replace(batch, entries=entries), valid_bytes=last_record_end)
 
 
+def read_stored_state(directory: Path) -> tuple[Snapshot | None, list[LogEntry]]:
+    """Return the snapshot in a folder, if any, and the entries after it. Unlike a journal, this changes no file.
+
+    Raises the errors of `DurableJournal`.
+    """
+    entries = _read_log(directory / "log").merged_batches.entries
+    snapshot = _read_snapshot(directory / "snapshot")
+    snapshot_index = 0 if snapshot is None else snapshot.index
+    return snapshot, [(payload, index, term) for payload, index, term in entries if index > snapshot_index]
+
+
 def _read_snapshot(path: Path) -> Snapshot | None:
     try:
         data = path.read_bytes()

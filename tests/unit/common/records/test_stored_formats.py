@@ -18,6 +18,8 @@ import pytest
 from raftchaos._version import VERSION
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME
+from raftchaos.cluster.consensus.entries import APPLY_COMMAND, Call
+from raftchaos.cluster.consensus.storage import bootstrap
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.errors import DataCorrupt, UnsupportedFormat
@@ -30,6 +32,7 @@ from raftchaos.faults.process.procfs import read_process
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.peer.agent.data_directory import DataDirectory
 from raftchaos.peer.lifecycle.recovery import read_backup
+from raftchaos.peer.lifecycle.upgrade import check_upgrade
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap, ClusterSpec
 from tests.stored_schemas import Schema, current_schemas, describe, pinned_schema, unversioned_changes
 
@@ -193,6 +196,7 @@ def test_the_data_of_every_release_can_be_opened(tmp_path: Path, release: str) -
     for kind in ("log", "snapshot"):
         folder = shutil.copytree(DATA / release / kind, tmp_path / kind)
         folder.chmod(0o700)
+        check_upgrade(folder)
         with contextlib.closing(DataDirectory(folder)) as directory:
             assert directory.identity is not None
 
@@ -268,6 +272,22 @@ def test_a_peer_refuses_the_data_directory_of_an_earlier_build_and_leaves_it_unt
     assert "was written by an earlier build" in message
     assert "raftchaos fault revert --all" in message
     assert contents(old_directory) == before
+
+
+def test_a_directory_that_a_release_has_taken_over_from_an_earlier_build_is_not_converted(tmp_path: Path) -> None:
+    folder = shutil.copytree(DATA / "0.1.0" / "log", tmp_path / "data")
+    folder.chmod(0o700)
+    journal = bootstrap.open_journal(folder, cluster_id=None, name="node-1")
+    old_command = msgpack.packb([13, "resume", {"halts": []}])
+    journal.add(Call(APPLY_COMMAND, "old:1:1", 0, old_command).encode(), journal.last_index + 1, journal.term)
+    journal.close()
+    before = (contents(folder / "raft"), (folder / "identity.msgpack").read_bytes())
+    command = [sys.executable, "-m", "raftchaos.cli.main", "peer", "--name", "node-1", "--data-dir", str(folder)]
+
+    peer = subprocess.run(command, capture_output=True, text=True, timeout=100, check=False)
+
+    assert (peer.returncode, "cannot be upgraded" in " ".join(peer.stderr.split())) == (5, True), peer.stderr
+    assert (contents(folder / "raft"), (folder / "identity.msgpack").read_bytes()) == before
 
 
 def test_a_fault_in_the_undo_journal_of_an_earlier_build_can_be_reverted(old_directory: Path) -> None:

@@ -1,0 +1,40 @@
+"""Checks that a peer can continue from the data directory of an earlier release, before it converts anything.
+
+The first start writes the identity in the current format, and the earlier release refuses the directory from then on.
+If the log or the snapshot turned out to be unreadable only afterward, no release could open the directory.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+from raftchaos.cluster.consensus.entries import APPLY_COMMAND, CALL, Call
+from raftchaos.cluster.consensus.storage.bootstrap import raft_directory
+from raftchaos.cluster.consensus.storage.wal import read_stored_state
+from raftchaos.cluster.state_machine import commands, snapshot
+from raftchaos.common.errors import DataCorrupt, UnsupportedFormat, UsageError
+from raftchaos.common.records.formats import DATA_DIRECTORY
+
+
+def check_upgrade(data_dir: Path) -> None:
+    """Raise `UnsupportedFormat` if a directory of an earlier release has a command or a state that cannot be converted.
+
+    No file is changed. Missing and damaged data is left to the code that uses it.
+    """
+    with contextlib.suppress(OSError, ValueError, DataCorrupt):
+        if (data_dir / "identity.msgpack").read_bytes().startswith(DATA_DIRECTORY.header):
+            return
+        stored_snapshot, entries = read_stored_state(raft_directory(data_dir))
+        try:
+            if stored_snapshot is not None:
+                snapshot.unpack(stored_snapshot.state)
+            for payload, _, _ in entries:
+                if payload.startswith(CALL) and (call := Call.decode(payload)).method == APPLY_COMMAND:
+                    with contextlib.suppress(UsageError):  # Every release skips an invalid command.
+                        commands.decode(call.command)
+        except (UnsupportedFormat, commands.UnknownCommandError) as error:
+            raise UnsupportedFormat(
+                f"the data directory {data_dir} cannot be upgraded, and was not converted: {error.message}",
+                hint="continue with the release that last used it, or start with an empty data directory",
+            ) from None
