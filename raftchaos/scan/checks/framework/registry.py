@@ -18,12 +18,13 @@ from typing import Any, Final, NamedTuple
 from raftchaos.common.errors import UsageError
 from raftchaos.scan import checks as built_in_package
 from raftchaos.scan.checks.framework.check import BaseCheck, Check, JobCheck, Judgment, Weakness
-from raftchaos.scan.model.cases import NotApplicable
+from raftchaos.scan.model.cases import NotTested
 from raftchaos.scan.model.former_names import FORMER_CHECKS, FormerCheck
 
 ENTRY_POINT_GROUP: Final = "raftchaos.checks"
 _CHECK_NAME: Final = re.compile(r"[a-z][a-z0-9_]*(\.[a-z_]+)?")
-_LEFT_OUT: Final = NotApplicable("left_out", "the options of the scan leave out this kind of weakness")
+_LEFT_OUT: Final = NotTested("left_out", "the trial showed a kind of weakness that the options of the scan leave out")
+"""Such a weakness may hide the others of its check. A worker that has exited, for example, cannot stall."""
 
 
 class CheckSelection(NamedTuple):

@@ -28,7 +28,7 @@ from raftchaos.scan.history.jobs import (
     WorkerTrialResult,
     inconclusive_reason,
 )
-from raftchaos.scan.model.cases import Gap, Site
+from raftchaos.scan.model.cases import Gap, NotTested, Site
 from raftchaos.scan.model.former_names import current_fingerprint
 from raftchaos.scan.model.settings import WorkerSettings
 from raftchaos.scan.planning import worker_trials
@@ -192,6 +192,11 @@ def test_the_findings_of_a_trial(fields: dict[str, Any], checks: list[str]) -> N
 def test_a_finding_has_the_fingerprint_of_its_former_check(fields: dict[str, Any], former: str) -> None:
     (finding,) = report_of([trial_result(**fields)]).findings
     assert finding.fingerprint == current_fingerprint(former)
+
+
+def test_a_worker_that_has_exited_is_not_tested_for_a_stall() -> None:
+    (check,) = select_checks(JobCheck, only=["worker_stall"]).checks
+    assert isinstance(check.judge(trial_result(worker=WorkerState.EXITED, exit_code=1), DEFAULTS), NotTested)
 
 
 def test_duplicates_are_a_finding_only_on_request() -> None:
