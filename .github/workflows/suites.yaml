@@ -13,8 +13,8 @@ jobs:
       fail-fast: false
       matrix:
         suite:
-          [gate, simulations, timing, scans, system, wheel, vm, image, guides, mutants, verdicts, experiments, weaknesses, repaired-shops,
-           applications, advice, queues, busy-leader, busy-scans]
+          [gate, simulations, timing, scans, system, wheel, operator, console, vm, image, guides, mutants, verdicts, experiments,
+           weaknesses, repaired-shops, applications, advice, queues, busy-leader, busy-scans]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:

@@ -99,6 +99,7 @@ def test_a_service_that_keeps_working_without_redis(terminal: UserTerminal, tmp_
             assert "verdict passed" in follow_page(terminal, read_page("guides/redis"))["no-cache"]
 
 
+@pytest.mark.release
 @pytest.mark.servers
 def test_an_audit_finds_the_orders_that_a_service_loses(terminal: UserTerminal, tmp_path: Path) -> None:
     page = read_page("guides/lost-writes")
@@ -125,6 +126,7 @@ def test_a_service_that_recovers_from_a_failover_of_postgresql(terminal: UserTer
             assert "verdict passed" in follow_page(terminal, read_page("guides/postgresql"))["failover"]
 
 
+@pytest.mark.release
 @pytest.mark.servers
 def test_a_service_that_keeps_working_while_a_redis_cluster_master_dies(
     terminal: UserTerminal, nodes: list[Any]
@@ -161,6 +163,7 @@ def test_a_service_that_keeps_working_while_a_redis_cluster_master_dies(
             client.close()
 
 
+@pytest.mark.release
 def test_a_service_that_keeps_working_while_kafka_leaders_move(
     terminal: UserTerminal, brokers: MockKafkaCluster
 ) -> None:
@@ -181,10 +184,12 @@ def test_a_shop_that_keeps_working_without_its_payment_provider(terminal: UserTe
     assert "verdict passed" in follow_page(terminal, text)["provider"]
 
 
+@pytest.mark.release
 def test_a_chat_that_notices_a_truncated_response(terminal: UserTerminal) -> None:
     assert "verdict passed" in follow_page(terminal, read_page("guides/language-model"))["stream-cut"]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("name", "upstream"),
     [("retries", "max_fails=0"), ("circuit-breaker", "max_fails=5 fail_timeout=8s")],
@@ -209,6 +214,7 @@ def test_nginx_with_retries(terminal: UserTerminal, tmp_path: Path, name: str, u
         assert "verdict passed" in output, output
 
 
+@pytest.mark.release
 @pytest.mark.root
 @pytest.mark.servers
 def test_a_service_that_keeps_working_without_a_container(terminal: UserTerminal, container: Containerd) -> None:

@@ -85,6 +85,7 @@ async def test_a_metric_is_decomposed_beside_its_forecast(
     browser.forget_failed_requests()  # The peer refuses to analyze the short series of node-1.
 
 
+@pytest.mark.release
 async def test_the_first_page_shows_the_warning_of_another_node_and_leads_to_its_metric(
     cluster: Cluster, browser: Browser, link: Callable[[Cluster], str], packages: Path
 ) -> None:
@@ -131,6 +132,7 @@ def start_with_explained_errors(cluster: Cluster) -> None:
     cluster.wait_ready()
 
 
+@pytest.mark.release
 async def test_anomalies_that_faults_explain_are_collapsed(
     cluster: Cluster, browser: Browser, link: Callable[[Cluster], str]
 ) -> None:

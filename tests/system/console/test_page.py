@@ -62,6 +62,7 @@ async def test_an_experiment_is_watched_live(shared_shop: Shop, browser: Browser
     await browser.sees("What happened when")
 
 
+@pytest.mark.release
 async def test_a_broken_service_is_shown_in_red_and_in_words(
     shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
@@ -97,6 +98,7 @@ async def test_a_broken_service_is_shown_in_red_and_in_words(
     await browser.sees("The service did not survive “gone”")
 
 
+@pytest.mark.release
 async def test_a_search_is_one_row_however_many_strengths_it_has(
     shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
@@ -107,6 +109,7 @@ async def test_a_search_is_one_row_however_many_strengths_it_has(
     assert await browser.value("document.querySelectorAll('.plan > li').length") == 1
 
 
+@pytest.mark.release
 async def test_an_experiment_is_written_and_run(shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory) -> None:
     cluster = shared_shop.cluster
     await browser.open(link(cluster))
@@ -165,6 +168,7 @@ async def test_one_key_halts_everything_and_resuming_needs_confirmation(
     assert not peer.status()["halted"]
 
 
+@pytest.mark.release
 async def test_the_focus_stays_where_it_was_after_an_action(
     shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
@@ -177,6 +181,7 @@ async def test_the_focus_stays_where_it_was_after_an_action(
         await browser.until(f"{FOCUSED} === {after!r}")
 
 
+@pytest.mark.release
 async def test_an_experiment_is_written_and_run_by_keyboard(
     shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
@@ -203,6 +208,7 @@ async def test_an_experiment_is_written_and_run_by_keyboard(
     await asyncio.to_thread(cluster.wait_task, task, 90)
 
 
+@pytest.mark.release
 async def test_a_checked_text_is_checked_again_and_submitted_once(
     shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
@@ -246,6 +252,7 @@ async def test_a_checked_text_is_checked_again_and_submitted_once(
     await browser.until("document.querySelector('td[data-head=Affected]')?.innerText.includes(', ')")
 
 
+@pytest.mark.release
 async def test_an_unhealthy_node_is_shown_whichever_peer_answers(
     shop: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
@@ -325,6 +332,7 @@ async def test_a_token_signs_in_with_the_permissions_of_its_role(shared_shop: Sh
     browser.complaints.clear()  # Chromium logs every 401.
 
 
+@pytest.mark.release
 async def test_a_session_is_shared_by_all_tabs_and_with_no_other_port(
     shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
@@ -345,6 +353,7 @@ async def test_a_session_is_shared_by_all_tabs_and_with_no_other_port(
     browser.complaints.clear()  # Chromium logs every 401.
 
 
+@pytest.mark.release
 async def test_a_confirmation_never_moves_to_a_proxy_of_the_same_name(
     shop: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
@@ -376,6 +385,7 @@ async def test_commands_are_shown_without_their_values(
         assert "visits" not in await browser.value("document.body.innerText")
 
 
+@pytest.mark.release
 async def test_the_page_claims_no_more_than_is_known(
     cluster: Cluster, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
@@ -408,6 +418,7 @@ async def test_the_page_claims_no_more_than_is_known(
     browser.complaints.clear()  # Chromium logs every 401 and 503.
 
 
+@pytest.mark.release
 async def test_a_page_without_a_peer_says_since_when_and_offers_only_what_works(
     cluster: Cluster, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
@@ -433,6 +444,7 @@ async def test_a_page_without_a_peer_says_since_when_and_offers_only_what_works(
     browser.complaints.clear()  # Chromium logs every 503.
 
 
+@pytest.mark.release
 async def test_the_page_survives_the_loss_of_the_leader_without_a_reload(
     shop: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
@@ -459,6 +471,7 @@ async def test_the_page_survives_the_loss_of_the_leader_without_a_reload(
     wait_until(lambda: not other.status()["activeFaults"], 30, "no fault is left")
 
 
+@pytest.mark.release
 async def test_a_repeated_experiment_is_one_row_of_the_first_page(
     cluster: Cluster, browser: Browser, link: ConsoleLinkFactory
 ) -> None:

@@ -14,7 +14,7 @@ from tests.support.processes.cluster_driver import ApiError, wait_until
 from tests.support.real_kubernetes.api_server import CUSTOM_API_PATH, RESOURCES, granted_permissions, render_manifests
 from tests.support.real_kubernetes.operator_driver import NO_TARGETS_SPEC, OperatorDriver, experiment_resource
 
-pytestmark = pytest.mark.servers
+pytestmark = [pytest.mark.release, pytest.mark.servers]
 
 Json = dict[str, Any]
 
