@@ -28,12 +28,8 @@ SENSITIVE_CHECKS = frozenset(
     {"timeout", "recovery", "isolation", "leak", "background", "failover", "shutdown", "startup", "fail_open"}
 )
 """The checks whose weakness is a crash, a hang or a skipped refusal, even if no single outcome shows that."""
-_LIMIT_STATUSES = (
-    HTTPStatus.UNAUTHORIZED,
-    HTTPStatus.PAYMENT_REQUIRED,
-    HTTPStatus.FORBIDDEN,
-    HTTPStatus.TOO_MANY_REQUESTS,
-)
+_NO_LIMIT_STATUSES = (HTTPStatus.NOT_FOUND, HTTPStatus.GONE, HTTPStatus.PRECONDITION_FAILED)
+"""These say that the data has changed. Any other refusal may enforce a limit, even a form's error with status 200."""
 
 
 def screen(entries: Iterable[Entry], planted_checks: Collection[str] = ()) -> list[Entry]:
@@ -134,9 +130,10 @@ def _lacks_response(outcomes: Iterable[Outcome]) -> bool:
 def _has_passed_limit(history: History, knowledge: Knowledge) -> bool:
     """Return whether a request has succeeded, although it is refused without faults, or as a second copy."""
     outcomes = [response.outcome for response in history.copies] or [history.outcome]
-    success_count = sum(outcome.status is not None and outcome.status < HTTPStatus.BAD_REQUEST for outcome in outcomes)
     if knowledge.profiles[history.trial.request].is_refused:
-        return success_count > 0
+        return any(outcome.status is not None and outcome.status < HTTPStatus.BAD_REQUEST for outcome in outcomes)
     baseline = knowledge.baselines.get(history.trial.request)
-    is_limited = baseline is not None and any(run.second_outcome.status in _LIMIT_STATUSES for run in baseline.runs)
-    return is_limited and success_count > 1
+    is_limited = baseline is not None and any(
+        not run.second_outcome.is_good and run.second_outcome.status not in _NO_LIMIT_STATUSES for run in baseline.runs
+    )
+    return is_limited and sum(outcome.is_good for outcome in outcomes) > 1

@@ -238,7 +238,7 @@ def test_a_trial_that_gets_past_a_refusal_is_removed() -> None:
     assert screened(changed(outcome=bad(302)), status=403) == []
 
 
-@pytest.mark.parametrize(("second_status", "is_kept"), [(404, True), (403, False), (429, False)])
+@pytest.mark.parametrize(("second_status", "is_kept"), [(404, True), (200, False), (409, False), (429, False)])
 def test_a_race_that_gets_past_a_limit_is_removed(second_status: int, is_kept: bool) -> None:
     trial = dataclasses.replace(HISTORY.trial, procedure=Procedure.RACE, only_for="race_condition")
     first = Response(ORDER.name, good(), 0.1)
