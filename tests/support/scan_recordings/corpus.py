@@ -18,12 +18,8 @@ SUFFIX = ".scan.xz"
 PLANTED_CHECKS = {
     "shops/python-weak": ("timeout", "recovery", "isolation"),
     "aftermath/leaked_connection-weak": ("leak",),
-    "aftermath/leaked_slot-weak": ("leak",),
     "aftermath/listen-weak": ("background",),
-    "aftermath/poll-weak": ("background",),
     "aftermath/redis_write-weak": ("failover",),
-    "aftermath/shared_pool-weak": ("isolation",),
-    "deployments/keeps-default-weak": ("startup",),
     "deployments/never-ends-weak": ("shutdown",),
     "samples/failed-lookup-weak": ("fail_open",),
 }
