@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import logging
 import time
 from collections.abc import AsyncIterator, Iterator
 from types import SimpleNamespace
@@ -51,14 +50,6 @@ def _control_event_loops(request: pytest.FixtureRequest) -> Iterator[None]:
         request.getfixturevalue("closing_connections")
     with mock.patch.object(asyncio.events, "new_event_loop", new_idle_time_loop):
         yield
-
-
-@pytest.fixture(autouse=True)
-def _restore_log_level() -> Iterator[None]:
-    """Undo the level of a peer or an operator that a test starts in this process. It decides what `caplog` receives."""
-    level = logging.root.level
-    yield
-    logging.root.setLevel(level)
 
 
 @pytest.fixture(autouse=True)
