@@ -19,6 +19,7 @@ from raftchaos.common.identity.keystore import Keystore
 from raftchaos.common.system.clock import Clock
 from raftchaos.common.system.files import write_atomically
 from raftchaos.peer.agent.data_directory import DataDirectory, StoredIdentity
+from raftchaos.peer.lifecycle.upgrade import check_upgrade
 
 
 @contextlib.contextmanager
@@ -58,9 +59,10 @@ def inspect_directory(data_dir: Path) -> RecoveryCandidate:
 def force_new_cluster(data_dir: Path) -> str:
     """Make the peer the founder and only voter of a new cluster, and return the cluster's ID.
 
-    Raises the same errors as `inspect_directory`.
+    Raises the same errors as `inspect_directory` and `check_upgrade`.
     """
     with _open_directory(data_dir) as (directory, identity):
+        check_upgrade(data_dir)
         cluster_id = uuid.uuid4().hex
         raft_files.force_new_cluster(data_dir, name=identity.name, cluster_id=cluster_id)
         directory.adopt_cluster(cluster_id, founds=True)

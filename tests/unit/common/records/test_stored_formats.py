@@ -31,7 +31,7 @@ from raftchaos.faults.journal.offline_revert import revert_all
 from raftchaos.faults.process.procfs import read_process
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.peer.agent.data_directory import DataDirectory
-from raftchaos.peer.lifecycle.recovery import read_backup
+from raftchaos.peer.lifecycle.recovery import force_new_cluster, read_backup
 from raftchaos.peer.lifecycle.upgrade import check_upgrade
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap, ClusterSpec
 from tests.stored_schemas import Schema, current_schemas, describe, pinned_schema, unversioned_changes
@@ -287,6 +287,8 @@ def test_a_directory_that_a_release_has_taken_over_from_an_earlier_build_is_not_
     peer = subprocess.run(command, capture_output=True, text=True, timeout=100, check=False)
 
     assert (peer.returncode, "cannot be upgraded" in " ".join(peer.stderr.split())) == (5, True), peer.stderr
+    with pytest.raises(UnsupportedFormat, match="cannot be upgraded"):
+        force_new_cluster(folder)
     assert (contents(folder / "raft"), (folder / "identity.msgpack").read_bytes()) == before
 
 
