@@ -25,7 +25,7 @@ def test_case(number, count_mistakes):
     ("options", "exit_code", "summary"),
     [
         (["--runs=2"], 0, "Within its budget: misses: 2 of 8"),
-        (["-p", "xdist.plugin", "-n1", "-k", "not 3"], 1, "FAILED misses: 1 of 3"),
+        (["-p", "xdist.plugin", "-n1", "-k", "not test_case[3]"], 1, "FAILED misses: 1 of 3"),
     ],
     ids=["within", "exceeded"],
 )
