@@ -48,6 +48,8 @@ $(INSTALLED): setup.cfg pyproject.toml requirements.lock | $(BIN)/python
 $(READY): setup.cfg pyproject.toml requirements.lock | $(BIN)/python
 	$(INSTALL) --upgrade pip setuptools wheel
 	$(INSTALL) --compile --editable '.[dev,docs]'
+	@# An editable installation is not compiled, so each pytest worker would compile it again at the same time.
+	$(BIN)/python -m compileall -q -j 0 -x node_modules raftchaos cli
 	@touch $(INSTALLED) $@
 
 demo: $(INSTALLED)
