@@ -20,7 +20,7 @@ export OPENBLAS_NUM_THREADS := 1
 
 help:
 	@echo "make demo      scan a small shop, then run an experiment during which the leader is killed (a minute)"
-	@echo "make test      run the unit tests, recorded scans, short simulations and three real peers (seven minutes on two cores)"
+	@echo "make test      run the unit tests, recorded scans, short simulations and three real peers (eight minutes on two cores)"
 	@echo "make lint      run ruff, mypy and the import rules"
 	@echo "make format    let ruff format the code and fix what it can"
 	@echo "make coverage  report which lines the tests of 'make test' reach, in build/coverage"

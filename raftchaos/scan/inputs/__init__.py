@@ -1,4 +1,4 @@
-"""What the user asks of a scan.
+"""The inputs that the user gives a scan.
 
 - `plan` has all options, the notices during the preparation, and the error that keeps a scan from starting.
 - `declared_requests` has the requests of `--url` and of an Application, and `openapi` those of an OpenAPI document.

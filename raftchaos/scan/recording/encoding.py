@@ -51,7 +51,7 @@ class Encoder:
     def __init__(self, known_secrets: Collection[str]) -> None:
         self._redactor = Redactor(known_secrets)
         self._url_redactor = Redactor(secret for secret in known_secrets if len(secret) >= _MIN_WORD_SECRET_LENGTH)
-        self._hash_key = secrets.token_bytes()  # It is never stored, so that nobody can test a guess against a hash.
+        self._hash_key = secrets.token_bytes()  # It is never stored, so a guess cannot be tested against a hash.
         self._cached_text = functools.lru_cache(_CACHED_TEXTS)(self._text)
 
     def encode(self, value: Any) -> Any:

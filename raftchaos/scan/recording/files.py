@@ -29,7 +29,7 @@ _FAST_PRESET: Final = 1
 _RECENT_VALUES: Final = 64
 """Most histories are stored twice in short order: when they are added to the knowledge, and when they are judged."""
 _MAX_LINE_BYTES: Final = 64 * 2**20
-"""A recording may come from a stranger, and a small file can expand to any size. Real entries are far shorter."""
+"""A recording may be untrusted, and a small file can expand to any size. Real entries are far shorter."""
 _TYPE_NAMES: Final = {value_type: name for name, value_type in ENTRY_TYPES.items()}
 
 

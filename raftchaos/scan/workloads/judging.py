@@ -20,7 +20,7 @@ _OTHER_EVENT: Final = NotApplicable("other_event", "the check tests another part
 
 
 def judge_request(check: Check, history: History, knowledge: Knowledge) -> Judgment:
-    """Return a check's judgment of a request's trial. One that is meant for another check counts as passed."""
+    """Return a check's judgment of a request's trial. It sees no weakness in a trial that is only for another check."""
     has_other_damage = history.recovery.exit_code is not None or bool(history.recovery.damaged_request)
     has_other_damage |= check.judges_verification
     has_other_damage |= history.trial.is_repetition and not history.recovery.is_complete
