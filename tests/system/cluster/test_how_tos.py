@@ -89,6 +89,7 @@ def service(port: str, query: Callable[[], object], fallback_status: int) -> Ite
 
 
 @pytest.mark.servers
+@pytest.mark.release
 def test_a_service_that_keeps_working_without_redis(terminal: UserTerminal, tmp_path: Path) -> None:
     with redis(tmp_path) as port:
         terminal.ports["6379"] = str(port)
@@ -178,6 +179,7 @@ def test_a_service_that_keeps_working_while_kafka_leaders_move(
     assert all("verdict passed" in outputs[name] for name in ("leader", "twice")), outputs
 
 
+@pytest.mark.release
 def test_a_shop_that_keeps_working_without_its_payment_provider(terminal: UserTerminal) -> None:
     # tests/system/kubernetes/pods covers that section.
     text = read_page("guides/payment-provider").partition("\n## In pods")[0]

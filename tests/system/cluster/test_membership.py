@@ -69,8 +69,7 @@ def test_restart_of_each_peer(cluster: Cluster, shop: Shop) -> None:
     assert view["verdict"] == "observed", view
 
 
-@pytest.mark.parametrize("how", ["stop", "kill"])
-@pytest.mark.gate
+@pytest.mark.parametrize("how", ["stop", pytest.param("kill", marks=pytest.mark.gate)])
 def test_restart_of_all_peers_at_once(cluster: Cluster, shop: Shop, how: str) -> None:
     shop.start(3)
     finished_task = cluster.wait_task(cluster.submit(orchestration("parallel", [outage("one", 1)])), 30)["id"]

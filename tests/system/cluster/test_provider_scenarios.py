@@ -88,10 +88,12 @@ def serve(terminal: UserTerminal, chat: Chat) -> Iterator[None]:
 @pytest.mark.parametrize(
     ("scenario", "chat", "exit_code"),
     [
-        pytest.param("stream-cut", read_stream, FAILED, id="half an answer is given out"),
+        pytest.param("stream-cut", read_stream, FAILED, id="half an answer is given out", marks=pytest.mark.release),
         pytest.param("rate-limited", retrying(waits=False), FAILED, id="Retry-After is ignored"),
         pytest.param("rate-limited", retrying(waits=True), PASSED, id="Retry-After is honored"),
-        pytest.param("provider-down", think_then_read, PASSED, id="a slow service has a fallback"),
+        pytest.param(
+            "provider-down", think_then_read, PASSED, id="a slow service has a fallback", marks=pytest.mark.release
+        ),
     ],
 )
 def test_a_scenario_answers_its_question(terminal: UserTerminal, scenario: str, chat: Chat, exit_code: int) -> None:

@@ -75,6 +75,7 @@ def without_timing_and_layout(text: str) -> str:
     return " ".join(re.sub(r"[\d.]+ m?s\b", "", text).split())
 
 
+@pytest.mark.release
 def test_scan_fix_and_replay(shell: Shell) -> None:
     require_programs("curl")
     page = read_page("tutorials/scan")

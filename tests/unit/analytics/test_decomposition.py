@@ -193,6 +193,7 @@ def test_a_single_spike_in_two_cycles_stays_in_the_remainder() -> None:
     assert decompose(Series.regular(0.0, 60.0, values), [1440]).components.remainder[500] > 900
 
 
+@pytest.mark.simulation
 def test_random_spikes_and_an_hourly_job_have_no_daily_season() -> None:
     count = 4 * 1440
     for seed in range(5):

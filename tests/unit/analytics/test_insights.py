@@ -65,6 +65,7 @@ def test_a_rise_toward_an_objective_is_announced_with_its_time() -> None:
     assert "add capacity" in warning.recommendation
 
 
+@pytest.mark.simulation
 def test_a_rise_that_begins_after_hours_of_steady_traffic_is_announced() -> None:
     (warning,) = warnings_of(engine_after(200, lambda minute: Traffic(latency_p95=100 + 3 * max(0, minute - 180))))
     assert (warning.metric, warning.status) == ("latency_p95", InsightStatus.APPROACHING)
@@ -261,6 +262,7 @@ def test_a_warning_ahead_needs_two_readings_that_support_it() -> None:
     assert not any(status.is_warning for status in statuses)
 
 
+@pytest.mark.simulation
 def test_creeping_errors_are_announced_before_their_objective() -> None:
     def creeping(minute: float) -> Traffic:
         return Traffic(requests=360, error_ratio=0.002 + 0.0026 * max(0, minute - 60))
@@ -342,6 +344,7 @@ def test_a_long_fault_does_not_hide_a_full_disk() -> None:
     assert [warning.metric for warning in warnings_of(engine)] == ["disk_percent"]
 
 
+@pytest.mark.simulation
 def test_a_brief_outage_does_not_end_the_warning_about_a_rise() -> None:
     def traffic_at(minute: float) -> Traffic:
         latency = 100 + 3 * max(0, minute - 50)
@@ -390,6 +393,7 @@ print(len(engine.insight_tracker.current), *added, *{"statsmodels"} & sys.module
     assert result.stdout.split() == [b"3"]
 
 
+@pytest.mark.simulation
 def test_the_warning_about_a_noisy_rise_does_not_come_and_go() -> None:
     def record(since_minute: int, until_minute: int) -> None:
         record_traffic(engine.analytics, since_minute, until_minute, rising, latency_sigma=0.4, seed=4)

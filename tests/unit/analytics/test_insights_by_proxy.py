@@ -95,6 +95,7 @@ def test_the_impact_of_a_fault_and_the_recovery_from_it_are_measured_at_each_pro
     assert effects[WEB_ERRORS] == pytest.approx(0.2, abs=0.05)
 
 
+@pytest.mark.simulation
 def test_a_proxy_that_is_added_or_removed_causes_no_warning_about_its_traffic() -> None:
     recording = record_traffic(ChaosAnalytics(), 0, 80, proxy="web")
     record_traffic(recording, 68.9, 80, endpoint="GET /new", proxy="new")

@@ -141,6 +141,7 @@ def test_occasional_errors_are_no_outliers() -> None:
 # ---- short series
 
 
+@pytest.mark.simulation
 def test_thirty_readings_get_a_drift_only_if_they_rise() -> None:
     for seed in range(8):
         noise = 100 + ar1(30, 0.0, seed)

@@ -70,6 +70,7 @@ def test_a_blip_of_half_a_minute_is_no_warning() -> None:
     assert warnings_by_second("error_ratio", lambda second: OUTAGE if second < 30 else HEALTHY, 240) == {}
 
 
+@pytest.mark.simulation
 def test_the_pauses_of_an_intermittent_failure_are_no_repair() -> None:
     warnings = warnings_by_second("error_ratio", lambda second: OUTAGE if second % 60 < 30 else HEALTHY, 480)
     assert set(range(300, 480, 10)) <= set(warnings)
