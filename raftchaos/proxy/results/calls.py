@@ -10,7 +10,7 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Final
 
-from raftchaos.common.records.record import Count, Finite, Record, Text
+from raftchaos.common.records.record import Count, Finite, Record, Text, Texts
 
 CONNECT_CALL: Final = "connect"
 """The name of the call that stands for a new connection. A fault selects it only by this name, never by a pattern."""
@@ -135,6 +135,51 @@ class Change(Record, frozen=True, omit_defaults=True):
     """The values that it sets. Of several new rows, only the first is listed."""
     ttl_seconds: Finite | None = None
     """The time after which Redis removes the key, if the command sets one."""
+    rows_changed: Count | None = None
+    """Its share of `Call.rows_changed`, if the call has several changes and the reply counts each."""
+    returns_result: bool = False
+    """Whether the reply contains what was written, as with RETURNING, findAndModify and INCR."""
+    is_conditional: bool = False
+    """Whether it is an insert that skips existing rows, as with ON CONFLICT DO NOTHING, IGNORE and NOT EXISTS."""
+
+
+class ConditionKind(StrEnum):
+    """The way in which a condition tests a column."""
+
+    EQUAL = "equal"
+    """The column must have a value that the client has supplied. A list of values gives one condition for each."""
+    ORDER = "order"
+    """The column must be above or below a limit."""
+    OTHER = "other"
+
+
+class RowCondition(Record, frozen=True, array_like=True):
+    """A test of one column or field in a WHERE clause or a filter."""
+
+    table: Text
+    """The table of the column, or "" if the statement does not show it."""
+    column: Text
+    kind: ConditionKind
+    digest: Text
+    """For `EQUAL`, a keyed hash of the value, which is that of an `Assignment` of the same value. Otherwise ""."""
+
+
+class ConstraintKind(StrEnum):
+    """The kind of constraint that has rejected a write."""
+
+    UNIQUE = "unique"
+    FOREIGN_KEY = "foreignKey"
+    CHECK = "check"
+    NOT_NULL = "notNull"
+    EXCLUSION = "exclusion"
+
+
+class ConstraintViolation(Record, frozen=True, omit_defaults=True):
+    """The constraint that a database names in its error."""
+
+    kind: ConstraintKind
+    constraint: Text = ""
+    """The name of the constraint or its index, or "" if the error has none."""
 
 
 class Call(Record, frozen=True, kw_only=True, omit_defaults=True):
@@ -166,12 +211,18 @@ class Call(Record, frozen=True, kw_only=True, omit_defaults=True):
 
     It covers only what the proxy has received, so it may differ for a request that a fault cut off before its end.
     """
-    is_idempotent: bool = False
-    """Whether the protocol shows that a repetition changes nothing. It is false for every call of unknown kind."""
+    is_idempotent: bool | None = False
+    """Whether the call shows that a repetition changes nothing, apart from the time at which it was made.
+
+    For a write to a database, False needs evidence too: every repetition that changes a row adds to the effect. Without
+    evidence for either, it is None. It is never True for a call of unknown kind.
+    """
     idempotency_key_digest: Text = ""
     """A keyed hash of the request's idempotency key, or "" if it has none."""
     in_transaction: bool = False
     """Whether the call was made within a transaction. This is true for COMMIT, and false for BEGIN."""
+    commits: bool = False
+    """Whether the call also commits its transaction, as `INSERT ...; COMMIT` and the end of a pipeline do."""
     session: Text = ""
     """A keyed hash that identifies the call's MongoDB transaction across connections, or "" if it has none."""
     has_rolled_back: bool = False
@@ -185,6 +236,16 @@ class Call(Record, frozen=True, kw_only=True, omit_defaults=True):
     """Whether an update has found rows. MySQL and MongoDB do not count one as changed if it had the values already."""
     change: Change | None = None
     """What a write changes, or None if the proxy cannot tell, as for a script or a WITH that writes."""
+    further_changes: tuple[Change, ...] = ()
+    """What the other writes of a query with several statements change."""
+    tables_read: Texts = ()
+    """The tables or collections that the call reads, also in joins and subqueries, and in those of a write."""
+    tables_written: Texts = ()
+    """The tables or collections that the call writes, even if `change` is None."""
+    conditions: tuple[RowCondition, ...] = ()
+    """The first tests by which a read or a write selects its rows or documents."""
+    violation: ConstraintViolation | None = None
+    """The constraint that has rejected the call, if the server's error says so."""
     takes_lock: bool = False
     """Whether the call asks for a lock, as FOR UPDATE, LOCK TABLE and the functions for advisory locks do."""
     is_message: bool = False
@@ -193,6 +254,11 @@ class Call(Record, frozen=True, kw_only=True, omit_defaults=True):
     """Whether the content has one of the values that the scan was looking for when the call began."""
     fault_ids: tuple[Text, ...] = ()
     """The IDs of the trial faults that have affected the call."""
+
+    @property
+    def changes(self) -> tuple[Change, ...]:
+        """All that the call is known to change, in order."""
+        return () if self.change is None else (self.change, *self.further_changes)
 
 
 class ProxyClient(Record, frozen=True):
