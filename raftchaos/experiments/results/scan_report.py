@@ -18,14 +18,14 @@ FORMAT_VERSION: Final = 2
 
 
 class Severity(StrEnum):
-    """How much harm a weakness can do, from most to least."""
+    """How much harm a weakness does, from most to least. `raftchaos.scan.model.harms` rates each kind of harm."""
 
     HIGH = "high"
-    """Data is lost or duplicated, or the service stays down after the fault."""
+    """A user's data is lost, doubled or contradictory, or the service or a worker stays down."""
     MEDIUM = "medium"
-    """A fault of one dependency does more harm than necessary while it lasts."""
+    """A fault does more harm than necessary, but no such damage was seen."""
     LOW = "low"
-    """The service is slower than necessary, or fails briefly."""
+    """The data is sound, and the harm passes or cannot be avoided."""
 
 
 class Criticality(StrEnum):

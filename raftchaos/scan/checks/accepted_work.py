@@ -12,9 +12,9 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.experiments.report.text import format_duration
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness, on_development_server
 from raftchaos.scan.history.deployments import DeploymentEvent, RestartHistory
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import NotTested
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.deployments import SWEEP_FACTOR
@@ -35,7 +35,7 @@ def judge(history: RestartHistory, settings: ScanSettings) -> Judgment:
         return on_development_server(history.development_server)
     if history.was_looked_up:
         return _MAY_RESUME_LATER
-    return Weakness(Severity.HIGH, history, history.trial.request, SWEEP_FACTOR * settings.recovery_seconds)
+    return Weakness(harms.DATA_LOST, history, history.trial.request, SWEEP_FACTOR * settings.recovery_seconds)
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

@@ -17,11 +17,11 @@ from typing import Final
 from raftchaos.common.records.record import Count, Finite, Text, Texts
 from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import count_of, format_duration
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.checks.framework.check import SERVICE_EXITED, Check, Evidence, JobCheck, Judgment, Plan, Weakness
 from raftchaos.scan.history.jobs import WorkerFault, WorkerTrialResult
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
@@ -94,7 +94,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         outcome=change.outcome if change else None,
         changed_values=change.changed_values if change else 0,
     )
-    return Weakness(Severity.HIGH, evidence, "subscription" if aftermath.lost_subscriptions else "poller")
+    return Weakness(harms.STAYS_DOWN, evidence, "subscription" if aftermath.lost_subscriptions else "poller")
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
@@ -146,7 +146,7 @@ def judge_worker(history: WorkerTrialResult, settings: WorkerSettings) -> Judgme
     if history.lost_subscriptions is None:
         return NotApplicable("no_subscription", "the worker had no subscription there, or did not go on by itself")
     if history.lost_subscriptions:
-        return Weakness(Severity.MEDIUM, history, "worker_subscription")
+        return Weakness(harms.STAYS_DEGRADED, history, "worker_subscription")
     if history.trial.fault is WorkerFault.HALF_OPEN:
         return NotTested("freed_by_revert", "ending this fault resets the connections, which wakes a silent subscriber")
     return None

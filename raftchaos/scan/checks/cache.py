@@ -27,7 +27,6 @@ from typing import Final
 from raftchaos.common.records.record import Finite, Text, Texts
 from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import format_duration
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.checks.framework.check import (
@@ -40,6 +39,7 @@ from raftchaos.scan.checks.framework.check import (
 )
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Exemption, Gap, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfile, call_key
@@ -198,7 +198,7 @@ def _judge_forged_miss(history: History, profile: RequestProfile, knowledge: Kno
     if not (is_usual and further_reads and len(refills) >= lookups):
         return NOT_A_CACHE
     source, _ = next(iter(further_reads))
-    return Weakness(Severity.LOW, CacheRequired(source, outage.outcome), "no_fallback")
+    return Weakness(harms.PASSING_ERROR, CacheRequired(source, outage.outcome), "no_fallback")
 
 
 def _judge_read_back(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
@@ -209,7 +209,7 @@ def _judge_read_back(history: History, profile: RequestProfile, knowledge: Knowl
         return NOT_VISIBLE
     readers = tuple(response.request for response in history.wrong_responses)
     evidence = OldValueServed(readers, knowledge.settings.recovery_seconds, history.outcome)
-    return Weakness(Severity.MEDIUM, evidence, f"{profile.name}:stale")
+    return Weakness(harms.MISLEADING_RESPONSE, evidence, f"{profile.name}:stale")
 
 
 def _judge_refill(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
@@ -235,7 +235,7 @@ def _judge_first_send(history: History, profile: RequestProfile, call: DistinctC
 
 
 def _poisoned(profile: RequestProfile, evidence: FailureCached, grace_seconds: float = 0.0) -> Weakness:
-    return Weakness(Severity.HIGH, evidence, f"{profile.name}:poisoned", grace_seconds)
+    return Weakness(harms.STAYS_DOWN, evidence, f"{profile.name}:poisoned", grace_seconds)
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

@@ -6,9 +6,9 @@ report counts duplicates in any case.
 
 from __future__ import annotations
 
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.checks.framework.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerTrialResult
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable
 from raftchaos.scan.model.settings import WorkerSettings
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
@@ -20,7 +20,7 @@ def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
         return NotApplicable("at_least_once", "jobs may be repeated unless you pass `--exactly-once`")
     if not history.are_duplicates_counted:
         return Gap.CANNOT_COUNT_JOBS
-    return Weakness(Severity.HIGH, history) if history.done_twice else None
+    return Weakness(harms.DATA_DOUBLED, history) if history.done_twice else None
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

@@ -14,13 +14,13 @@ from functools import partial
 from typing import Final
 
 from raftchaos.common.records.record import Count
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import commit_points, stored_writes, surely_writes, transactions
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
@@ -133,7 +133,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
                 1 + surplus, has_changed_key=bool(write.idempotency_key_digest), is_guarded=_is_guarded(write, profile)
             )
             # What a reading request writes is usually a counter or a log.
-            return Weakness(Severity.HIGH if profile.writes else Severity.LOW, evidence, write.name)
+            return Weakness(harms.DATA_DOUBLED if profile.writes else harms.RECORD_WRONG, evidence, write.name)
     return judgment
 
 

@@ -15,13 +15,13 @@ from http import HTTPStatus
 from typing import Final
 
 from raftchaos.common.records.record import Text
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import Effects, count_calls, names_of
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, commit_points, surely_writes
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
@@ -87,8 +87,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
             is_proven = history.has_failed and _creates(effect) and knowledge.needs(profile.name, effect)
         if is_proven and _is_sure_effect(effect, profile):
             evidence = EffectNotRecorded(effect.proxy, effect.name, follows_commit)
-            premature_call = None if follows_commit else effect
-            return Weakness(Severity.HIGH, evidence, profile.name, BACKGROUND_WORK_SECONDS, call=premature_call)
+            blamed = None if follows_commit else effect
+            return Weakness(harms.of_unfounded(effect), evidence, profile.name, BACKGROUND_WORK_SECONDS, call=blamed)
     return MAY_BE_HARMLESS
 
 

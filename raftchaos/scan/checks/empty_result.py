@@ -15,11 +15,11 @@ from typing import Final
 
 from raftchaos.common.records.record import Count, Integer
 from raftchaos.experiments.report.text import count_of
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import surely_writes
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.model.content import Content, StableContent
 from raftchaos.scan.model.outcomes import OutcomeKind
@@ -86,7 +86,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return _judge_cut_reply(history, profile, call, len(missing), knowledge)
     if not _is_empty(content, history.recovery.content) or surely_writes(call.example, profile):
         return MAY_BE_DEGRADED
-    return Weakness(Severity.MEDIUM, EmptySuccess(history.outcome.status, len(missing)), "failure")
+    return Weakness(harms.MISLEADING_RESPONSE, EmptySuccess(history.outcome.status, len(missing)), "failure")
 
 
 def _announces_failure(content: Content, usual: StableContent) -> bool:
@@ -114,7 +114,8 @@ def _judge_cut_reply(
     ):
         return MAY_BE_VALID
     kept_bytes = history.trial.faults[0].parameters["keepBytes"]
-    return Weakness(Severity.MEDIUM, EmptySuccess(history.outcome.status, missing_values, kept_bytes), "broken_reply")
+    evidence = EmptySuccess(history.outcome.status, missing_values, kept_bytes)
+    return Weakness(harms.MISLEADING_RESPONSE, evidence, "broken_reply")
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

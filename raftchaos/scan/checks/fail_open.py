@@ -20,7 +20,6 @@ from typing import Final
 
 from raftchaos.common.records.record import Integer, Text, Texts
 from raftchaos.common.text import format_names
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.claims import Claim, claim_of
@@ -28,6 +27,7 @@ from raftchaos.scan.history.effects import Effects, names_of
 from raftchaos.scan.history.essential_writes import assigned_columns, essential_writes, is_bookkeeping
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, is_query, surely_writes
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
@@ -132,7 +132,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         if overwrite is None or call_key(failure) not in lost_keys or failure.has_request_data:
             return None
         evidence = OverwrittenWithoutCopy(overwrite.name, history.outcome)
-        judgment = Weakness(Severity.MEDIUM, evidence, profile.name, BACKGROUND_WORK_SECONDS)
+        judgment = Weakness(harms.SIDE_EFFECT_WRONG, evidence, profile.name, BACKGROUND_WORK_SECONDS)
     return MAY_RECORD_FAILURE if judgment is not None and claim is Claim.UNCLEAR else judgment
 
 
@@ -162,7 +162,8 @@ def _judge_refusal(history: History, profile: RequestProfile, later_writes: list
     is_proven = bool(writes) or (usual_status in _ACCESS_REFUSALS and has_fetched_data)
     if not is_proven or profile.outcome.is_rate_limited or status == HTTPStatus.ACCEPTED:
         return MAY_FAIL_OPEN
-    return Weakness(Severity.HIGH, RefusalSkipped(usual_status, status, names_of(writes)), profile.name)
+    severity = harms.DATA_CONTRADICTORY if writes else harms.MISLEADING_RESPONSE
+    return Weakness(severity, RefusalSkipped(usual_status, status, names_of(writes)), profile.name)
 
 
 def _judge_unusual_writes(history: History, profile: RequestProfile, later_writes: list[Call]) -> Judgment:
@@ -185,7 +186,7 @@ def _judge_unusual_writes(history: History, profile: RequestProfile, later_write
         if is_background or any(map(_FAILURE_COLUMN.search, new_columns)):
             judgment = MAY_RECORD_FAILURE
             continue
-        return Weakness(Severity.HIGH, UnusualWrite(write.name, history.outcome), profile.name)
+        return Weakness(harms.DATA_LOST, UnusualWrite(write.name, history.outcome), profile.name)
     return judgment
 
 

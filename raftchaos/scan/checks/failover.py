@@ -14,7 +14,6 @@ from typing import Final
 
 from raftchaos.common.records.record import Count, Finite
 from raftchaos.experiments.report.text import count_of, format_duration
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.checks.framework.check import (
@@ -28,6 +27,7 @@ from raftchaos.scan.checks.framework.check import (
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.history.writes import NOT_A_WRITE
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
@@ -100,7 +100,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if all(count < _MIN_REFUSALS * calls_per_send.get(name, most_calls) for (_, name), count in refusals.items()):
         return STILL_REPLACING
     evidence = StaysOnReplica(history.failed_sends, history.seconds, history.outcome)
-    return Weakness(Severity.MEDIUM, evidence, is_reproduced=True)
+    return Weakness(harms.FAULT_AMPLIFIED, evidence, is_reproduced=True)
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

@@ -11,12 +11,12 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.common.records.record import Record
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.deployments import DeploymentHistory
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.history.verification import NO_INVARIANT, Verification
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
@@ -69,7 +69,7 @@ def judge_deployment(history: DeploymentHistory, settings: ScanSettings) -> Judg
 def _judge_verification(verification: Verification, evidence: Record, cause: str) -> Judgment:
     if verification.after.is_good or verification.gap:
         return verification.gap
-    return Weakness(Severity.HIGH, evidence, cause)
+    return Weakness(harms.DATA_CONTRADICTORY, evidence, cause)
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

@@ -18,7 +18,6 @@ from typing import Final
 
 from raftchaos.common.records.record import Count, Finite, Texts
 from raftchaos.common.text import format_names
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.checks.framework.check import (
     SERVICE_EXITED,
     WHOLE_DEPENDENCY,
@@ -29,6 +28,7 @@ from raftchaos.scan.checks.framework.check import (
     Weakness,
 )
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.trials import Procedure
@@ -87,7 +87,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         history.concurrent_sends,
         max(response.seconds for response in blocked),
     )
-    return Weakness(Severity.MEDIUM, evidence)
+    return Weakness(harms.FAULT_AMPLIFIED, evidence)
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

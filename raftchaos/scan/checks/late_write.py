@@ -13,13 +13,13 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.common.records.record import Finite, Text
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, NOT_A_WRITE, surely_writes
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
@@ -76,7 +76,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         is_essential = profile.writes and surely_writes(write, profile) and knowledge.needs(profile.name, write)
         if is_essential and not has_record and _is_original(write, history, profile):
             evidence = WrittenAfterFailure(write.name, write.started_at - history.responded_at, history.outcome)
-            return Weakness(Severity.HIGH, evidence, profile.name, BACKGROUND_WORK_SECONDS)
+            return Weakness(harms.of_unfounded(write), evidence, profile.name, BACKGROUND_WORK_SECONDS)
     return MAY_BE_FOLLOW_UP
 
 

@@ -16,7 +16,6 @@ from typing import Final
 
 from raftchaos.common.records.record import Count, Finite, Text
 from raftchaos.experiments.report import fixes
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.proxy.spec.trials import TrialFault
 from raftchaos.scan.checks.framework.check import (
@@ -28,6 +27,7 @@ from raftchaos.scan.checks.framework.check import (
     Weakness,
 )
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
@@ -100,7 +100,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         repeated_call=typical.name,
         repetitions=len(repeated),
     )
-    return Weakness(Severity.LOW, evidence, profile.name, call=typical)
+    return Weakness(harms.SLOW, evidence, profile.name, call=typical)
 
 
 def _most_repeated(calls: Iterable[Call]) -> list[Call]:

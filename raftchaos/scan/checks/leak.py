@@ -18,7 +18,6 @@ from typing import Final
 from raftchaos.common.records.record import Count, Finite, Texts
 from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import count_of, format_duration
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.checks.framework.check import (
     SERVICE_EXITED,
@@ -32,6 +31,7 @@ from raftchaos.scan.history.effects import count_calls, has_abandoned_transactio
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import DATA_KINDS, may_write, split_transactions
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, stored_writes
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
@@ -106,7 +106,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if recovery.exit_code is not None:
         return SERVICE_EXITED
     if totals.added_connections >= max(_MIN_LEAKED_CONNECTIONS, totals.failed_calls / 2):
-        return Weakness(Severity.HIGH, ConnectionsLeaked(totals.failed_calls, totals.added_connections))
+        return Weakness(harms.STAYS_DEGRADED, ConnectionsLeaked(totals.failed_calls, totals.added_connections))
     if recovery.is_complete:
         return None if totals.is_exhaustive else TOO_FEW_FAILURES
     if recovery.survives_restart:  # A restart refills every pool.
@@ -116,7 +116,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if recovery.seconds < knowledge.settings.recovery_seconds:
         return Gap.SIMILAR_FINDING  # The scan waits less once it knows that the service does not recover.
     outcome = profile.outcome if recovery.succeeds else recovery.last_failure or history.outcome
-    return Weakness(Severity.HIGH, PoolExhausted(totals.failed_calls, recovery.seconds, outcome))
+    severity = harms.STAYS_DEGRADED if recovery.succeeds else harms.STAYS_DOWN
+    return Weakness(severity, PoolExhausted(totals.failed_calls, recovery.seconds, outcome))
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
@@ -190,7 +191,7 @@ def judge_transaction(history: History, profile: RequestProfile, knowledge: Know
         if is_inherited:
             committed = names_of(write for write in stored_writes(transaction.calls) if write.id in own_ids)
             evidence = TransactionInherited(committed, history.outcome, history.trial.procedure is Procedure.REPLY_LATE)
-            severity = Severity.MEDIUM if transaction.is_aborted else Severity.HIGH
+            severity = harms.FAULT_AMPLIFIED if transaction.is_aborted else harms.DATA_CONTRADICTORY
             return Weakness(severity, evidence, "transaction", grace_seconds=BACKGROUND_WORK_SECONDS)
     return NOT_USED_AGAIN if has_abandoned_transaction(history) else None
 

@@ -15,7 +15,6 @@ from typing import Final
 
 from raftchaos.common.records.record import Texts
 from raftchaos.common.text import format_names
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import Effects, count_calls, left_behind, names_of, normal_transactions
@@ -23,6 +22,7 @@ from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import Transaction, may_write, split_transactions
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, stored_writes, surely_writes
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import CallKey, DistinctCall, RequestProfile, call_key
@@ -70,7 +70,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     interrupted = history.affected_calls[0]
     effects = Effects.of(history)
     if (unguarded := _lost_guard(history, effects, profile)) is not None:
-        return Weakness(Severity.HIGH, CommittedWithoutGuard(names_of(unguarded.writes)), "lost_guard")
+        return Weakness(harms.DATA_LOST, CommittedWithoutGuard(names_of(unguarded.writes)), "lost_guard")
     groups = [
         writes
         for transaction in normal_transactions(profile)
@@ -94,7 +94,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         evidence = PartlyCommitted(
             tuple(name for _, name in stored), tuple(name for _, name in missing), history.outcome
         )
-        return Weakness(Severity.HIGH, evidence, profile.name, BACKGROUND_WORK_SECONDS)
+        return Weakness(harms.DATA_CONTRADICTORY, evidence, profile.name, BACKGROUND_WORK_SECONDS)
     return judgment
 
 

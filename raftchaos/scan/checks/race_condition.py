@@ -18,7 +18,6 @@ from typing import Final
 
 from msgspec import structs
 
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
 from raftchaos.scan.checks.framework.repetition_check import (
@@ -41,6 +40,7 @@ from raftchaos.scan.history.essential_writes import essential_writes
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
 from raftchaos.scan.history.transactions import DATA_KINDS, may_write, returns_data, split_transactions
 from raftchaos.scan.history.writes import resource_of, stored_writes
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotTested
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import call_key
@@ -97,9 +97,9 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     elif second_status == HTTPStatus.PRECONDITION_FAILED and shared_write is not None:
         weakness = replace(weakness_of(comparison, ()), call=shared_write)
     elif certain(lesser_anomalies):
-        weakness = weakness_of(comparison, certain(lesser_anomalies), Severity.MEDIUM, CATCH_UP_SECONDS)
+        weakness = weakness_of(comparison, certain(lesser_anomalies), harms.WORK_UNEVEN, CATCH_UP_SECONDS)
     elif _has_unhandled_error(comparison) and not has_timed_out:
-        weakness = replace(weakness_of(comparison, (), Severity.LOW), call=_rejected_write(comparison))
+        weakness = replace(weakness_of(comparison, (), harms.PASSING_ERROR), call=_rejected_write(comparison))
     elif shared_write is not None:
         return BOTH_SUCCEEDED
     elif history.hold.second_copy is SecondCopy.WAITING and not _has_met_lock(comparison, history.hold.released_at):

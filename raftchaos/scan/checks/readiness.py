@@ -10,9 +10,10 @@ need.
 from __future__ import annotations
 
 from raftchaos.experiments.report.text import format_duration
-from raftchaos.experiments.results.scan_report import Criticality, Severity
+from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness
 from raftchaos.scan.history.deployments import DeploymentEvent, ReadinessHistory, reports_ready
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
@@ -26,9 +27,9 @@ def judge(history: ReadinessHistory, settings: ScanSettings) -> Judgment:
     if history.outcome.is_good != (history.trial.criticality is Criticality.OPTIONAL):
         return Gap.NOT_REPRODUCED  # The request did not behave as it had in the matrix.
     if is_ready:
-        return Weakness(Severity.MEDIUM, history, "stays_ready")
+        return Weakness(harms.MISLEADING_RESPONSE, history, "stays_ready")
     # Requests that were not scanned may need the dependency.
-    return Weakness(Severity.LOW, history, "needs_optional")
+    return Weakness(harms.PASSING_ERROR, history, "needs_optional")
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

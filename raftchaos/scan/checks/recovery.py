@@ -19,12 +19,12 @@ from raftchaos.common.records.record import Count, Finite, Integer, Text
 from raftchaos.common.text import format_names
 from raftchaos.experiments.report import fixes
 from raftchaos.experiments.report.text import count_of, format_duration
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind, CallOutcome
 from raftchaos.scan.checks.framework.check import Check, Evidence, JobCheck, Judgment, Plan, Weakness
 from raftchaos.scan.history.aftermath import SkippedWork
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotTested
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
@@ -153,7 +153,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     recovery = history.recovery
     fault_type = history.trial.faults[0].type
     if recovery.exit_code is not None:
-        return Weakness(Severity.HIGH, ServiceExited(recovery.exit_code, fault_type=fault_type), "exited")
+        return Weakness(harms.STAYS_DOWN, ServiceExited(recovery.exit_code, fault_type=fault_type), "exited")
     if recovery.is_rate_limited:
         return Gap.REQUEST_REJECTED
     if not recovery.is_complete:
@@ -165,7 +165,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
             evidence = NeverRecovered(
                 0, recovery.seconds, profile.outcome, recovery.damaged_request, fault_type=fault_type
             )
-            return Weakness(Severity.MEDIUM, evidence, "never_reconnected")
+            return Weakness(harms.STAYS_DEGRADED, evidence, "never_reconnected")
         is_waiting = recovery.last_failure.kind is OutcomeKind.NO_RESPONSE
         evidence = NeverRecovered(
             failed_requests=recovery.failed_requests,
@@ -176,7 +176,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
             fault_type=fault_type,
             survives_restart=recovery.survives_restart,
         )
-        return Weakness(Severity.HIGH, evidence, "never_recovered")
+        return Weakness(harms.STAYS_DOWN, evidence, "never_recovered")
     judgment: Judgment = _NOT_CALLED_AGAIN if recovery.skips_dependency else None
     if recovery.lacks_later_work:  # This is no finding, since background work may rightly back off for minutes.
         judgment = _LATER_WORK_STOPPED
@@ -185,11 +185,11 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         calls = [call for call in history.calls if call.proxy == history.trial.dependency]
         if not any(call.kind is CallKind.CONNECT or call.outcome is CallOutcome.CLIENT_CLOSED for call in calls):
             evidence = NeverRecovered(history.failed_sends, history.seconds, history.outcome, fault_type=fault_type)
-            return Weakness(Severity.HIGH, evidence, "half_open")
+            return Weakness(harms.STAYS_DOWN, evidence, "half_open")
         judgment = STILL_RECONNECTING
     if recovery.last_failure is not None and recovery.failed_requests >= _MIN_FAILED_REQUESTS:
         return Weakness(
-            Severity.LOW,
+            harms.PASSING_ERROR,
             LaterRequestsFailed(
                 recovery.failed_requests, recovery.seconds, recovery.last_failure, fault_type=fault_type
             ),
@@ -215,7 +215,7 @@ def _judge_skipped_work(history: History, skipped: SkippedWork, knowledge: Knowl
         fault_type=history.trial.faults[0].type,
         survives_restart=recovery.survives_restart,
     )
-    return Weakness(Severity.MEDIUM, evidence, "work_skipped")
+    return Weakness(harms.STAYS_DEGRADED, evidence, "work_skipped")
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
@@ -310,11 +310,11 @@ CHECK = Check(
 def judge_worker(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
     if history.worker is WorkerState.EXITED:
         # A supervisor notices an exit, so it does less harm than a stall.
-        return Weakness(Severity.MEDIUM, history, "worker_exited")
+        return Weakness(harms.FAULT_AMPLIFIED, history, "worker_exited")
     if history.worker is WorkerState.STALLED:
         # A silent connection calls for a timeout, and every other fault for the handling of an error.
         cause = "silence:worker_stalled" if history.trial.fault is WorkerFault.HALF_OPEN else "worker_stalled"
-        return Weakness(Severity.HIGH, history, cause)
+        return Weakness(harms.STAYS_DOWN, history, cause)
     return None
 
 

@@ -11,13 +11,13 @@ from __future__ import annotations
 from http import HTTPStatus
 from typing import Final
 
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.checks.framework.check import Judgment
 from raftchaos.scan.checks.framework.repetition_check import RepetitionAnomalies, note_on, repetition_check, weakness_of
 from raftchaos.scan.checks.framework.repetition_wording import describe_anomalies, repeated_action
 from raftchaos.scan.history.anomalies import Comparison, certain, doubted
 from raftchaos.scan.history.copies import is_server_error
 from raftchaos.scan.history.totals import Measure, Quantity
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import NotTested
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import repetitions
@@ -42,7 +42,7 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
         return weakness_of(comparison, certain(anomalies))
     second = comparison.history.copies[-1].outcome
     if baseline.second_status == second.status == HTTPStatus.INTERNAL_SERVER_ERROR:
-        return weakness_of(comparison, (), Severity.LOW)
+        return weakness_of(comparison, (), harms.PASSING_ERROR)
     return SECOND_DELIVERY_FAILED if is_server_error(second) else note_on(comparison, anomalies)
 
 

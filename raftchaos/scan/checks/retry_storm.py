@@ -19,11 +19,11 @@ from typing import Final
 from raftchaos.common.records.record import Count, Finite
 from raftchaos.experiments.report import fixes
 from raftchaos.experiments.report.text import format_duration
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CONNECT_CALL, Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
@@ -98,7 +98,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if is_connecting and not _has_excess_connections(attempts, profile.calls_to(trial.dependency)):
         return _MAY_BE_SEPARATE_CALLS
     duration = attempts[-1].started_at - attempts[0].started_at
-    return Weakness(Severity.MEDIUM, RapidRetries(len(attempts), duration), "rapid_retries")
+    return Weakness(harms.FAULT_AMPLIFIED, RapidRetries(len(attempts), duration), "rapid_retries")
 
 
 def _repeated_calls(calls: Sequence[Call], profile: RequestProfile) -> list[Call]:
@@ -154,7 +154,7 @@ def _judge_retry_after(history: History, profile: RequestProfile) -> Weakness | 
     waited = attempts[-1].started_at - rejected.started_at
     if waited >= _RETRY_AFTER_TOLERANCE * _RETRY_AFTER_SECONDS:
         return None
-    return Weakness(Severity.LOW, RetryAfterIgnored(_RETRY_AFTER_SECONDS, waited), "retry_after_ignored")
+    return Weakness(harms.SLOW, RetryAfterIgnored(_RETRY_AFTER_SECONDS, waited), "retry_after_ignored")
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

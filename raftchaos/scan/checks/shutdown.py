@@ -12,9 +12,9 @@ from __future__ import annotations
 from http import HTTPStatus
 
 from raftchaos.experiments.report.text import format_duration
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness, on_development_server
 from raftchaos.scan.history.deployments import DeploymentEvent, StopHistory
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_outcome, request_label
@@ -28,8 +28,8 @@ def judge(history: StopHistory, settings: ScanSettings) -> Judgment:
     if history.development_server:
         return on_development_server(history.development_server)
     if is_answered:
-        return Weakness(Severity.LOW, history, "keeps_running")
-    return Weakness(Severity.MEDIUM, history, "request_fails")
+        return Weakness(harms.SLOW, history, "keeps_running")
+    return Weakness(harms.FAULT_AMPLIFIED, history, "request_fails")
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

@@ -11,9 +11,10 @@ from __future__ import annotations
 
 from raftchaos.common.text import format_names
 from raftchaos.experiments.report.text import format_duration
-from raftchaos.experiments.results.scan_report import Criticality, Severity
+from raftchaos.experiments.results.scan_report import Criticality
 from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness
 from raftchaos.scan.history.deployments import DeploymentEvent, StartHistory
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.deployments import SWEEP_FACTOR
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
@@ -23,12 +24,12 @@ from raftchaos.scan.wording.sentences import describe_exit, describe_outcome, re
 def judge(history: StartHistory, settings: ScanSettings) -> Judgment:
     grace_seconds = SWEEP_FACTOR * settings.recovery_seconds
     if history.wrong_responses:
-        return Weakness(Severity.HIGH, history, "wrong_state", grace_seconds)
+        return Weakness(harms.STAYS_DOWN, history, "wrong_state", grace_seconds)
     if history.is_disconnected:
-        return Weakness(Severity.MEDIUM, history, "never_connects", grace_seconds)
+        return Weakness(harms.STAYS_DEGRADED, history, "never_connects", grace_seconds)
     if not history.came_up and history.trial.criticality is Criticality.OPTIONAL:
         # Requests that were not scanned may need the dependency.
-        return Weakness(Severity.LOW, history, "needs_optional", settings.recovery_seconds)
+        return Weakness(harms.PASSING_ERROR, history, "needs_optional", settings.recovery_seconds)
     return None
 
 

@@ -31,7 +31,6 @@ from raftchaos.common.records.record import Finite, Text, Texts
 from raftchaos.common.text import format_names
 from raftchaos.experiments.report import fixes
 from raftchaos.experiments.report.text import format_duration
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.checks.framework.check import Check, Evidence, JobCheck, Judgment, Plan, Weakness
 from raftchaos.scan.history.claims import Claim, claim_of
@@ -41,6 +40,7 @@ from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import Transaction, may_write
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, commit_points, may_be_essential, resource_of
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import CallKey, DistinctCall, RequestProfile, UsualWrite, call_key
@@ -205,8 +205,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     may_follow = comparison.is_accepted or any(write.seconds_after_response for write in comparison.missing)
     grace_seconds = knowledge.settings.recovery_seconds if may_follow else BACKGROUND_WORK_SECONDS
     if isinstance(evidence, OutsideWriteSkipped):
-        return Weakness(Severity.MEDIUM, evidence, f"{profile.name} skips {evidence.write}", grace_seconds)
-    return Weakness(Severity.HIGH, evidence, profile.name, grace_seconds)
+        return Weakness(harms.SIDE_EFFECT_WRONG, evidence, f"{profile.name} skips {evidence.write}", grace_seconds)
+    return Weakness(harms.DATA_LOST, evidence, profile.name, grace_seconds)
 
 
 def _has_lost_only_failed_write(comparison: _Comparison) -> bool:
@@ -401,7 +401,7 @@ def judge_worker(history: WorkerTrialResult, settings: WorkerSettings) -> Judgme
     first_insert = next((other for other in essential_names if other.upper().startswith("INSERT")), None)
     if name != first_insert and any(map(may_be_essential, write.stored_writes)):
         return _JOB_MAY_BE_BEST_EFFORT
-    return Weakness(Severity.HIGH, history)
+    return Weakness(harms.DATA_LOST, history)
 
 
 def describe_worker(finding: Finding, dependency: Dependency) -> Description:

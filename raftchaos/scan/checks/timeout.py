@@ -12,10 +12,10 @@ from __future__ import annotations
 from raftchaos.common.records.record import Finite
 from raftchaos.experiments.report import fixes
 from raftchaos.experiments.report.text import format_duration
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotTested
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
@@ -84,7 +84,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return None
     call = profile.all_calls.get((trial.dependency, trial.call))
     evidence = StillWaiting(history.seconds, call is not None and call.is_setup, history.late_response_seconds)
-    severity = Severity.MEDIUM if history.late_response_seconds is None else Severity.LOW
+    severity = harms.FAULT_AMPLIFIED if history.late_response_seconds is None else harms.SLOW
     return Weakness(severity, evidence, is_reproduced=history.was_repeated)
 
 
@@ -95,7 +95,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     awaited = f"a new connection to {name}" if evidence.is_connecting else name
     if finding.site.call:
         awaited += f" ({finding.site.call})"
-    if evidence.gave_up_after_seconds is not None and finding.severity is Severity.LOW:
+    if evidence.gave_up_after_seconds is not None and finding.severity is harms.SLOW:
         return Description(
             title=f"Long timeout for {name}",
             text=f"{request} gave up on {awaited} only after {format_duration(evidence.gave_up_after_seconds)}.",

@@ -15,7 +15,6 @@ from typing import Final
 
 from raftchaos.common.records.record import Texts
 from raftchaos.common.text import format_names
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.checks.framework.check import Evidence, Judgment, Weakness
 from raftchaos.scan.checks.framework.repetition_check import (
     CATCH_UP_SECONDS,
@@ -28,6 +27,7 @@ from raftchaos.scan.checks.framework.repetition_wording import describe_anomalie
 from raftchaos.scan.history.anomalies import AnomalyKind, Comparison, certain, doubted
 from raftchaos.scan.history.effects import Effects, names_of
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import NotTested
 from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.model.settings import ScanSettings
@@ -63,7 +63,7 @@ def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
         if not write.in_transaction and profile.distinct_call(write) and call_key(write) not in single_keys
     ]
     if len(unprotected) > 1:
-        return Weakness(Severity.MEDIUM, RetriedWithoutTransaction(names_of(unprotected)), profile.name)
+        return Weakness(harms.WORK_UNEVEN, RetriedWithoutTransaction(names_of(unprotected)), profile.name)
     return note_on(comparison, anomalies) if comparison.has_stored_data(comparison.total) else NOTHING_STORED
 
 

@@ -12,10 +12,10 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.experiments.report.text import format_duration
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.checks.framework.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import NotTested
 from raftchaos.scan.model.settings import WorkerSettings
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
@@ -58,7 +58,7 @@ def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
     # The backlog of a stalled worker is a part of that finding, unless even a new worker did not do it.
     if history.worker is WorkerState.STALLED and history.not_done <= history.done_later:
         return NotTested("worker_stalled", "the worker stalled, and only a new one did its jobs. Fix the stall first")
-    return Weakness(Severity.HIGH, history, _CAUSES[history.trial.fault]) if history.not_done else None
+    return Weakness(harms.DATA_LOST, history, _CAUSES[history.trial.fault]) if history.not_done else None
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

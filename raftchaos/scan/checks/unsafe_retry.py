@@ -23,7 +23,6 @@ from functools import partial
 from http import HTTPStatus
 from typing import Final
 
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
 from raftchaos.scan.checks.framework.repetition_check import (
@@ -42,6 +41,7 @@ from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.essential_writes import is_bookkeeping
 from raftchaos.scan.history.totals import TotalEffect
 from raftchaos.scan.history.writes import resource_of
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import NotApplicable, NotTested
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning import repetitions
@@ -85,7 +85,7 @@ def judge_retry(comparison: Comparison, settings: ScanSettings) -> Judgment:
         grace_seconds = settings.recovery_seconds if is_temporary_failure(last) else CATCH_UP_SECONDS
         # What blocks the retries may still expire after the scan has stopped waiting.
         weakness = weakness_of(
-            comparison, certain(missing), Severity.MEDIUM if is_blocked else Severity.HIGH, grace_seconds
+            comparison, certain(missing), harms.WORK_UNEVEN if is_blocked else harms.DATA_LOST, grace_seconds
         )
         if comparison.history.affected_calls[0].is_message:  # Its error is what the service has to handle.
             weakness = replace(weakness, call=None)
@@ -96,7 +96,7 @@ def judge_retry(comparison: Comparison, settings: ScanSettings) -> Judgment:
     if certain(duplicates):
         weakness = weakness_of(comparison, certain(duplicates))
     elif certain(unbalanced):
-        weakness = weakness_of(comparison, unbalanced, Severity.MEDIUM, CATCH_UP_SECONDS)
+        weakness = weakness_of(comparison, unbalanced, harms.WORK_UNEVEN, CATCH_UP_SECONDS)
     else:
         return note_on(comparison, [*missing, *duplicates, *unbalanced])
     is_outside = all(anomaly.quantity.is_outside for anomaly in certain([*duplicates, *unbalanced]))

@@ -13,9 +13,9 @@ from typing import Final
 
 from raftchaos.common.records.record import Integer
 from raftchaos.experiments.report import fixes
-from raftchaos.experiments.results.scan_report import Severity
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
@@ -57,7 +57,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     # After a lost reply, the write has happened, so "it exists already" is true. Concurrent requests may conflict.
     if history.trial.has_fault("lose_reply") or history.trial.procedure is not Procedure.SEND:
         return None
-    return Weakness(Severity.MEDIUM, MisleadingStatus(status, normal_status), str(status))
+    return Weakness(harms.MISLEADING_RESPONSE, MisleadingStatus(status, normal_status), str(status))
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

@@ -46,3 +46,10 @@ def test_the_paths_on_the_architecture_page_exist() -> None:
     paths = [path.partition("/NAME")[0] for path in re.findall(r"`(\w+/[\w/.]+)`", ARCHITECTURE)]
     assert paths
     assert [path for path in paths if not (SOURCE / path).exists() and not (REPOSITORY_ROOT / path).exists()] == []
+
+
+def test_no_built_in_check_rates_its_own_weaknesses() -> None:
+    """They name a harm of `raftchaos.scan.model.harms`, so that one definition of severity holds for all of them."""
+    sources = {file.name: file.read_text(encoding="utf-8") for file in (SOURCE / "scan/checks").rglob("*.py")}
+    assert sources
+    assert [name for name, source in sources.items() if re.search(r"Severity\.[A-Z]", source)] == []

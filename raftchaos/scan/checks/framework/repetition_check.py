@@ -14,6 +14,7 @@ from raftchaos.scan.history.anomalies import Anomaly, AnomalyKind, Comparison
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
 from raftchaos.scan.history.writes import is_job, stored_writes
+from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotTested
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestProfile
@@ -127,7 +128,7 @@ def _is_tolerated(anomaly: Anomaly, comparison: Comparison) -> bool:
 def weakness_of(
     comparison: Comparison,
     anomalies: Sequence[Anomaly],
-    max_severity: Severity = Severity.HIGH,
+    max_severity: Severity = harms.DATA_LOST,
     grace_seconds: float = 0.0,
 ) -> Weakness:
     """Return a weakness at the write of the most severe anomaly. Without any, it has `max_severity`."""
@@ -148,8 +149,8 @@ def weakness_of(
 
 def _severity_of(anomaly: Anomaly, comparison: Comparison) -> Severity:
     if comparison.baseline.is_history(anomaly.quantity):
-        return Severity.LOW
-    return Severity.MEDIUM if anomaly.quantity.measure is Measure.MESSAGES else Severity.HIGH
+        return harms.RECORD_WRONG
+    return harms.SIDE_EFFECT_WRONG if anomaly.quantity.measure is Measure.MESSAGES else harms.DATA_CONTRADICTORY
 
 
 def _usual_write(profile: RequestProfile, quantity: Quantity) -> Call | None:

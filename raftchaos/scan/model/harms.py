@@ -1,0 +1,47 @@
+"""The kinds of harm that a weakness can do, and the severity of each. This is the only place that rates them.
+
+A built-in check names the harm that its trial has *shown*, and not what might follow from it. If a sound service could
+have caused the same trace, there is no harm to name, and the check gives a note. That also holds for a skipped number.
+`docs/reference/scan.md` has the same list for users.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.experiments.results.scan_report import Severity
+from raftchaos.proxy.results.calls import Call
+
+DATA_LOST: Final = Severity.HIGH
+"""A user's data is missing or overwritten, although it was confirmed."""
+DATA_DOUBLED: Final = Severity.HIGH
+"""A user's data is stored or changed twice. That includes what another service keeps, such as a charge."""
+DATA_CONTRADICTORY: Final = Severity.HIGH
+"""The parts of a user's data contradict each other, or the response that the user got."""
+STAYS_DOWN: Final = Severity.HIGH
+"""The service, a worker or a background task does not do its work again after the fault."""
+
+SIDE_EFFECT_WRONG: Final = Severity.MEDIUM
+"""The data is sound, but a mail, a job or a backup is left out, is repeated needlessly, or reports what never was."""
+WORK_UNEVEN: Final = Severity.MEDIUM
+"""A request is blocked, or does only a part of its work twice or without protection. No data is shown to be wrong."""
+MISLEADING_RESPONSE: Final = Severity.MEDIUM
+"""The data is sound, but a response is outdated or empty, has a wrong status, or shows what it should refuse."""
+STAYS_DEGRADED: Final = Severity.MEDIUM
+"""The service keeps working after the fault, but without some of its dependencies or resources."""
+FAULT_AMPLIFIED: Final = Severity.MEDIUM
+"""A fault makes more fail than necessary, or for longer."""
+
+UNAVOIDABLE_DUPLICATE: Final = Severity.LOW
+"""Delivery is at least once, as for a mail or a job after a lost reply, or from an outbox. Nothing is stored twice."""
+RECORD_WRONG: Final = Severity.LOW
+"""The data is sound, but a record about it is not, such as a history of changes or a count of views."""
+PASSING_ERROR: Final = Severity.LOW
+"""The data is sound, and the error ends by itself: with the next attempt, or with an outage that it need not share."""
+SLOW: Final = Severity.LOW
+"""The service takes more time or more calls than necessary."""
+
+
+def of_unfounded(write: Call) -> Severity:
+    """Rate a write that has taken effect, although its request has failed or has stored nothing."""
+    return SIDE_EFFECT_WRONG if write.is_message else DATA_CONTRADICTORY
