@@ -40,7 +40,7 @@ class RuleMutant:
     """A change to one rule."""
 
     rule: str
-    """The module within the scan and the name within that, such as `history.writes.is_query`."""
+    """The module within the scan and the name within that, such as `history.classifier.is_query`."""
     change: str
     """`True`, `False`, `empty`, or `without-` and a word."""
     value: bool | str | tuple[str, ...]

@@ -11,7 +11,7 @@ from tests.mutants.rules import RuleMutant
 
 TESTS = """
 from pathlib import Path
-from raftchaos.scan.history.writes import is_query
+from raftchaos.scan.history.classifier import is_query
 
 def test_search():
     assert is_query("POST /search")
@@ -22,8 +22,8 @@ def test_search():
 def test_only_a_failure_that_needs_the_mutant_catches_it(tmp_path: Path) -> None:
     tests = tmp_path / "test_queries.py"
     tests.write_text(TESTS)
-    harmful = RuleMutant("history.writes.is_query", "False", False)
-    harmless = RuleMutant("history.writes._QUERY_WORDS", "without-list", ("search",))
+    harmful = RuleMutant("history.classifier.is_query", "False", False)
+    harmless = RuleMutant("history.classifier._QUERY_WORDS", "without-list", ("search",))
     with fork_server([str(tests)], tmp_path) as catching_test:
         assert catching_test(harmful).endswith("::test_search")
         assert catching_test(harmless) is None

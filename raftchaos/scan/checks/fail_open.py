@@ -23,21 +23,22 @@ from raftchaos.common.text import format_names
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.claims import Claim, claim_of
+from raftchaos.scan.history.classifier import Classifier, is_query, table_of
 from raftchaos.scan.history.effects import Effects, names_of
-from raftchaos.scan.history.essential_writes import assigned_columns, essential_writes, is_bookkeeping
+from raftchaos.scan.history.essential_writes import assigned_columns, essential_writes
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, is_query, surely_writes
+from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, surely_writes
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.roles import Role
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 
-_FAILURE_COLUMN: Final = re.compile("error|fail|retr|attempt|stale|pending|check", re.IGNORECASE)
 _API_PREFIX: Final = re.compile(r"api|rest|v\d.*|\*")
 _ACCESS_REFUSALS: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
 
@@ -116,16 +117,17 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     effects = Effects.of(history)
     later_writes = [write for write in effects.stored if write.id > failure.id]
     if profile.is_refused:
-        return _judge_refusal(history, profile, later_writes)
+        return _judge_refusal(history, profile, later_writes, knowledge.classifier)
     claim = claim_of(history, profile, knowledge.settings)
     if claim is Claim.NO_SUCCESS:
         return None
     if _is_read(failure):
         # The damage of an earlier trial stays, so the same statement may find nothing left to change.
         committed = (write for transaction in effects.committed for write in transaction.writes)
-        judgment = _judge_unusual_writes(history, profile, [write for write in committed if write.id > failure.id])
+        later_writes = [write for write in committed if write.id > failure.id]
+        judgment = _judge_unusual_writes(history, profile, later_writes, knowledge.classifier)
     else:
-        essential_keys = {write.key for write in essential_writes(profile, knowledge.working_profiles)}
+        essential_keys = {write.key for write in essential_writes(profile, knowledge.classifier)}
         lost_keys = essential_keys & effects.missing(profile).keys()
         overwrite = next((write for write in later_writes if _overwrites_beside(write, failure)), None)
         # A copy of the old content cannot have the request's new data.
@@ -136,18 +138,17 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     return MAY_RECORD_FAILURE if judgment is not None and claim is Claim.UNCLEAR else judgment
 
 
-def _judge_refusal(history: History, profile: RequestProfile, later_writes: list[Call]) -> Judgment:
+def _judge_refusal(
+    history: History, profile: RequestProfile, later_writes: list[Call], classifier: Classifier
+) -> Judgment:
     """Judge a request that is normally refused. Its success counts only if it has written or fetched data."""
     status = history.outcome.status
     usual_status = profile.outcome.status
     if status is None or usual_status is None or status >= HTTPStatus.BAD_REQUEST:
         return None
     known_keys = {known_write.key for known_write in profile.known_writes if known_write.has_changed_data}
-    writes = [
-        write
-        for write in later_writes
-        if call_key(write) not in known_keys and surely_writes(write, profile) and not is_bookkeeping(write, profile)
-    ]
+    writes = [write for write in later_writes if call_key(write) not in known_keys and surely_writes(write, profile)]
+    writes = [write for write in writes if not classifier.classify(write, profile).role.may_be_lost]
     # An error page may have status 200 too, but it fetches none of the data that the refusal protects.
     has_fetched_data = any(
         call.id > history.affected_calls[0].id
@@ -166,7 +167,9 @@ def _judge_refusal(history: History, profile: RequestProfile, later_writes: list
     return Weakness(severity, RefusalSkipped(usual_status, status, names_of(writes)), profile.name)
 
 
-def _judge_unusual_writes(history: History, profile: RequestProfile, later_writes: list[Call]) -> Judgment:
+def _judge_unusual_writes(
+    history: History, profile: RequestProfile, later_writes: list[Call], classifier: Classifier
+) -> Judgment:
     """Judge the updates and deletions that have followed a failed read, by comparing them with the known writes."""
     judgment = None
     for write in later_writes:
@@ -176,14 +179,17 @@ def _judge_unusual_writes(history: History, profile: RequestProfile, later_write
         new_columns = assigned_columns(write.statement).difference(
             *(assigned_columns(each.statement) for each in namesakes)
         )
+        new_roles = {classifier.classify_column(table_of(write), each).role for each in new_columns} - {
+            Role.BOOKKEEPING
+        }
         # A statement such as `DELETE ... WHERE id NOT IN (...)` normally finds no row.
         deletes_more = write.name.upper().startswith("DELETE") and bool(write.rows_changed)
         deletes_more = deletes_more and not any(known_write.has_changed_data for known_write in namesakes)
-        if (namesakes and not new_columns and not deletes_more) or is_bookkeeping(write, profile):
+        if (namesakes and not new_roles and not deletes_more) or classifier.classify(write, profile).role.may_be_lost:
             continue
         # Work in the background has no response in which to report a failure, so it must record that.
         is_background = write.started_at > history.responded_at or profile.outcome.status == HTTPStatus.ACCEPTED
-        if is_background or any(map(_FAILURE_COLUMN.search, new_columns)):
+        if is_background or new_roles & {Role.FAILURE, Role.ATTEMPTS}:
             judgment = MAY_RECORD_FAILURE
             continue
         return Weakness(harms.DATA_LOST, UnusualWrite(write.name, history.outcome), profile.name)

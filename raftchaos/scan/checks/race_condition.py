@@ -148,7 +148,9 @@ def _write_of_both_winners(comparison: Comparison) -> Call | None:
     profile = comparison.baseline.profile
     stored = count_calls(comparison.total.all_writes)
     serial = count_calls(comparison.baseline.runs[-1].twice.all_writes)
-    writes = (write for write in essential_writes(profile, ()) if not write.example.is_message)
+    writes = (
+        write for write in essential_writes(profile, comparison.baseline.classifier) if not write.example.is_message
+    )
     return next((each.example for each in writes if serial[each.key] < 2 * each.count <= stored[each.key]), None)
 
 

@@ -32,10 +32,12 @@ SECOND_DELIVERY_FAILED: Final = NotTested(
 def judge(comparison: Comparison, settings: ScanSettings) -> Judgment:
     baseline = comparison.baseline
     is_recognized = any(usual.once == usual.twice != 0 for usual in baseline.counts().values())
+    skips_writes = len(baseline.runs[-1].twice.all_writes) < 2 * len(baseline.once.all_writes)
 
     def may_be_intended(quantity: Quantity) -> bool:
-        # A service that leaves out some of its rows may keep the others as a log of deliveries.
-        return is_recognized and quantity.measure is Measure.ROWS
+        # A service that leaves out some of its writes may keep other rows as a log of deliveries.
+        is_log = is_recognized or (skips_writes and comparison.is_pending_record(quantity))
+        return is_log and quantity.measure is Measure.ROWS
 
     anomalies = doubted(comparison.duplicates(1), may_be_intended)
     if certain(anomalies):

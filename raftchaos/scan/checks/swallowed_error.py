@@ -34,12 +34,13 @@ from raftchaos.experiments.report.text import format_duration
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.checks.framework.check import Check, Evidence, JobCheck, Judgment, Plan, Weakness
 from raftchaos.scan.history.claims import Claim, claim_of
+from raftchaos.scan.history.classifier import Classifier
 from raftchaos.scan.history.effects import Effects, count_calls, names_of, usual_counts
 from raftchaos.scan.history.essential_writes import essential_writes
 from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import Transaction, may_write
-from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, commit_points, may_be_essential, resource_of
+from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, commit_points, resource_of
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
@@ -118,7 +119,7 @@ _Evidence = FailedWriteConfirmed | FailedCommitConfirmed | SkippedWritesConfirme
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
     points = commit_points(profile, call)
     if not isinstance(points, list):
-        is_needed_read = call.kind is CallKind.READ and essential_writes(profile, knowledge.working_profiles)
+        is_needed_read = call.kind is CallKind.READ and essential_writes(profile, knowledge.classifier)
         yield from interruptions.failed_reads(profile, call) if is_needed_read else [points]
     else:
         for point in points:
@@ -181,7 +182,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return None
     effects = Effects.of(history)
     missing_counts = effects.missing(profile)
-    essential = essential_writes(profile, knowledge.working_profiles)
+    essential = essential_writes(profile, knowledge.classifier)
     comparison = _Comparison(
         history=history,
         profile=profile,
@@ -395,11 +396,12 @@ def judge_worker(history: WorkerTrialResult, settings: WorkerSettings) -> Judgme
     if write.was_repeated or not write.is_job_done:
         return None
     name = history.trial.call
-    essential_names = list(filter(may_be_essential, write.normal_writes))
+    classifier = Classifier(settings.tables, frozenset(write.used_tables))
+    essential_names = list(filter(classifier.may_be_essential, write.normal_writes))
     if not write.is_awaited or write.has_written_elsewhere or name not in essential_names:
         return _JOB_MAY_BE_BEST_EFFORT
     first_insert = next((other for other in essential_names if other.upper().startswith("INSERT")), None)
-    if name != first_insert and any(map(may_be_essential, write.stored_writes)):
+    if name != first_insert and any(map(classifier.may_be_essential, write.stored_writes)):
         return _JOB_MAY_BE_BEST_EFFORT
     return Weakness(harms.DATA_LOST, history)
 

@@ -35,10 +35,10 @@ from raftchaos.scan.checks.framework.repetition_check import (
 )
 from raftchaos.scan.checks.framework.repetition_wording import describe_retry
 from raftchaos.scan.history.anomalies import Comparison, certain, doubted
-from raftchaos.scan.history.baseline import MAX_LEASE_SECONDS, sets_deadline
+from raftchaos.scan.history.baseline import MAX_LEASE_SECONDS
+from raftchaos.scan.history.classifier import Classifier
 from raftchaos.scan.history.copies import is_accepted, is_temporary_failure
 from raftchaos.scan.history.effects import Effects
-from raftchaos.scan.history.essential_writes import is_bookkeeping
 from raftchaos.scan.history.totals import TotalEffect
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model import harms
@@ -121,18 +121,21 @@ def _excuse_for_refusal(comparison: Comparison) -> NotTested | None:
     if is_usual_refusal and has_stored_data:
         return None
     if is_temporary_failure(last.outcome):
-        claims = [claim for claim in claims if not is_bookkeeping(claim, comparison.baseline.profile)]
-        may_end = last.outcome.is_rate_limited or any(_may_expire(claim, last_calls) for claim in claims)
+        classifier = comparison.baseline.classifier
+        claims = [
+            each for each in claims if not classifier.classify(each, comparison.baseline.profile).role.may_be_lost
+        ]
+        may_end = last.outcome.is_rate_limited or any(_may_expire(claim, last_calls, classifier) for claim in claims)
         return MAY_BE_LEASE if may_end else None
     is_unauthorized = last.outcome.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
     return RETRY_REJECTED if is_unauthorized or not has_stored_data else None
 
 
-def _may_expire(claim: Call, retry_calls: Sequence[Call]) -> bool:
+def _may_expire(claim: Call, retry_calls: Sequence[Call], classifier: Classifier) -> bool:
     """Return whether a write sets a deadline, or the retry has looked for its row with a limit, as on its age."""
     if claim.change is not None and claim.change.ttl_seconds is not None:
         return claim.change.ttl_seconds <= MAX_LEASE_SECONDS
-    return sets_deadline(claim) or any(
+    return classifier.sets_deadline(claim) or any(
         resource_of(call) == resource_of(claim) and _COMPARES_ORDER.search(call.statement) for call in retry_calls
     )
 

@@ -3,9 +3,9 @@
 This is serializability (Papadimitriou, 1979), applied to whole requests, with the service's own serial runs as the
 specification. An *anomaly* is a difference that no serial run explains. Each check selects its rules.
 
-A difference that a sound service may cause too is *doubtful*, and gives only a note. That holds for a table whose name
-suggests a log, and for a second job, which its worker may drop. The rows of upserts, of WITH and of scripts cannot be
-counted, so those calls are not tested.
+A difference that a sound service may cause too is *doubtful*, and gives only a note. That holds for a table that is
+classified as a log, and for a second job, which its worker may drop. The rows of upserts, of WITH and of scripts cannot
+be counted, so those calls are not tested.
 """
 
 from __future__ import annotations
@@ -21,21 +21,17 @@ from raftchaos.common.records.record import Integer, Record
 from raftchaos.proxy.results.calls import Call, CallKind, ValueKind
 from raftchaos.scan.history.baseline import Baseline, UsualCounts, agreed
 from raftchaos.scan.history.effects import Effects, normal_transactions
-from raftchaos.scan.history.essential_writes import is_bookkeeping
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect, WrittenValue
 from raftchaos.scan.history.writes import is_job, resource_of
 from raftchaos.scan.model.profiles import call_key
+from raftchaos.scan.model.roles import Role
 from raftchaos.scan.model.trials import Procedure
 
 _DERIVED_KINDS: Final = (ValueKind.NUMBER, ValueKind.DOCUMENT)
 """The kinds of value that services compute from what they have read. Flags and texts are equal for other reasons."""
 _RETURNS_RESULT: Final = re.compile(r"^(H?INCR|findAndModify)| RETURNING ", re.IGNORECASE)
-_VARYING_NUMBER: Final = re.compile(
-    r"(?i:\w*(_id|_ms|seconds|duration|elapsed|latency|code|token|ref|reference))|\w+(Id|Ms)"
-)
-"""The columns whose numbers may be new in each attempt, without building on the one before."""
 
 
 class AnomalyKind(StrEnum):
@@ -172,7 +168,8 @@ class Comparison:
             write
             for run in self.baseline.runs
             for write in run.writes_after_jobs()
-            if call_key(write) not in known_keys and not is_bookkeeping(write, self.baseline.profile)
+            if call_key(write) not in known_keys
+            and not self.baseline.classifier.classify(write, self.baseline.profile).role.may_be_lost
         )
         return [Anomaly(AnomalyKind.MISSING, quantity, 0, 1) for quantity in absent.writes]
 
@@ -245,7 +242,8 @@ class Comparison:
     def _is_applied_again(self, column: Quantity, copy_count: int) -> bool:
         """Return whether a number that the service computes, such as a balance, has changed more than it may."""
         updates = self.total.updates(column)
-        if not updates or updates[-1].kind is not ValueKind.NUMBER or _VARYING_NUMBER.fullmatch(column.column or ""):
+        is_number = bool(updates) and updates[-1].kind is ValueKind.NUMBER
+        if not is_number or self.baseline.role_of(column) is Role.ARBITRARY_NUMBER:
             return False
         usual = agreed(
             UsualCounts(_count_distinct(run.once.updates(column)), _count_distinct(run.twice.updates(column)))

@@ -15,35 +15,21 @@ from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, TypeVar
 
-from raftchaos.proxy.results.calls import Call, CallProtocol, ValueKind, WriteOperation
-from raftchaos.scan.history.essential_writes import is_bookkeeping
+from raftchaos.proxy.results.calls import Call, CallProtocol, WriteOperation
+from raftchaos.scan.history.classifier import WRITE_OF_READERS, Classifier
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
-from raftchaos.scan.history.writes import confirmed_writes, is_job, resource_of, stored_writes, surely_writes, words_of
+from raftchaos.scan.history.writes import confirmed_writes, is_job, resource_of, stored_writes, surely_writes
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import Background, CallKey, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
+from raftchaos.scan.model.roles import NO_OVERRIDES, Role, TableOverrides
 
 MIN_SERIAL_RUNS: Final = 2
 """The number of runs that must agree before the first trial. The control of each new weakness adds another."""
 MAX_LEASE_SECONDS: Final = 900.0
 """A key that expires within this time is a lease. A longer one outlasts the retries of most clients."""
-_MIN_COMMON_WRITERS: Final = 4
-"""Two or three requests may well share a table that matters, as deposits, withdrawals and transfers share a ledger."""
-_HISTORY_TABLE: Final = re.compile(r"(?<!ex)changes?$", re.IGNORECASE)
-_DEADLINE_COLUMN: Final = re.compile(r"expir|until|deadline|(?<![a-z])lease", re.IGNORECASE)
 _NAME_NUMBER: Final = re.compile(r" \(\d+\)$")
-_RECORD_OF_ATTEMPTS: Final = re.compile(
-    r"(audit|change|event|access|activity|request)?(logs?|logentry|trail)|attempts?|tries|retries|historical\w*"
-    r"|events?|requests?|deliver(y|ies)|inbox|webhook\w*|versions?|revisions?|cache|stats|metrics?|rate(limit)?|locks?"
-)
-"""The words for a table or a counter that may rightly grow with each attempt. They turn a finding into a note."""
-_ROW_METADATA: Final = re.compile(
-    r"(last_?)?(updated|modified|changed)\w*|last_?(seen|login|used|activ|access)\w*|(lock_|row_)?version|__v"
-    r"|\w*(attempt|retry|(?<!en)tries|deliver(y|ies)|received|seen)(s|_?count)?",
-    re.IGNORECASE,
-)
-"""The columns that say when or how often a row was written, rather than what it holds."""
 
 _Value = TypeVar("_Value", bound=Hashable)
 
@@ -54,18 +40,12 @@ def agreed(values: Iterable[_Value]) -> _Value | None:
     return distinct.pop() if len(distinct) == 1 else None
 
 
-def sets_deadline(write: Call) -> bool:
-    """Return whether a write gives a value to a column such as `locked_until`, other than a constant such as NULL."""
-    assignments = () if write.change is None else write.change.assignments
-    return any(each.kind is not ValueKind.CONSTANT and _DEADLINE_COLUMN.search(each.column) for each in assignments)
-
-
-def _leased_rows(writes: Sequence[Call]) -> set[tuple[str, str]]:
+def _leased_rows(writes: Sequence[Call], classifier: Classifier) -> set[tuple[str, str]]:
     """Return the tables and the digests of the rows that get a deadline, and that a later write releases."""
     rows = set()
-    for claim in filter(sets_deadline, writes):
-        same_table = (write for write in writes if resource_of(write) == resource_of(claim))
-        if releases := [write for write in same_table if write.id > claim.id and not sets_deadline(write)]:
+    for claim in filter(classifier.sets_deadline, writes):
+        same_table = (write for write in writes if resource_of(write) == resource_of(claim) and write.id > claim.id)
+        if releases := [write for write in same_table if not classifier.sets_deadline(write)]:
             changes = (write.change for write in (claim, *releases) if write.change is not None)
             rows |= {(change.table, change.row_digest) for change in changes if change.row_digest}
     return rows
@@ -113,29 +93,32 @@ class Baseline:
     action: str
     """The name of the first request with the same path and the same writes. Such requests share their findings."""
     background: Background
+    classifier: Classifier
     foreign_writes: frozenset[CallKey] = frozenset()
     """The writes that the idle service or a reading request makes too, and that are therefore never compared."""
-    common_writes: frozenset[CallKey] = frozenset()
-    """The writes that many different requests make. Rows that all of them add are usually a history of changes."""
     runs: list[SerialRun] = field(default_factory=list)
     optional: set[Quantity] = field(default_factory=set)
     """The quantities without which the request has succeeded, such as a welcome mail."""
 
     @classmethod
-    def of(cls, profile: RequestProfile, profiles: Sequence[RequestProfile], background: Background) -> Baseline:
+    def of(
+        cls,
+        profile: RequestProfile,
+        profiles: Sequence[RequestProfile],
+        background: Background,
+        overrides: TableOverrides = NO_OVERRIDES,
+    ) -> Baseline:
         """Return a baseline without runs. `profiles` are those of all requests, in order."""
-        foreign_writes = [write.example for other in profiles if not other.writes for write in other.effect]
-        foreign_writes += stored_writes(background.calls)
-        writers = Counter(key for _, keys in set(map(_action_of, profiles)) for key in keys)
+        classifier = Classifier.of(profiles, overrides)
+        writes = [write for write in profile.last_calls if classifier.classify(write, profile) == WRITE_OF_READERS]
+        writes += stored_writes(background.calls)
         return cls(
             profile=profile,
             action=next(other.name for other in profiles if _action_of(other) == _action_of(profile)),
             background=background,
+            classifier=classifier,
             # The name of a Redis command has no key, so equal names say little.
-            foreign_writes=frozenset(
-                call_key(each) for each in foreign_writes if each.protocol is not CallProtocol.REDIS
-            ),
-            common_writes=frozenset(key for key, count in writers.items() if count >= _MIN_COMMON_WRITERS),
+            foreign_writes=frozenset(call_key(each) for each in writes if each.protocol is not CallProtocol.REDIS),
         )
 
     @property
@@ -168,7 +151,7 @@ class Baseline:
 
         The trace does not have the value of a column, so a lease in a table counts as the longest possible one.
         """
-        rows = Counter(row for run in self.runs for row in _leased_rows(run.once.all_writes))
+        rows = Counter(row for run in self.runs for row in _leased_rows(run.once.all_writes, self.classifier))
         if any(count >= MIN_SERIAL_RUNS for count in rows.values()):
             return MAX_LEASE_SECONDS
         changes = (write.change for run in self.runs for write in run.once.all_writes if write.change is not None)
@@ -184,20 +167,22 @@ class Baseline:
         """Return the first write of a quantity that a single copy has."""
         return self.once.writes[quantity][0]
 
+    def role_of(self, quantity: Quantity) -> Role:
+        """Return the role of a quantity. A column has its own, unless its whole table is incidental."""
+        if quantity not in self.once.writes:
+            return self.classifier.classify_table(quantity.name, self.profile).role
+        role = self.classifier.classify(self.first_write(quantity), self.profile).role
+        if quantity.column is None or role.is_incidental:
+            return role
+        return self.classifier.classify_column(quantity.name, quantity.column).role
+
     def is_incidental(self, quantity: Quantity) -> bool:
-        """Return whether names suggest that a quantity only keeps a record of requests. That is a guess."""
-        if quantity.column is not None and _ROW_METADATA.fullmatch(quantity.column):
-            return True
-        # The words of a request's name are its purpose, but those of a webhook only say how it arrives.
-        own_words = () if self.profile.is_webhook else {word.removesuffix("s") for word in words_of(self.profile.name)}
-        words = (word for word in words_of(quantity.name) if word.removesuffix("s") not in own_words)
-        is_record = not quantity.is_outside and any(map(_RECORD_OF_ATTEMPTS.fullmatch, words))
-        return is_record or is_bookkeeping(self.first_write(quantity), self.profile)
+        """Return whether a quantity only keeps a record of requests."""
+        return self.role_of(quantity).is_incidental
 
     def is_history(self, quantity: Quantity) -> bool:
-        """Return whether a quantity seems to be a history of changes: by its name, or since many requests add to it."""
-        writes = self.once.writes.get(quantity) if quantity.measure is Measure.ROWS else None
-        return bool(writes and (call_key(writes[0]) in self.common_writes or _HISTORY_TABLE.search(quantity.name)))
+        """Return whether a quantity is a history of changes."""
+        return self.role_of(quantity) is Role.HISTORY
 
     def _is_own(self, quantity: Quantity) -> bool:
         """Return whether every run has a quantity as lasting data of this request."""
@@ -205,6 +190,8 @@ class Baseline:
             return False
         write = self.first_write(quantity)
         if call_key(write) in self.foreign_writes or self._is_temporary(quantity):
+            return False
+        if self.classifier.overrides.role_of(quantity.name) is Role.BOOKKEEPING:
             return False
         if quantity.measure is Measure.CALLS:
             return surely_writes(write, self.profile)

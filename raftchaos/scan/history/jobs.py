@@ -126,6 +126,8 @@ class FailedWrite(Record, frozen=True, kw_only=True):
     stored_writes: Texts
     """Those of them that this job has stored."""
     waited_seconds: Finite
+    used_tables: Texts = ()
+    """The tables that a job without faults reads or updates."""
 
 
 class WorkerTrialResult(Record, frozen=True, kw_only=True):

@@ -6,50 +6,15 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
+from raftchaos.scan.history.classifier import is_query
 from raftchaos.scan.history.transactions import may_write, split_transactions
 from raftchaos.scan.model.cases import Exemption, Gap, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 
-BOOKKEEPING_WORDS: Final = frozenset(
-    {
-        *("cache", "session", "sessions", "log", "logs", "audit", "history", "activity", "seen", "visits"),
-        *("metric", "metrics", "stats", "statistics", "analytics", "track", "telemetry", "traces"),
-    }
-)
-"""Words in the name of a table or a route that mark a write as best effort."""
-_QUERY_WORDS: Final = frozenset(
-    {
-        *("search", "msearch", "query", "graphql", "find", "filter", "list", "lookup", "get", "mget", "count"),
-        *("check", "verify", "validate", "introspect", "token", "login", "auth", "preview", "render", "embeddings"),
-    }
-)
-"""Words that mark a POST as one that only reads, or whose effect does not matter if it happens twice.
-
-This is a guess. It can keep a weakness from being reported, but never lets a case pass.
-"""
 BACKGROUND_WORK_SECONDS: Final = 1.5
 """The time after a response in which a service may still retry a write, undo one, or roll back."""
 NOT_A_WRITE: Final = NotApplicable("not_a_write", "the call stores nothing")
-
-
-def words_of(name: str) -> list[str]:
-    """Split a name such as `POST /v1/getUser` or `INSERT audit_log` into lowercase words."""
-    spaced = "".join(
-        f" {letter}" if letter.isupper() and before.islower() else letter
-        for before, letter in zip(f" {name}", name, strict=False)
-    )
-    return "".join(letter if letter.isalpha() else " " for letter in spaced).lower().split()
-
-
-def is_query(name: str) -> bool:
-    """Return whether the last segment of a path, as in `POST /products/_search`, suggests that nothing is stored."""
-    return name.startswith("POST ") and not _QUERY_WORDS.isdisjoint(words_of(name.rpartition("/")[2]))
-
-
-def may_be_essential(name: str) -> bool:
-    """Return whether the name of a write suggests neither a query nor bookkeeping."""
-    return not is_query(name) and BOOKKEEPING_WORDS.isdisjoint(words_of(name))
 
 
 def is_script(call: Call) -> bool:

@@ -5,5 +5,6 @@
 - `outcomes` has the ways in which a request ends, and `content` compares responses.
 - `protocols` lists the properties of each protocol, and `untouched` the reasons why a destination gets no proxy.
 - `harms` gives each kind of harm its severity.
+- `roles` lists the purposes of tables and columns.
 - `settings` has the time limits, and `former_names` the checks that have been merged into others.
 """

@@ -6,6 +6,8 @@ from dataclasses import dataclass
 from signal import Signals
 from typing import Final
 
+from raftchaos.scan.model.roles import NO_OVERRIDES, TableOverrides
+
 MIN_COVERAGE_PERCENT: Final = 50
 """A scan that has left out most of what applies says too little to pass."""
 
@@ -28,6 +30,8 @@ class ScanSettings:
     """The signal with which a deployment asks the service or the worker to stop."""
     stop_grace_seconds: float = 30.0
     """The time from that signal until SIGKILL. The default is that of Kubernetes."""
+    tables: TableOverrides = NO_OVERRIDES
+    """The tables and columns whose roles the user has named."""
 
 
 @dataclass(frozen=True)
@@ -40,3 +44,5 @@ class WorkerSettings:
     """Whether a job that is done twice is a finding. It is counted in any case."""
     selection: tuple[str, ...] = ()
     """The kinds of fault, or the names of single trials, to run. If it is empty, all trials run."""
+    tables: TableOverrides = NO_OVERRIDES
+    """The tables whose roles the user has named."""

@@ -7,8 +7,8 @@ from http import HTTPStatus
 from typing import Final
 
 from raftchaos.experiments.results.scan_report import Criticality
+from raftchaos.scan.history.classifier import words_of
 from raftchaos.scan.history.deployments import DeploymentEvent, DeploymentTrial
-from raftchaos.scan.history.writes import words_of
 from raftchaos.scan.model.cases import Exemption, NotApplicable, NotTested, Site
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.history.anomalies import Comparison
 from raftchaos.scan.history.baseline import Baseline, SerialRun
+from raftchaos.scan.history.classifier import Classifier
 from raftchaos.scan.history.copies import is_accepted
 from raftchaos.scan.history.effects import left_behind, with_effect, with_known_writes
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import SETUP_KINDS, Background, CallKey, RequestProfile, call_key, learn_profile
+from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.trials import Procedure, Stage, Trial
 from raftchaos.scan.planning.background import BackgroundCall
@@ -82,6 +84,18 @@ class Knowledge:
         """The profiles of the requests that succeed without faults. Only these are scanned."""
         return [profile for profile in self.profiles.values() if profile.outcome.is_good]
 
+    @cached_property
+    def classifier(self) -> Classifier:
+        """Tells the writes of data from those of logs and the like."""
+        return Classifier.of(self.working_profiles, self.settings.tables)
+
+    def with_overrides(self, overrides: TableOverrides, request: str) -> Knowledge:
+        """Return a view for judging a trial of one request as if the user had named other tables. Do not change it."""
+        view = replace(self, settings=replace(self.settings, tables=overrides), baselines=dict(self.baselines))
+        if request in self.baselines:
+            view.baselines[request] = replace(self.baselines[request], classifier=view.classifier)
+        return view
+
     def observe(self, observation: Observation) -> None:
         """Derive what follows from an observation, and add it."""
         if self.on_observation is not None:
@@ -114,7 +128,8 @@ class Knowledge:
     def _add_serial_run(self, history: History) -> None:
         request = history.trial.request
         if request not in self.baselines:
-            self.baselines[request] = Baseline.of(self.profiles[request], self.working_profiles, self.background)
+            profile = self.profiles[request]
+            self.baselines[request] = Baseline.of(profile, self.working_profiles, self.background, self.settings.tables)
         if history.took_effect:
             self.baselines[request].runs.append(SerialRun.of(history))
 
@@ -128,6 +143,7 @@ class Knowledge:
         """Add or replace the profile of a request."""
         self.profiles[profile.name] = profile
         vars(self).pop("working_profiles", None)
+        vars(self).pop("classifier", None)
         self._independent_profiles.clear()
 
     def independent_of(self, dependency: str) -> list[RequestProfile]:

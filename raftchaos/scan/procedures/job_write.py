@@ -12,6 +12,7 @@ from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.proxy.spec.trials import TrialFault
+from raftchaos.scan.history.classifier import tables_used_by
 from raftchaos.scan.history.jobs import FailedWrite, WorkerTrial
 from raftchaos.scan.history.writes import stored_writes
 from raftchaos.scan.model.profiles import call_key
@@ -62,6 +63,7 @@ async def fail_write(
     await tracer.watch(_SETTLE_SECONDS)
     usual_keys = {*use.usual_calls, *map(call_key, stored_since(0.0))}
     normal_writes = [call_key(call) for call in stored_since(delayed_at) if call_key(call) in use.job_writes]
+    used_tables = tables_used_by(tracer.calls_since(delayed_at))
 
     failed_at = now()
     is_rejected = await disturb_job(faults[0], _FAILURE_SECONDS)
@@ -86,4 +88,5 @@ async def fail_write(
         normal_writes=tuple(name for _, name in dict.fromkeys(normal_writes)),
         stored_writes=tuple(call.name for call in stored_since(failed_at) if call_key(call) in use.job_writes),
         waited_seconds=now() - failed_at,
+        used_tables=tuple(sorted(used_tables)),
     )

@@ -119,8 +119,8 @@ def _is_tolerated(anomaly: Anomaly, comparison: Comparison) -> bool:
     """Return whether an anomaly is a finding in no run: one in a log, a second job, or what any retry repeats."""
     quantity = anomaly.quantity
     if anomaly.kind is AnomalyKind.DUPLICATE:
-        is_retry = comparison.history.trial.procedure in (Procedure.RETRY, Procedure.CRASH)
-        if is_job(comparison.baseline.first_write(quantity)) or (is_retry and is_expected_again(comparison, quantity)):
+        is_resent = comparison.history.trial.procedure in (Procedure.RETRY, Procedure.CRASH, Procedure.REDELIVER)
+        if is_job(comparison.baseline.first_write(quantity)) or (is_resent and is_expected_again(comparison, quantity)):
             return True
     return comparison.baseline.is_incidental(quantity)
 

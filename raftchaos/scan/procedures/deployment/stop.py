@@ -10,7 +10,7 @@ from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.evidence.timeline import response_text
 from raftchaos.scan.history.deployments import DeploymentHistory, DeploymentTrial, RestartHistory, StopHistory
 from raftchaos.scan.history.requests import Response
-from raftchaos.scan.history.writes import may_be_essential, resource_of, stored_writes
+from raftchaos.scan.history.writes import resource_of, stored_writes
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.profiles import SETUP_KINDS, CallKey, call_key
 from raftchaos.scan.planning import faults
@@ -241,5 +241,7 @@ class StopProcedure:
         return {_destination(write) for write in writes if call_key(write) not in ignored}
 
     def _writes_since(self, start: float) -> list[Call]:
-        """Return the stored writes, without those whose names suggest that they may be lost."""
-        return [write for write in stored_writes(self._tracer.calls_since(start)) if may_be_essential(write.name)]
+        """Return the stored writes, without those that may be lost."""
+        classifier = self._service.knowledge.classifier
+        writes = stored_writes(self._tracer.calls_since(start))
+        return [write for write in writes if classifier.may_be_essential(write.name)]

@@ -9,6 +9,7 @@ import pytest
 from raftchaos.scan.checks.swallowed_error import CHECK, FailedWriteConfirmed
 from raftchaos.scan.model.cases import NotTested
 from raftchaos.scan.model.content import Content, StableContent
+from tests.support.repeated_requests import write
 from tests.support.scan_traces import RESET, call, good, interrupted, judged, profile
 
 SAVED = '{"saved": true, "time": "10:00"}'
@@ -34,16 +35,15 @@ def test_a_body_may_report_the_failure(during, after, expected):
 
 
 @pytest.mark.parametrize(
-    ("assignments", "expected"),
+    ("columns", "expected"),
     [
-        ("last_login = now()", NotTested),
-        ('"lastSeenAt"=$1,"updatedAt"=$2', NotTested),
-        ("last_name = ?", FailedWriteConfirmed),
-        ("last_login = ?, password = ?", FailedWriteConfirmed),
+        (["last_login"], NotTested),
+        (["lastSeenAt", "updatedAt"], NotTested),
+        (["last_name"], FailedWriteConfirmed),
+        (["last_login", "password"], FailedWriteConfirmed),
     ],
 )
-def test_the_time_of_the_last_use_is_best_effort(assignments, expected):
-    statement = f"UPDATE users SET {assignments} WHERE id = ?"
-    request = profile("POST /login", [call("postgresql", "UPDATE users", statement=statement)])
+def test_the_time_of_the_last_use_is_best_effort(columns, expected):
+    request = profile("POST /login", [write("UPDATE users", **dict.fromkeys(columns, "new"))])
     history = interrupted(request, [call("postgresql", "UPDATE users", **RESET)], good())
     assert isinstance(judged(CHECK, request, history), expected)

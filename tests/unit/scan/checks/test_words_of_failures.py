@@ -10,6 +10,7 @@ from msgspec import structs
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.checks import duplicate_write, fail_open, race_condition, retry_storm, swallowed_error
 from raftchaos.scan.planning import repetitions
+from tests.support.repeated_requests import write
 from tests.support.scan_traces import RESET, call, good, interrupted, judged, knowledge_of, profile
 
 QUERY_PATHS = """
@@ -45,19 +46,9 @@ def test_bookkeeping_may_be_lost(table: str) -> None:
     assert (judgment is swallowed_error.MAY_BE_BEST_EFFORT) is (table != "orders")
 
 
-@pytest.mark.parametrize(
-    "assignment",
-    [
-        "last_sign_in_at = ? WHERE id = ?",
-        "last_used = ? WHERE id = ?",
-        "last_active_at = ? WHERE id = ?",
-        "last_accessed = ? WHERE id = ?",
-        "last_visit = ? WHERE id = ?",
-        "last_used = now()",
-    ],
-)
-def test_the_time_of_the_last_use_may_be_lost(assignment: str) -> None:
-    update = call("postgresql", "UPDATE users", statement=f"UPDATE users SET {assignment}")
+@pytest.mark.parametrize("column", ["last_sign_in_at", "last_used", "last_active_at", "last_accessed", "last_visit"])
+def test_the_time_of_the_last_use_may_be_lost(column: str) -> None:
+    update = write("UPDATE users", **{column: "now"})
     assert judged_when_ignored(update) is swallowed_error.MAY_BE_BEST_EFFORT
 
 

@@ -21,7 +21,7 @@ LOGS_OF_ATTEMPTS = """
 """
 ROW_METADATA = """
     updated_at lastModified changed_on last_seen_at last_login last_used_at last_activity lastAccessed version
-    lock_version row_version __v failed_attempts retry_count retries max_tries delivery_count deliveries times_received
+    lock_version row_version __v failed_attempts retry_count retries max_tries delivery_count times_received
     seen_count
 """
 VARYING_NUMBERS = """
