@@ -7,6 +7,7 @@ import re
 from enum import Enum, auto
 from typing import Any, Final, NamedTuple, Protocol
 
+from raftchaos.proxy.calls.destinations import recipient_in_body
 from raftchaos.proxy.calls.value_search import ValueSearch
 from raftchaos.proxy.calls.writes import Write
 from raftchaos.proxy.engine.commands import DOWNSTREAM
@@ -77,6 +78,7 @@ class ActiveCall:
         "connection",
         "content_hash",
         "description",
+        "destinations",
         "ended_at",
         "has_failed",
         "has_matched_rows",
@@ -85,6 +87,7 @@ class ActiveCall:
         "is_reply_complete",
         "outcome",
         "previous_name",
+        "reads_recipient",
         "rows_changed",
         "selected_by",
         "started_at",
@@ -120,6 +123,9 @@ class ActiveCall:
         self.rows_changed: int | None = None
         self.has_matched_rows = False
         self.write: Write | None = None
+        self.destinations: list[bytes] = []
+        self.reads_recipient = False
+        """Whether a recipient in the rest of the content replaces the destinations."""
         self.takes_lock = False
         self.has_rolled_back = False
         self.selected_by: list[CallFault] = []
@@ -135,5 +141,8 @@ class ActiveCall:
         is_without_key = self.description.head is not None and not self.description.idempotency_key
         if is_without_key and (field := _IDEMPOTENCY_FIELD.search(data)):
             self.description = self.description._replace(idempotency_key=field[1])
+        if self.reads_recipient and (recipient := recipient_in_body(data)):
+            self.destinations = [recipient]
+            self.reads_recipient = False
         if self.value_search is not None:
             self.value_search.feed(data)

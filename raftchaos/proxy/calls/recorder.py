@@ -7,6 +7,7 @@ import math
 from typing import Final
 
 from raftchaos.proxy.calls.call import ActiveCall
+from raftchaos.proxy.calls.destinations import destination_digest, destination_key
 from raftchaos.proxy.calls.sql_literals import without_literals
 from raftchaos.proxy.calls.value_search import ValueSearch
 from raftchaos.proxy.calls.writes import Write
@@ -57,6 +58,7 @@ class CallRecorder(TrafficFault):
         super().__init__(ProxyParameters(), seed=0)
         self._proxy = proxy
         self._digest_key = digest_key
+        self._destination_key = destination_key(digest_key)
         self._changed_calls: dict[ActiveCall, None] = {}  # An ordered set.
         self._dropped_count = 0
         self._protocol: CallProtocol | None = None
@@ -153,6 +155,7 @@ class CallRecorder(TrafficFault):
             takes_lock=call.takes_lock,
             has_matched_rows=call.has_matched_rows,
             is_message=description.is_message,
+            destinations=tuple(destination_digest(self._destination_key, each) for each in call.destinations),
             has_request_data=call.value_search is not None and call.value_search.has_found,
             fault_ids=tuple(fault.trial_id for fault in call.affected_by if fault.trial_id),
         )

@@ -18,6 +18,7 @@ from typing import ClassVar, Final
 
 from raftchaos.common import limits
 from raftchaos.common.errors import FaultRefused
+from raftchaos.proxy.calls.destinations import destination_key
 from raftchaos.proxy.calls.recorder import CallRecorder, call_weight
 from raftchaos.proxy.calls.value_search import spellings
 from raftchaos.proxy.catalog.scan import ScanParameters
@@ -137,7 +138,7 @@ class Scan(TrafficFault):
 
     def complete_exchange(self, sequence: int, max_calls: int, proxies: Collection[str]) -> None:
         """Move up to `max_calls` of the recorded calls into `reply`. `proxies` is the same as for `prepare`."""
-        traces = [self._take_effects()]
+        traces = [self._take_effects(), Trace(destination_keys=(destination_key(self._digest_key).hex(),))]
         has_more = False
         for proxy, recorder in list(self._recorders.items()):
             recorded = recorder.take(max_calls)

@@ -33,9 +33,12 @@ _GRPC_CREATE_VERB: Final = re.compile(r"(?:Batch)?(?:Create|Add|Insert)(?![a-z])
 def begin_http_call(calls: CallTracker, head: RequestHead, protocol: CallProtocol, now: float) -> ActiveCall | None:
     """Start the call for a request. The caller adds the request's body to the call's content."""
     idempotency_key = b""
+    host = b""
     for name, value in head.headers:
         if name.lower() == b"user-agent":
             calls.client_library = value
+        elif name.lower() in (b"host", b":authority"):
+            host = value.lower()
         elif _IDEMPOTENCY_HEADER.fullmatch(name):
             idempotency_key = value
     path = path_of(head)
@@ -48,7 +51,11 @@ def begin_http_call(calls: CallTracker, head: RequestHead, protocol: CallProtoco
         kind = _http_kind(head)
         is_idempotent = head.method in _IDEMPOTENT_METHODS
     description = CallDescription(protocol, call_name, kind, is_idempotent, idempotency_key=idempotency_key, head=head)
-    return calls.begin(description, now, b"%s %s\n" % (head.method.encode(), head.target))
+    call = calls.begin(description, now, b"%s %s\n" % (head.method.encode(), head.target))
+    if call is not None and calls.is_recorded and kind in (CallKind.WRITE, CallKind.UNKNOWN):
+        call.destinations = [host + head.target.partition(b"?")[0]]
+        call.reads_recipient = True
+    return call
 
 
 def http_call_name(method: str, path: str) -> str:

@@ -18,6 +18,7 @@ from typing import Final
 
 from raftchaos.common import limits
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
+from raftchaos.proxy.calls.destinations import MAX_DESTINATIONS, recipient_in
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
@@ -173,6 +174,8 @@ class SmtpFilter(ProtocolFilter):
         elif verb == b"RCPT":
             self._expect(self._mail, _Role.OPTIONAL)
             self._add_text(line)
+            if self._mail is not None and len(self._mail.destinations) < MAX_DESTINATIONS:
+                self._mail.destinations.append(recipient_in(line))
         elif verb == b"DATA":
             self._expect(self._mail, _Role.REQUIRED)
         elif chunk := _CHUNK_COMMAND.fullmatch(line):

@@ -250,6 +250,8 @@ class Call(Record, frozen=True, kw_only=True, omit_defaults=True):
     """Whether the call asks for a lock, as FOR UPDATE, LOCK TABLE and the functions for advisory locks do."""
     is_message: bool = False
     """Whether the call hands a message, a job or a mail to another program."""
+    destinations: tuple[Text, ...] = ()
+    """Keyed hashes of where a write goes, if it leaves the service; see `raftchaos.proxy.calls.destinations`."""
     has_request_data: bool = False
     """Whether the content has one of the values that the scan was looking for when the call began."""
     fault_ids: tuple[Text, ...] = ()

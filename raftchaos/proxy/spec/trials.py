@@ -57,6 +57,8 @@ class Trace(Record, frozen=True):
     """The faults in `affected` that have had any effect. Resetting an idle connection is one, but affects no call."""
     open_connection_ids: dict[str, tuple[Count, ...]] = field(default_factory=dict)
     """The numbers of the connections that are open now, by their proxy."""
+    destination_keys: tuple[str, ...] = ()
+    """The keys of the hashes in `Call.destinations`, in hexadecimal. They must not be stored."""
 
 
 def merge_traces(traces: Sequence[Trace]) -> Trace:
@@ -72,4 +74,5 @@ def merge_traces(traces: Sequence[Trace]) -> Trace:
         open_connection_ids={
             proxy: numbers for trace in traces for proxy, numbers in trace.open_connection_ids.items()
         },
+        destination_keys=tuple(sorted({key for trace in traces for key in trace.destination_keys})),
     )

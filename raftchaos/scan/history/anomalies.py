@@ -228,9 +228,9 @@ class Comparison:
         return may_be_undone or self._may_be_reversal(quantity) or self.baseline.is_incidental(quantity)
 
     def _may_be_reversal(self, quantity: Quantity) -> bool:
-        """Return whether a copy that has failed has gone on to add rows, as when it reverses an entry of a ledger."""
+        """Return whether a failed copy has gone on to write, as to reverse an entry of a ledger, or to apologize."""
         history = self.history
-        if quantity.measure is not Measure.ROWS or history.hold is not None or len(history.copies) == 1:
+        if quantity.measure not in (Measure.ROWS, Measure.MESSAGES) or history.hold or len(history.copies) == 1:
             return False
         own_writes = (
             each for each in self.total.writes.get(quantity, ()) if each.started_at < history.copies[1].sent_at

@@ -2,6 +2,7 @@
 
 - `knowledge` is everything that a check may look at. `background` recognizes the calls between requests.
 - `irregular_calls` adds the calls that only some sends make, and `shared_calls` finds those that many requests make.
+- `destinations` tells a request's outside writes from alerts, and from other writes of the same name.
 - `faults`, `interruptions` and `repetitions` build the trials that checks choose from.
 - `schedule` puts them in order, and `shards` divides them among several scans.
 - `matrix` determines which dependencies a request needs, by the search in `minimal_sets`.

@@ -15,11 +15,20 @@ from raftchaos.scan.history.copies import is_accepted
 from raftchaos.scan.history.effects import left_behind, with_effect, with_known_writes
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.model.profiles import SETUP_KINDS, Background, CallKey, RequestProfile, call_key, learn_profile
+from raftchaos.scan.model.profiles import (
+    SETUP_KINDS,
+    WARM_SENDS,
+    Background,
+    CallKey,
+    RequestProfile,
+    call_key,
+    learn_profile,
+)
 from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.trials import Procedure, Stage, Trial
 from raftchaos.scan.planning.background import BackgroundCall
+from raftchaos.scan.planning.destinations import Destinations
 from raftchaos.scan.planning.irregular_calls import with_cold_start, with_fallback_calls, with_irregular_calls
 from raftchaos.scan.planning.observations import (
     BackgroundWork,
@@ -73,6 +82,7 @@ class Knowledge:
     """The past trials in which a single call got no reply."""
     on_observation: Callable[[Observation], None] | None = None
     """Receives each observation, in order to record it."""
+    _destinations: Destinations = field(default_factory=Destinations)
     _handshakes: tuple[Call, ...] = ()
     # These indexes keep the time for planning in proportion to the number of requests.
     _past_by_request: dict[str, dict[bytes, PastTrial]] = field(default_factory=dict)
@@ -113,15 +123,23 @@ class Knowledge:
                 self.background_calls |= {call.key: call for call in calls}
             case ControlSend(request=request, trace=trace):
                 self.set_profile(with_known_writes(self.profiles[request], trace))
+                self._destinations.note_control(request, self.profiles[request].own_calls(trace, self.background))
             case SerialCopies(history=history):
                 self._add_serial_run(history)
             case History() if observation.trial.is_repetition:
-                self._note_optional_writes(observation)
+                self._note_optional_writes(self.attributed(observation))
             case History():
-                self.remember(observation)
+                self._destinations.note_trial(observation, self.profiles[observation.trial.request])
+                self.remember(self.attributed(observation))
+
+    def attributed(self, history: History) -> History:
+        """Return a history as the checks see it: without alerts, and with the writes to other destinations renamed."""
+        return self._destinations.attribute(history, self.profiles[history.trial.request])
 
     def _profile_from(self, sends: NormalSends) -> RequestProfile:
         profile = learn_profile(sends.traits, sends.samples, self.background)
+        own_calls = [profile.own_calls(sample.calls, self.background) for sample in sends.samples[-WARM_SENDS:]]
+        self._destinations.learn(profile.name, own_calls)
         profile = with_irregular_calls(profile, sends.samples, sends.first_calls, self._handshakes, self.background)
         return with_known_writes(with_effect(profile, sends.samples, self.background), sends.first_calls)
 
@@ -131,7 +149,10 @@ class Knowledge:
             profile = self.profiles[request]
             self.baselines[request] = Baseline.of(profile, self.working_profiles, self.background, self.settings.tables)
         if history.took_effect:
-            self.baselines[request].runs.append(SerialRun.of(history))
+            # A service may answer the second copy with an error, and send an alert.
+            first_calls = (call for call in history.trace if call.started_at < history.copies[1].sent_at)
+            self._destinations.note_control(request, self.profiles[request].own_calls(first_calls, self.background))
+            self.baselines[request].runs.append(SerialRun.of(self.attributed(history)))
 
     def _note_optional_writes(self, history: History) -> None:
         """Add the writes without which a request has succeeded to its baseline."""

@@ -204,7 +204,8 @@ class Repetition:
         await self._tracer.wait_until(lambda: stored() >= expected, BACKGROUND_WORK_SECONDS + work.seconds)
 
     def _is_as_usual(self) -> bool:
-        comparison = Comparison(self._history(), self._knowledge.baselines[self._profile.name])
+        history = self._knowledge.attributed(self._history())
+        comparison = Comparison(history, self._knowledge.baselines[self._profile.name])
         return all(anomaly.is_doubtful for anomaly in (*comparison.missing(), *comparison.unbalanced()))
 
     def _history(self) -> History:

@@ -2,4 +2,5 @@
 
 - `session` is the interface of a scan's task on the peer.
 - `tracer` uses it to switch faults, and to collect the calls that the proxies have seen.
+- `addresses` tells the tracer which recipients of mail belong to a run of a flow.
 """

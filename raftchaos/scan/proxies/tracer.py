@@ -11,11 +11,14 @@ from msgspec.structs import replace
 
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.experiments.results.finding_details import TimelineEvent
+from raftchaos.proxy.calls.destinations import destination_digest
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, ProxyClient
 from raftchaos.proxy.spec.trials import MAX_SOUGHT_VALUE_LENGTH, MAX_SOUGHT_VALUES, MIN_SOUGHT_VALUE_LENGTH, TrialFault
 from raftchaos.scan.evidence.timeline import Milestone, timeline
 from raftchaos.scan.history.later_work import ExpectedWork
 from raftchaos.scan.planning.background import BackgroundLog
+from raftchaos.scan.planning.destinations import OWN_ADDRESS
+from raftchaos.scan.proxies.addresses import AddressLog
 from raftchaos.scan.proxies.session import ScanSession
 
 now: Final = SystemClock.boot
@@ -41,8 +44,10 @@ class FallibleSession(Protocol):
 class Tracer:
     """Switches the faults of a session, and accumulates its trace. Its methods raise `ScanEnded` after a halt."""
 
-    def __init__(self, session: ScanSession) -> None:
+    def __init__(self, session: ScanSession, address_logs: Collection[AddressLog] = ()) -> None:
         self._session = session
+        self._address_logs = address_logs
+        self._own_digests: set[str] = set()
         self._fault_numbers = itertools.count(1)
         self._faults: list[TrialFault] = []
         self._sought_values: tuple[str, ...] = ()
@@ -94,12 +99,26 @@ class Tracer:
         for call in trace.calls:
             self.clients.setdefault(call.proxy, ProxyClient(call.proxy, CallProtocol.TCP))
             if call.id in self._calls or len(self._calls) < _MAX_CALLS:
-                self._calls[call.id] = call
+                self._calls[call.id] = self._with_own_addresses(call)
             else:
                 self.dropped_calls += 1
+        self._learn_own_addresses(trace.destination_keys)
         self.clients.update((client.proxy, client) for client in trace.clients)
         self._open_connections = trace.open_connection_ids
         self.background.update(trace.calls, set(itertools.chain(*trace.open_connection_ids.values())))
+
+    def _learn_own_addresses(self, keys: Collection[str]) -> None:
+        """Recognize the new addresses of the flows, also in earlier calls: a mail may precede the response."""
+        addresses = [address.encode() for log in self._address_logs for address in log.take_new()]
+        if addresses:
+            self._own_digests |= {destination_digest(bytes.fromhex(key), each) for key in keys for each in addresses}
+            self._calls = {call.id: self._with_own_addresses(call) for call in self._calls.values()}
+
+    def _with_own_addresses(self, call: Call) -> Call:
+        if self._own_digests.isdisjoint(call.destinations):
+            return call
+        destinations = (OWN_ADDRESS if each in self._own_digests else each for each in call.destinations)
+        return replace(call, destinations=tuple(destinations))
 
     async def verify(self) -> None:
         """Raise `ScanStopped` if a failure of raftchaos itself may explain what has been observed."""

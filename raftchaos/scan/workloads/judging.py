@@ -29,7 +29,7 @@ def judge_request(check: Check, history: History, knowledge: Knowledge) -> Judgm
     if history.trial.only_for not in (None, check.name) and not (check.judges_aftermath and has_other_damage):
         return None
     profile = knowledge.profiles[history.trial.request]
-    return check.judge(history, profile, knowledge) if check.applies_to(profile) else None
+    return check.judge(knowledge.attributed(history), profile, knowledge) if check.applies_to(profile) else None
 
 
 def judge_deployment(check: DeploymentCheck, history: DeploymentHistory, knowledge: Knowledge) -> Judgment:

@@ -39,6 +39,7 @@ from raftchaos.scan.procedures.locate import Locator, locating_trial
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.procedures.send import TrialRunner
 from raftchaos.scan.procedures.verify import Verifier
+from raftchaos.scan.proxies.addresses import HasAddresses
 from raftchaos.scan.proxies.session import ScanSession
 from raftchaos.scan.proxies.tracer import Tracer, now
 from raftchaos.scan.results.progress import LearningFinished, ScanEvent
@@ -124,7 +125,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         shard: Shard = WHOLE_SCAN,
         on_observation: Callable[[Observation], None] | None = None,
     ) -> None:
-        self.tracer = Tracer(session)
+        self.tracer = Tracer(session, {each.addresses for each in service.requests if isinstance(each, HasAddresses)})
         self._service = service
         self._requests = {request.name: request for request in service.requests}
         self._on_event = on_event

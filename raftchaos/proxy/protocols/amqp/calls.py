@@ -16,6 +16,7 @@ from pamqp.commands import Basic, Confirm, Tx
 
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.protocols.amqp.codec import Fragment
 from raftchaos.proxy.results.calls import LOGIN_CALL, CallKind, CallProtocol
 
 LOGIN: Final = CallDescription(CallProtocol.AMQP, LOGIN_CALL, CallKind.HANDSHAKE, is_idempotent=True)
@@ -30,6 +31,7 @@ _KIND_BY_METHOD: Final[dict[type[Method], CallKind]] = {
     Tx.Commit: CallKind.COMMIT,
     Tx.Rollback: CallKind.ROLLBACK,
 }
+_ROUTE: Final = slice(2, -1)  # They lie between a reserved number and the flags.
 _WORD_BOUNDARY: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 
 
@@ -51,3 +53,8 @@ def describe_method(method_class: type[Method], *, has_reply: bool, in_transacti
         reply_direction=UPSTREAM if method_class in ACKNOWLEDGMENTS else reply_direction,
         is_message=method_class is Basic.Publish,
     )
+
+
+def route_of(publish: Fragment) -> bytes:
+    """Return the exchange and the routing key of a `basic.publish`, as they are encoded."""
+    return publish.arguments[_ROUTE]

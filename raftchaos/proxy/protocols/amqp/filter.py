@@ -25,7 +25,7 @@ from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.pipeline import DIRECTIONS, Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.protocols.amqp import errors
-from raftchaos.proxy.protocols.amqp.calls import ACKNOWLEDGMENTS, LOGIN, describe_method
+from raftchaos.proxy.protocols.amqp.calls import ACKNOWLEDGMENTS, LOGIN, describe_method, route_of
 from raftchaos.proxy.protocols.amqp.channel import Channel, ForcedClose, Request
 from raftchaos.proxy.protocols.amqp.codec import PROTOCOL_HEADER_TYPE, Fragment, FrameReader
 from raftchaos.proxy.protocols.amqp.session import Session
@@ -313,6 +313,8 @@ class AmqpFilter(ProtocolFilter):
             return None
         description = describe_method(method_class, has_reply=has_reply, in_transaction=channel.is_transactional)
         call = self._calls.begin(description, now)
+        if call is not None and method_class is Basic.Publish and self._calls.is_recorded and fragment.is_last:
+            call.destinations = [route_of(fragment)]
         if call is not None and has_reply and method_class.synchronous:
             channel.requests.append(Request(method_class.valid_responses, call))
         return call

@@ -6,8 +6,9 @@ import contextlib
 from typing import Final
 
 from raftchaos.proxy.calls.call import CallDescription
+from raftchaos.proxy.calls.destinations import MAX_DESTINATIONS
 from raftchaos.proxy.protocols.kafka.codec import STRING, SchemaField
-from raftchaos.proxy.protocols.kafka.messages import RequestHeader, api_name
+from raftchaos.proxy.protocols.kafka.messages import PRODUCE, RequestHeader, api_name
 from raftchaos.proxy.protocols.request_response import ProtocolError
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
 
@@ -29,6 +30,15 @@ def describe_request(header: RequestHeader, frame: bytes) -> CallDescription:
     is_idempotent = name != "Produce" or _NO_PRODUCER_ID not in frame
     kind = _KIND_BY_API.get(name, CallKind.CONTROL)
     return CallDescription(CallProtocol.KAFKA, name, kind, is_idempotent, is_message=name == "Produce")
+
+
+def topics_of(header: RequestHeader, frame: bytes) -> list[bytes]:
+    """Return the names or the IDs of the topics of a Produce request. There are none unless `frame` is all of it."""
+    with contextlib.suppress(ProtocolError):
+        if header.api is PRODUCE:
+            topics = header.read(frame, PRODUCE.request_schema).fields["topics"] or ()
+            return [topic.get("name") or b"%d" % topic.get("id", 0) for topic in topics[:MAX_DESTINATIONS]]
+    return []
 
 
 def client_software(header: RequestHeader, frame: bytes) -> bytes:

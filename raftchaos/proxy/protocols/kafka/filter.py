@@ -20,7 +20,7 @@ from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Com
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.protocols.kafka import messages as kafka
-from raftchaos.proxy.protocols.kafka.calls import client_software, describe_request
+from raftchaos.proxy.protocols.kafka.calls import client_software, describe_request, topics_of
 from raftchaos.proxy.protocols.kafka.codec import FrameSplitter
 from raftchaos.proxy.protocols.kafka.messages import RequestHeader
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment, RequestResponseFilter
@@ -228,6 +228,8 @@ class KafkaFilter(RequestResponseFilter):
             self.calls.current[UPSTREAM] = None
             return
         call = self.calls.begin(describe_request(header, data), now, data[_CORRELATION_ID_END:])
+        if call is not None and self.calls.is_recorded:
+            call.destinations = topics_of(header, data)
         if header.expects_response:
             self._awaiting_calls.append(call)
         else:

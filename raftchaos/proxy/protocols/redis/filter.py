@@ -40,7 +40,7 @@ from raftchaos.proxy.protocols.redis.subscriptions import (
     SubscriberReplyReader,
 )
 from raftchaos.proxy.protocols.redis.toxic import RedisToxic, ReplyRewrite
-from raftchaos.proxy.protocols.redis.writes import read_write
+from raftchaos.proxy.protocols.redis.writes import queue_of, read_write
 from raftchaos.proxy.protocols.request_response import (
     ProtocolError,
     RequestEdit,
@@ -235,6 +235,8 @@ class RedisFilter(RequestResponseFilter):
         call = self.calls.current[UPSTREAM]
         if call is not None and call.description.kind is CallKind.WRITE and call.write is None:
             call.write = read_write(data)
+        if call is not None and call.description.is_message:
+            call.destinations = queue_of(data)
 
     def _mark_as_message(self) -> None:
         """Record that the script of the current call adds a message, unless the call only loads it."""

@@ -59,6 +59,14 @@ def read_write(request: bytes) -> Write | None:
     return _read_assignment(write, command, arguments)
 
 
+def queue_of(request: bytes) -> list[bytes]:
+    """Return the key or the channel to which a command adds a message, if it has one. For a script, it is the first."""
+    words, _ = _read_words(request)
+    if not words or not words[0].lower().startswith(b"eval"):
+        return words[1:2]
+    return [] if words[2:3] == [b"0"] else words[3:4]
+
+
 def _read_assignment(write: Write, command: str, arguments: list[bytes]) -> Write | None:
     result = None
     match command, arguments:

@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import shlex
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from functools import partial
 from http import HTTPStatus
 from typing import Final
 from urllib.parse import parse_qsl
@@ -30,6 +31,7 @@ from raftchaos.scan.inputs.declared_requests import body_fields, named_texts
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.untouched import UntouchedReason
 from raftchaos.scan.procedures.learn import Period
+from raftchaos.scan.proxies.addresses import AddressLog
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.secrets.known_secrets import secrets_in_data
 from raftchaos.scan.secrets.redaction import Redactor, assigned_secrets, secrets_in
@@ -75,7 +77,7 @@ class StepBaseline:
 class ProgramRequest:
     """A request of a program. It is the `PendingRequest` of a step once `assign` has been called."""
 
-    def __init__(self, request: RelayedRequest) -> None:
+    def __init__(self, request: RelayedRequest, note_addresses: Callable[[str], None]) -> None:
         self.address = request.address
         self.declaration = SequenceRequest(
             path=request.head.target.decode(),
@@ -93,6 +95,8 @@ class ProgramRequest:
         """The turn of a request that is no step, if it had its response before that ended."""
         self._request = request
         self._baseline: StepBaseline | None = None
+        self._note_addresses = note_addresses
+        note_addresses(f"{self.declaration.path} {self.declaration.body}")
 
     def assign(self, position: int, baseline: StepBaseline) -> None:
         """Make this the request of a step."""
@@ -132,9 +136,11 @@ class ProgramRequest:
             return failure_outcome(ResponseTimeout(timeout or 0.0), status=None), None
         except (OSError, h11.ProtocolError):
             return Outcome(OutcomeKind.NO_CONNECTION, detail="the service sent no complete response"), None
+        status = response.head.status_code
+        if status < HTTPStatus.BAD_REQUEST:  # An error page may name the operators.
+            self._note_addresses(response.body[:_MAX_PARSED_BODY_BYTES].decode(errors="replace"))
         if self._baseline is not None:
             return self._baseline.judge(response), response
-        status = response.head.status_code
         kind = OutcomeKind.GOOD if status < HTTPStatus.BAD_REQUEST else OutcomeKind.BAD_STATUS
         return Outcome(kind, status), response
 
@@ -157,6 +163,7 @@ class ProgramFlow(LoggedCommand):
         self.subject = "the flow"
         self.name = _public_name(command)
         self.steps: list[StepDescription] = []
+        self.addresses = AddressLog()
         self.irregular_writes: list[str] = []
         """The names of the requests that write, but are no steps, because they were slow or not part of both runs."""
         self.failure: Outcome | None = None
@@ -223,7 +230,7 @@ class ProgramFlow(LoggedCommand):
             self.other_destinations[destination] = False
 
     async def _await_turn(self, relayed: RelayedRequest) -> RelayedResponse | None:
-        request = ProgramRequest(relayed)
+        request = ProgramRequest(relayed, partial(self.addresses.note, is_first_run=not self.steps))
         await self._queue.put(request)
         await request.is_answered.wait()
         return request.response

@@ -25,6 +25,7 @@ from raftchaos.scan.model.outcomes import ClientFailure, Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.procedures.learn import Period
 from raftchaos.scan.procedures.request import IdenticalCopies, ResponseListener
+from raftchaos.scan.proxies.addresses import AddressLog
 from raftchaos.scan.proxies.tracer import now
 
 
@@ -65,6 +66,10 @@ class StepDescription:
 
 class Flow(Protocol):
     """A flow, of which at most one run is in progress."""
+
+    @property
+    def addresses(self) -> AddressLog:
+        """The mail addresses that its runs have sent and received."""
 
     @property
     def steps(self) -> Sequence[StepDescription]:
@@ -187,6 +192,7 @@ class StepRequest:
         self.is_webhook = description.is_webhook
         self.has_delivery_id = description.has_delivery_id
         self.first_send = description.first_send
+        self.addresses = flow.addresses
         self._may_be_copied = description.may_be_copied
         self._runner = runner
         self._flow = flow

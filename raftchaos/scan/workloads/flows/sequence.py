@@ -43,6 +43,7 @@ class SequenceFlow:
             for position, request in enumerate(with_unique_names(single_requests, taken_names))
         ]
         self.failure: Outcome | None = None
+        self.addresses = sequence.addresses
         self._sequence = sequence
         self._iteration = sequence.begin()
         self._latest: _SequenceStep | None = None

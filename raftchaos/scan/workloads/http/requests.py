@@ -53,6 +53,7 @@ from raftchaos.scan.model.outcomes import ClientFailure, Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.procedures.learn import Period
 from raftchaos.scan.procedures.request import IdenticalCopies, ResponseListener
+from raftchaos.scan.proxies.addresses import AddressLog
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.workloads.http.content import UsualContent
 
@@ -68,6 +69,7 @@ class OriginSession:
         self._secret_dir = secret_dir
         self._is_prepared = False
         self.http = HttpSession(plan, _ACCESS, self._read_secrets)
+        self.addresses = AddressLog()
         self.failure: ProbeFailure | None = None
         """Why there is no session yet, or None if there is one."""
         self.may_have_expired = False
@@ -108,6 +110,7 @@ class HttpScanRequest:
         self.has_delivery_id = has_delivery_id(declared.steps[-1])
         self.declared = declared
         self.session = session
+        self.addresses = session.addresses
         self.is_misconfigured = False
         """Whether the latest sending failed for a reason that waiting cannot remove, such as a missing secret."""
         self.first_sends: dict[int, Period] = {}
@@ -180,8 +183,10 @@ class HttpScanRequest:
             return failure_outcome(self.session.failure, status=None)
         check = ExpectationCheck(self._checker, len(self.declared.steps), self.declared.expect)
         responses: list[HttpResponse] = []
+        is_first_run = position not in self.first_sends
 
         async def send_request(request: HttpRequest, _declaration: SequenceRequest) -> HttpResponse:
+            self.addresses.note(f"{request.url} {request.body or ''}", is_first_run=is_first_run)
             # A client performs only one DNS lookup at a time, so concurrent requests cannot share one.
             responses.append(await ServiceClient(_ACCESS).send(self.session.http.plan, request))
             return responses[-1]
@@ -200,6 +205,7 @@ class HttpScanRequest:
         if failure is not None:
             return failure_outcome(failure, iteration.status or None)
         (response,) = responses
+        self.addresses.note(response.text, is_first_run=is_first_run)
         self.first_sends.setdefault(position, Period(sent_at, now()))
         if self.first_response is None and iteration.sequence.is_at_last_request:
             path = self.declared.path_template or self.declared.steps[-1].path.partition("?")[0]
