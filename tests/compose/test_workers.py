@@ -120,7 +120,7 @@ def test_a_flow_gets_a_finding_in_the_work_of_its_last_step_and_its_replay_passe
     findings = shop.project.scan(*options, "--check=swallowed_error").result.findings
 
     (finding,) = findings
-    assert (finding.site.request, finding.evidence["code"]) == ("POST /checkout/*", "work_abandoned")
+    assert (finding.site.request, finding.evidence["loss"]) == ("POST /checkout/*", "abandoned_work")
     add_worker(shop, **worker, environment={"REPAIRED": "1"})
     assert shop.project.scan(*options, f"--replay={finding.replay}").result.passed
 

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.checks.framework.check import Check, Weakness
+from raftchaos.scan.checks.swallowed_error import EffectMissing
 from raftchaos.scan.history.effects import with_effect
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
@@ -134,3 +135,8 @@ def judged(check: Check, request: RequestProfile, *histories: History) -> object
         knowledge.remember(history)
     judgment = check.judge(histories[-1], request, knowledge)
     return judgment.evidence if isinstance(judgment, Weakness) else judgment
+
+
+def loss_of(result: object) -> object:
+    """Return the kind of loss if a result is the evidence of a swallowed error, and otherwise the result."""
+    return result.loss if isinstance(result, EffectMissing) else result

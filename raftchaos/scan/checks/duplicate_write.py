@@ -1,11 +1,15 @@
-"""The duplicate write check: a write whose reply was lost must not take effect a second time.
+"""The duplicate write check: after a failure, a write that has taken effect must not be made a second time.
 
-The dependency carries out a write, but its reply is lost, or comes after the client's timeout. It is a weakness if the
-write then takes effect more often than it normally does.
+After any trial, the writes of the request and its jobs are compared with those of a normal run. Two kinds count:
+
+- *A write without a reply.* The dependency has carried it out, but the reply is lost, or comes after the timeout.
+- *An acknowledged outside write*, such as a mail or a charge. Another call fails, and the work starts over. An outbox
+  delivers at least once by design, so its severity is low. The scan waits about two seconds for the retry of a job.
 
 Not a finding: a write that its protocol makes idempotent, the same idempotency key, a repetition that the dependency
-rejects or that changes nothing, and a first attempt that was never committed. A call that may only read, such as a POST
-whose name suggests a query, is not tested.
+rejects or that changes nothing, a first attempt that was never committed, and a job that its worker queues again. A
+call that may only read, such as a POST whose name suggests a query, is not tested. Neither is a second call with other
+content, which may report the failure, unless the failed call follows it again.
 """
 
 from __future__ import annotations
@@ -13,16 +17,17 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from raftchaos.common.records.record import Count
-from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
+from raftchaos.common.records.record import Count, Text
+from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.effect_comparison import EffectComparison
 from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.history.writes import commit_points, stored_writes, surely_writes, transactions
+from raftchaos.scan.history.transactions import DATA_KINDS
+from raftchaos.scan.history.writes import commit_points, is_job, is_outside_write, resource_of, surely_writes
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
-from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import Procedure
@@ -33,28 +38,26 @@ from raftchaos.scan.wording.sentences import format_times, paragraph, request_la
 
 MAY_BE_REPEATABLE: Final = NotTested(
     "may_be_repeatable",
-    "the call was sent again after a lost reply, and does not show whether it writes. If it does, that is a "
-    "duplicate write",
-)
-_MAY_ONLY_NOTIFY: Final = NotTested(
-    "may_only_notify",
-    "a message was published twice, which is harmless if it only announces what its transaction stores. Make sure "
-    "that it does",
+    "a call was sent again after a failure, and does not show whether it repeats a write. Make sure that it does not",
 )
 _IDEMPOTENT: Final = NotApplicable("idempotent", "a repetition of the write changes nothing")
 
 
 class WriteRepeated(Evidence, frozen=True, tag="write_repeated"):
-    """After its reply was lost, a write was sent again, and the dependency accepted it again."""
+    """After a failure, a write was sent again, and the dependency accepted it again."""
 
     times_sent: Count
     has_changed_key: bool = False
     """Whether the repetition had a different idempotency key. Otherwise it had none."""
     is_guarded: bool = False
     """Whether the write is part of a transaction after WATCH."""
+    acknowledged_write: Text | None = None
+    """The name of the write, if it was not its own reply that was lost."""
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    if _follows_outside_write(call, profile):
+        yield from faults.resets(profile, call)
     points = (
         _IDEMPOTENT
         if call.kind is CallKind.WRITE and _is_always_idempotent(call, profile)
@@ -72,6 +75,14 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
             if _succeeds_without_reply(profile, point.call, knowledge):
                 first = next(each for each in profile.last_calls if call_key(each) == point.call.key)
                 yield interruptions.late_reply(profile, first)
+
+
+def _follows_outside_write(call: DistinctCall, profile: RequestProfile) -> bool:
+    """Return whether a failure of a call may make the service repeat a mail or a call to another service."""
+    sent = (write.example for write in profile.effect if is_outside_write(write.example) and not is_job(write.example))
+    first = next((write for write in sent if surely_writes(write, profile)), None)
+    later_calls = (other for other in profile.last_calls if first is not None and other.id > first.id)
+    return call.kind in (*DATA_KINDS, CallKind.COMMIT) and call.key in map(call_key, later_calls)
 
 
 def _succeeds_without_reply(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> bool:
@@ -101,71 +112,68 @@ def _is_always_idempotent(call: DistinctCall, profile: RequestProfile) -> bool:
 
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
-    if not history.trial.has_fault("lose_reply") and history.trial.procedure is not Procedure.REPLY_LATE:
+    comparison = EffectComparison(history, profile)
+    if not comparison.is_meaningful:
         return None
-    unconfirmed_writes = [
-        write for final_call, writes in transactions(history.calls) if final_call.fault_ids for write in writes
-    ]
-    confirmed_writes = [write for write in stored_writes(history.calls) if write not in unconfirmed_writes]
-    judgment: Judgment = Gap.NO_OUTCOME if history.outcome.kind is OutcomeKind.NO_RESPONSE else None
-    for write in unconfirmed_writes:
-        normal = profile.distinct_call(write)
-        if normal is None or write.rows_changed == 0 or _is_idempotent(write, profile):
+    judgment: Judgment = None if history.has_response else Gap.NO_OUTCOME
+    # An acknowledged write is also repeated after a reset, so a lost reply must show its own damage.
+    repetitions = sorted(comparison.repetitions(), key=lambda repetition: repetition.is_acknowledged)
+    for write, times_sent, is_acknowledged, is_certain in repetitions:
+        if _is_idempotent(write, profile):
             continue
-        if not any(attempt in confirmed_writes for attempt in _further_attempts(write, history)):
+        # A notification may only announce what its transaction stores, and a POST may be a query or a metric.
+        may_notify = is_live_notification(write) and (write.in_transaction or is_acknowledged)
+        may_query = is_acknowledged or (traits_of(write.protocol).is_http and not write.idempotency_key_digest)
+        is_minor = may_notify or (may_query and knowledge.classifier.classify(write, profile).role.may_be_lost)
+        if is_minor or not is_certain or not surely_writes(write, profile):
+            judgment = MAY_BE_REPEATABLE
             continue
-        others = [other for other in confirmed_writes if call_key(other) == call_key(write)]
-        # The script that adds a job has the same name as those of a worker.
-        others = [other for other in others if other.is_message == write.is_message]
-        if write.idempotency_key_digest:
-            others = [other for other in others if other.idempotency_key_digest != write.idempotency_key_digest]
-        # A repetition may have new content, such as a fresh ID. It then shows only in the number of writes.
-        times_sent = 1 + sum(other.digest == write.digest for other in others)
-        surplus = max(times_sent - normal.max_repetitions, 1 + len(others) - normal.max_count)
-        if surplus > 0 and any(other.id > write.id for other in others):
-            if not surely_writes(write, profile) or _is_query_of_readers(write, knowledge):
-                judgment = MAY_BE_REPEATABLE
-                continue
-            if write.in_transaction and is_live_notification(write):
-                judgment = _MAY_ONLY_NOTIFY
-                continue
-            evidence = WriteRepeated(
-                1 + surplus, has_changed_key=bool(write.idempotency_key_digest), is_guarded=_is_guarded(write, profile)
-            )
-            # What a reading request writes is usually a counter or a log.
-            return Weakness(harms.DATA_DOUBLED if profile.writes else harms.RECORD_WRONG, evidence, write.name)
+        # What a reading request writes is usually a counter or a log.
+        severity = harms.DATA_DOUBLED if profile.writes else harms.RECORD_WRONG
+        has_key = bool(write.idempotency_key_digest)
+        if not is_acknowledged:
+            return Weakness(severity, WriteRepeated(times_sent, has_key, _is_guarded(write, profile)), write.name)
+        if _comes_from_outbox(write, comparison, knowledge):
+            severity = harms.UNAVOIDABLE_DUPLICATE
+        elif write.is_message:
+            severity = harms.SIDE_EFFECT_WRONG
+        return Weakness(
+            severity=severity,
+            evidence=WriteRepeated(times_sent, has_key, acknowledged_write=write.name),
+            cause=f"{write.proxy}:{write.name}:resent",
+            call=write,
+            symptom_of=("transaction_conflict",),
+            spans_dependencies=True,
+        )
     return judgment
 
 
-def _is_query_of_readers(write: Call, knowledge: Knowledge) -> bool:
-    """Return whether a request that only reads makes the same HTTP call, which suggests that the call only reads."""
-    readers = (other for other in knowledge.working_profiles if not other.writes)
-    may_be_query = traits_of(write.protocol).is_http and not write.idempotency_key_digest
-    return may_be_query and any(reader.distinct_call(write) for reader in readers)
+def _comes_from_outbox(write: Call, comparison: EffectComparison, knowledge: Knowledge) -> bool:
+    """Return whether the call that has failed was to mark a stored row as delivered.
 
-
-def _further_attempts(write: Call, history: History) -> list[Call]:
-    """Return the later calls with the content of a write or, without any, the next one of its name.
-
-    Other calls of that name do other work, such as claiming the next job once the first is found to be taken.
+    The pending record of a charge looks the same. So unless the write is a message, that row must be deleted or polled.
     """
-    interrupted_id = max(call.id for call in (write, *history.affected_calls))
-    namesakes = [
-        call
-        for call in history.calls
-        if call.id > interrupted_id
-        and call_key(call) == call_key(write)
-        and call.outcome in (CallOutcome.ANSWERED, CallOutcome.ERROR)
-    ]
-    if identical := [call for call in namesakes if call.digest == write.digest]:
-        return [] if write.is_idempotent else identical
-    return namesakes[:1]
+    polled = {resource_of(call) for call in knowledge.background.calls}
+    marks = [call for call in comparison.profile.last_calls if comparison.has_failed(call)]
+    if not write.is_message:
+        marks = [mark for mark in marks if mark.name.upper().startswith("DELETE") or resource_of(mark) in polled]
+    return comparison.has_mark_among(marks)
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
     name = without_backticks(dependency.name)
     evidence: WriteRepeated = finding.evidence
+    if evidence.acknowledged_write is not None:
+        failure = f"{finding.site.call} failed at {name}" if finding.site.call else f"{name} was unavailable"
+        return Description(
+            title=f"A failure of {name} repeats {without_backticks(evidence.acknowledged_write)}: "
+            f"{without_backticks(finding.site.request)}",
+            text=f"When {failure}, {request} or its job sent {evidence.acknowledged_write} "
+            f"{format_times(evidence.times_sent)}, although the first one had been acknowledged.",
+            fix="Retry only the call that has failed, or make this write last, or use the same idempotency key in "
+            "every attempt. If its receiver drops duplicates, accept the finding.",
+        )
     detail = "with a different idempotency key" if evidence.has_changed_key else "without an idempotency key"
     if dependency.protocol != CallProtocol.HTTP:
         detail = f"and {name} accepted it each time"
@@ -183,8 +191,9 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
 
 CHECK = Check(
     name="duplicate_write",
-    summary="A write whose reply was lost does not take effect a second time.",
+    summary="After a lost reply or another failure, a write does not take effect a second time.",
     plan=plan,
     judge=judge,
     describe=describe,
+    judges_all_trials=True,
 )

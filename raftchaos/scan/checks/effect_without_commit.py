@@ -17,7 +17,8 @@ from typing import Final
 from raftchaos.common.records.record import Text
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
-from raftchaos.scan.history.effects import Effects, count_calls, names_of
+from raftchaos.scan.history.effect_comparison import EffectComparison
+from raftchaos.scan.history.effects import Effects, names_of
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, commit_points, surely_writes
@@ -68,16 +69,18 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     if not history.has_response:
         return Gap.NO_OUTCOME
-    if history.trial.stage is not Stage.LASTING_FAILURE or not history.trial.sends_once or profile.is_batch_job:
+    comparison = EffectComparison(history, profile)
+    if history.trial.stage is not Stage.LASTING_FAILURE or not comparison.is_meaningful or profile.is_batch_job:
         return None
-    effects = Effects.of(history)
+    effects = comparison.effects
     failure = next((call for call in history.affected_calls if call.name == history.trial.call), None)
     if failure is None or not traits_of(failure.protocol).is_database:
         return None
-    if not (may_write(failure) or failure.kind is CallKind.COMMIT) or not effects.missing(profile):
+    if not (may_write(failure) or failure.kind is CallKind.COMMIT) or not comparison.shortfall:
         return None
     sent = [write for write in effects.stored if _may_be_effect(write) and profile.distinct_call(write)]
-    if not sent or _has_record(effects, profile, knowledge) or _compensates(history, failure, profile):
+    compensates = comparison.has_reaction_among(list(filter(may_write, history.calls)))
+    if not sent or compensates or _has_record(effects, profile, knowledge):
         return None
     for effect in sent:
         follows_commit = effect.id > failure.id
@@ -125,18 +128,6 @@ def _has_record(effects: Effects, profile: RequestProfile, knowledge: Knowledge)
     # What a reading request writes too, such as the time of the last visit, is no record of this one.
     readers = [other for other in knowledge.working_profiles if not other.writes]
     return any(not any(reader.distinct_call(record) for reader in readers) for record in records)
-
-
-def _compensates(history: History, failure: Call, profile: RequestProfile) -> bool:
-    """Return whether the request has tried a write after the failure that is neither usual nor a retry."""
-    writes = list(filter(may_write, history.calls))
-    surplus = count_calls(writes) - count_calls(profile.last_calls)
-    earlier_digests = {write.digest for write in writes if write.id < failure.id}
-    return any(
-        write.id > failure.id and call_key(write) in surplus and write.digest not in earlier_digests
-        for write in writes
-        if write.proxy != failure.proxy or not profile.distinct_call(write)
-    )
 
 
 def _announces_success(effect: Call, trial: Trial, knowledge: Knowledge) -> bool:

@@ -15,7 +15,7 @@ from typing import Final
 from raftchaos.common.records.record import Finite, Text
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
-from raftchaos.scan.history.effects import Effects
+from raftchaos.scan.history.effect_comparison import EffectComparison
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, NOT_A_WRITE, surely_writes
@@ -56,43 +56,34 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     if not history.has_response:
         return Gap.NO_OUTCOME
-    if not history.trial.sends_once or not history.has_failed:
+    comparison = EffectComparison(history, profile)
+    if not comparison.is_meaningful or not history.has_failed:
         return None
-    stored = Effects.of(history).stored
-    late_writes = [
-        write
-        for write in stored
-        if write.started_at > history.responded_at
-        and write.proxy == history.trial.dependency
-        and profile.distinct_call(write)
-    ]
-    if not late_writes:
-        return None
-    has_record = any(
-        transaction.commit is not None and transaction.commit.started_at <= history.responded_at
-        for transaction in Effects.of(history).committed
-    )
-    for write in late_writes:
+    commits = (transaction.calls[-1] for transaction in comparison.effects.committed)
+    has_record = any(commit.started_at <= history.responded_at for commit in commits)
+    judgment = None
+    for write in filter(profile.distinct_call, comparison.effects.stored):
+        if write.started_at <= history.responded_at or write.proxy != history.trial.dependency:
+            continue
         is_essential = profile.writes and surely_writes(write, profile) and knowledge.needs(profile.name, write)
-        if is_essential and not has_record and _is_original(write, history, profile):
+        if is_essential and not has_record and _is_original(write, comparison):
             evidence = WrittenAfterFailure(write.name, write.started_at - history.responded_at, history.outcome)
             return Weakness(harms.of_unfounded(write), evidence, profile.name, BACKGROUND_WORK_SECONDS)
-    return MAY_BE_FOLLOW_UP
+        judgment = MAY_BE_FOLLOW_UP
+    return judgment
 
 
-def _is_original(write: Call, history: History, profile: RequestProfile) -> bool:
+def _is_original(write: Call, comparison: EffectComparison) -> bool:
     """Return whether a write is the one that the request wanted, rather than a record of the failure or an unlock."""
-    if any(call.digest == write.digest for call in history.affected_calls):
+    if any(call.digest == write.digest for call in comparison.history.affected_calls):
         return True
     # During an outage, the first attempt never leaves the client.
-    first_call = profile.calls_to(write.proxy)[0]
-    if history.trial.stage is Stage.OUTAGE and first_call.key == call_key(write):
+    first_call = comparison.profile.calls_to(write.proxy)[0]
+    if comparison.history.trial.stage is Stage.OUTAGE and first_call.key == call_key(write):
         return write.digest in first_call.stable_digests or not first_call.stable_digests
     # A handler that keeps running after its deadline continues the same transaction.
-    return any(
-        write in transaction.writes and any(call.fault_ids for call in transaction.writes)
-        for transaction in Effects.of(history).committed
-    )
+    same_transaction = (call for each in comparison.effects.committed if write in each.writes for call in each.writes)
+    return any(call.fault_ids for call in same_transaction)
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

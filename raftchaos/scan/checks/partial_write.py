@@ -17,6 +17,7 @@ from raftchaos.common.records.record import Texts
 from raftchaos.common.text import format_names
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.effect_comparison import EffectComparison
 from raftchaos.scan.history.effects import Effects, count_calls, left_behind, names_of, normal_transactions
 from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.requests import History
@@ -65,10 +66,11 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     if not history.has_response:
         return Gap.NO_OUTCOME
-    if not history.trial.sends_once or not history.affected_calls:
+    comparison = EffectComparison(history, profile)
+    if not comparison.is_meaningful or not history.affected_calls:
         return None
     interrupted = history.affected_calls[0]
-    effects = Effects.of(history)
+    effects = comparison.effects
     if (unguarded := _lost_guard(history, effects, profile)) is not None:
         return Weakness(harms.DATA_LOST, CommittedWithoutGuard(names_of(unguarded.writes)), "lost_guard")
     groups = [
@@ -85,10 +87,10 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         expected = count_calls(writes)
         stored_elsewhere = count_calls(stored_writes(profile.last_calls)) - expected
         stored = (count_calls(effects.stored) - stored_elsewhere) & expected
-        missing = effects.missing(profile) & expected
+        missing = comparison.shortfall & expected
         if not stored or not missing:
             continue
-        if not (_resumes_in_the_middle(history, effects, profile) or _commits_after_failing(history, effects)):
+        if not _ignores_boundary(comparison, interrupted):
             judgment = MAY_BE_INTENDED
             continue
         evidence = PartlyCommitted(
@@ -119,21 +121,16 @@ def _lost_guard(history: History, effects: Effects, profile: RequestProfile) -> 
     return next((each for each in effects.committed if not each.is_guarded and signature(each) in always_guarded), None)
 
 
-def _resumes_in_the_middle(history: History, effects: Effects, profile: RequestProfile) -> bool:
-    """Return whether the writes before the fault were lost, and the request went on as if they were not."""
-    interrupted = history.affected_calls[0]
-    lost = [write for each in effects.failed if interrupted in each.calls for write in each.writes]
-    if not count_calls(write for write in lost if write.id < interrupted.id) & effects.missing(profile):
-        return False
-    later_writes = [write for write in effects.stored if write.id > interrupted.id and write.proxy == interrupted.proxy]
+def _ignores_boundary(comparison: EffectComparison, interrupted: Call) -> bool:
+    """Return whether a request has gone on as if its earlier writes were not lost, or has committed after failing."""
+    history = comparison.history
+    if history.has_failed and any(each.calls[-2:-1] == [interrupted] for each in comparison.effects.committed):
+        return True
+    lost = (write for each in comparison.failed_transactions for write in each.writes if write.id < interrupted.id)
+    later_writes = (write for write in comparison.later_writes if write.proxy == interrupted.proxy)
     # A request that fails may record that in the same table. Such a write has other content.
-    return any(history.outcome.is_good or write.digest == interrupted.digest for write in later_writes)
-
-
-def _commits_after_failing(history: History, effects: Effects) -> bool:
-    """Return whether a failed request has committed right after a rejected statement, as in a `finally` block."""
-    interrupted = history.affected_calls[0]
-    return history.has_failed and any(each.calls[-2:-1] == [interrupted] for each in effects.committed)
+    resumes = any(history.outcome.is_good or write.digest == interrupted.digest for write in later_writes)
+    return resumes and bool(count_calls(lost) & comparison.shortfall)
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

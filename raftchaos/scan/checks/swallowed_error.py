@@ -1,11 +1,11 @@
 """The swallowed error check: a request must not report success if the effect that it stands for is missing.
 
-Most differences between a trial's effect and the usual one are harmless, because services ignore many failed writes on
-purpose. The check therefore reports only these:
+After any trial, the effect of a usual success is compared with that of a normal run. Most differences are harmless,
+because services ignore many failed writes on purpose. The check therefore reports only these:
 
 - *Lost writes.* All essential writes are missing, or all that carry the request's own data. Or the write that has
-  failed is the request's first INSERT, or an HTTP call whose error status goes unnoticed although its reset does not. A
-  write is also lost if its COMMIT fails or is answered with ROLLBACK.
+  failed is the request's first INSERT, or an outside write whose reset does make the request fail. A write is also lost
+  if its dependency is down, or if its COMMIT fails or is answered with ROLLBACK.
 - *A skipped outside write.* A mail, a job or a call to another service is missing because a different call failed.
 - *Abandoned work.* After status 202, a later call fails, and the work ends without a further write.
 - *A lost write of a job.* A worker counts a job as done, although an essential write has failed. That write is the
@@ -16,18 +16,18 @@ dependency unencoded.
 
 Not a finding: a successful retry. Any other missing write counts as not tested: that of a cache, a counter, a log or a
 column such as `last_login`, and one that reading requests make too. So does a trial in which the service may have
-recorded the failure, or has left a stored row unmarked, as in an outbox. A flag or a text that only the fault causes
-may report the error, except to the sender of a webhook, which reads only the status.
+recorded the failure, or has left a stored row unmarked, as in an outbox. A replay passes in these cases. The failure of
+later work may also be kept in memory, where a reading request shows it. A flag or a text that only the fault causes may
+report the error, except to the sender of a webhook, which reads only the status.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from enum import StrEnum
 from http import HTTPStatus
 from typing import Final
 
-from raftchaos.common.records.record import Finite, Text, Texts
+from raftchaos.common.records.record import Finite, Texts
 from raftchaos.common.text import format_names
 from raftchaos.experiments.report import fixes
 from raftchaos.experiments.report.text import format_duration
@@ -35,23 +35,23 @@ from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.checks.framework.check import Check, Evidence, JobCheck, Judgment, Plan, Weakness
 from raftchaos.scan.history.claims import Claim, claim_of
 from raftchaos.scan.history.classifier import Classifier
-from raftchaos.scan.history.effects import Effects, count_calls, names_of, usual_counts
+from raftchaos.scan.history.effect_comparison import EffectComparison
+from raftchaos.scan.history.effects import count_calls, names_of, usual_counts
 from raftchaos.scan.history.essential_writes import essential_writes
 from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.history.transactions import Transaction, may_write
-from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, commit_points, resource_of
+from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, commit_points, is_job, is_outside_write, resource_of
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
-from raftchaos.scan.model.profiles import CallKey, DistinctCall, RequestProfile, UsualWrite, call_key
+from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.settings import WorkerSettings
-from raftchaos.scan.model.trials import Stage
-from raftchaos.scan.planning import interruptions
+from raftchaos.scan.planning import faults, interruptions
+from raftchaos.scan.planning.deployments import is_health_check
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
-from raftchaos.scan.wording.sentences import describe_outcome, paragraph, request_label, without_backticks
+from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks
 from raftchaos.scan.wording.workers import queue_label
 
 MAY_BE_BEST_EFFORT: Final = NotTested(
@@ -64,6 +64,10 @@ _MAY_REPORT_ERROR: Final = NotTested(
     "a write was lost, and the response was a success with other content. Make sure that it reports the error or, if "
     "its sender reads only the status, name the request with `--webhook`",
 )
+MAY_BE_SHOWN_LATER: Final = NotTested(
+    "may_be_shown_later",
+    "the work after the response failed, and no call recorded that. Make sure that a later response shows the failure",
+)
 _NO_FAILED_WRITE: Final = NotApplicable("no_failed_write", "the trial does not reject a write of a job")
 _JOB_MAY_BE_BEST_EFFORT: Final = NotTested(
     "may_be_best_effort",
@@ -72,45 +76,23 @@ _JOB_MAY_BE_BEST_EFFORT: Final = NotTested(
 )
 
 
-class FailedWriteConfirmed(Evidence, frozen=True, tag="failed_write_confirmed"):
-    """A write never reached the dependency, yet the request succeeded."""
+class Loss(StrEnum):
+    """The way in which a request has lost its effect."""
 
-    outcome: Outcome
-
-
-class FailedCommitConfirmed(Evidence, frozen=True, tag="failed_commit_confirmed"):
-    """A transaction was not committed, yet the request succeeded."""
-
-    outcome: Outcome
-    is_rolled_back: bool = False
-    """Whether the server answered COMMIT with ROLLBACK, because of an earlier error. Otherwise COMMIT itself failed."""
+    IGNORED_ERROR = "ignored_error"
+    FAILED_COMMIT = "failed_commit"
+    ROLLED_BACK = "rolled_back"
+    SKIPPED_OUTSIDE_WRITE = "skipped_outside_write"
+    ABANDONED_WORK = "abandoned_work"
 
 
-class SkippedWritesConfirmed(Evidence, frozen=True, tag="skipped_writes_confirmed"):
-    """After another call had failed, the writes of the request were left out or changed no row, yet it succeeded."""
+class EffectMissing(Evidence, frozen=True, tag="effect_missing"):
+    """A request had its usual success without some of its essential writes."""
 
+    loss: Loss
     outcome: Outcome
     writes: Texts
-
-
-class OutsideWriteSkipped(Evidence, frozen=True, tag="outside_write_skipped"):
-    """After a call to one dependency had failed, the request left out its write to another."""
-
-    outcome: Outcome
-    dependency: Text
-    write: Text
-    waited_seconds: Finite
-
-
-class WorkAbandoned(Evidence, frozen=True, tag="work_abandoned"):
-    """A call failed after status 202, and no write followed it."""
-
-    writes: Texts
-    """The usual writes that were missing."""
-    waited_seconds: Finite
-
-
-_Evidence = FailedWriteConfirmed | FailedCommitConfirmed | SkippedWritesConfirmed | OutsideWriteSkipped | WorkAbandoned
+    waited_seconds: Finite = 0.0
 
 
 # ---- Requests
@@ -118,172 +100,90 @@ _Evidence = FailedWriteConfirmed | FailedCommitConfirmed | SkippedWritesConfirme
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
     points = commit_points(profile, call)
+    essential = essential_writes(profile, knowledge.classifier)
     if not isinstance(points, list):
-        is_needed_read = call.kind is CallKind.READ and essential_writes(profile, knowledge.classifier)
-        yield from interruptions.failed_reads(profile, call) if is_needed_read else [points]
-    else:
-        for point in points:
-            yield from interruptions.lasting_failures(profile, call, **(point.selector if point.call == call else {}))
-
-
-@dataclass(frozen=True)
-class _Comparison:
-    """The effect of a trial beside the usual one."""
-
-    history: History
-    profile: RequestProfile
-    effects: Effects
-    failure: Call
-    """The first call that has met the fault."""
-    essential: Sequence[UsualWrite]
-    missing: Sequence[UsualWrite]
-    """The essential writes that were made less often than usual."""
-
-    @property
-    def absent(self) -> list[UsualWrite]:
-        """The essential writes that were not made at all."""
-        counts = self.effects.missing(self.profile)
-        return [write for write in self.missing if counts[write.key] >= write.count]
-
-    @property
-    def failed_commits(self) -> list[Transaction]:
-        return [
-            transaction
-            for transaction in self.effects.failed
-            if transaction.commit and transaction.is_explicit and any(call.fault_ids for call in transaction.calls)
-        ]
-
-    @property
-    def failed_keys(self) -> set[CallKey]:
-        """The writes that have met the fault, themselves or by their COMMIT."""
-        writes = [write for transaction in self.failed_commits for write in transaction.attempted_writes]
-        return {call_key(call) for call in (*self.history.affected_calls, *writes) if may_write(call)}
-
-    @property
-    def later_writes(self) -> list[Call]:
-        """The permanent writes that follow the failure."""
-        return [write for write in self.effects.stored if write.id > self.failure.id]
-
-    @property
-    def is_accepted(self) -> bool:
-        return self.profile.outcome.status == HTTPStatus.ACCEPTED
-
-    @property
-    def waited_seconds(self) -> float:
-        return max(0.0, self.history.watched_until - self.history.responded_at)
+        yield from interruptions.failed_reads(profile, call) if call.kind is CallKind.READ and essential else [points]
+        return
+    for point in points:
+        yield from interruptions.lasting_failures(profile, call, **(point.selector if point.call == call else {}))
+    if any(write.key == call.key for write in essential):
+        yield faults.outage(profile, [call.dependency])
 
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     if not history.has_response:
         return Gap.NO_OUTCOME
+    trial = history.trial
     claim = claim_of(history, profile, knowledge.settings)
-    is_single_send = history.trial.sends_once or history.trial.stage is Stage.LASTING_FAILURE
-    if claim is Claim.NO_SUCCESS or not is_single_send or not history.affected_calls:
+    # Each usual dependency has an outage of its own, which shows what is lost without it.
+    if claim is Claim.NO_SUCCESS or (len(trial.faults) > 1 and trial.dependency in profile.dependencies):
         return None
-    effects = Effects.of(history)
-    missing_counts = effects.missing(profile)
-    essential = essential_writes(profile, knowledge.classifier)
-    comparison = _Comparison(
-        history=history,
-        profile=profile,
-        effects=effects,
-        failure=history.affected_calls[0],
-        essential=essential,
-        missing=[write for write in essential if write.key in missing_counts],
-    )
-    if not comparison.missing:
-        unknown_keys = {call_key(write) for transaction in effects.unknown for write in transaction.writes}
-        unconfirmed_keys = unknown_keys & (usual_counts(profile) - count_calls(effects.stored)).keys()
-        return MAY_BE_BEST_EFFORT if missing_counts or unconfirmed_keys else None
-    evidence = _abandoned_work(comparison) or _lost_writes(comparison, knowledge) or _skipped_outside_write(comparison)
-    if evidence is None and history.trial.stage is Stage.SINGLE_FAILURE and _has_lost_only_failed_write(comparison):
-        return None  # The lasting failure of the same write decides about its loss.
-    if evidence is None or _has_written_elsewhere(comparison):
-        return MAY_BE_BEST_EFFORT
+    comparison = EffectComparison(history, profile, essential_writes(profile, knowledge.classifier))
+    unconfirmed = usual_counts(profile) - count_calls(comparison.effects.stored)
+    if not comparison.is_meaningful or not unconfirmed:
+        return None
+    loss, writes = _loss_of(comparison, knowledge)
+    if not writes or comparison.has_reaction_among(comparison.effects.stored):
+        # A fix may well record the failure, or leave the write to an outbox.
+        return None if knowledge.is_replay and not comparison.effects.unknown else MAY_BE_BEST_EFFORT
     if claim is Claim.UNCLEAR:
         return _MAY_REPORT_ERROR
-    # Work that normally follows the response may be retried after a pause, which no normal run reveals.
-    may_follow = comparison.is_accepted or any(write.seconds_after_response for write in comparison.missing)
-    grace_seconds = knowledge.settings.recovery_seconds if may_follow else BACKGROUND_WORK_SECONDS
-    if isinstance(evidence, OutsideWriteSkipped):
-        return Weakness(harms.SIDE_EFFECT_WRONG, evidence, f"{profile.name} skips {evidence.write}", grace_seconds)
-    return Weakness(harms.DATA_LOST, evidence, profile.name, grace_seconds)
+    if loss is not Loss.SKIPPED_OUTSIDE_WRITE and _may_be_shown_later(comparison, knowledge):
+        return MAY_BE_SHOWN_LATER
+    # Later work may be retried after a pause, and a client may keep its writes until it has reconnected.
+    may_follow = _is_accepted(profile) or any(write.seconds_after_response for write in comparison.missing)
+    grace_seconds = knowledge.settings.recovery_seconds if may_follow or not trial.call else BACKGROUND_WORK_SECONDS
+    waited_seconds = max(0.0, history.watched_until - history.responded_at)
+    evidence = EffectMissing(loss, history.outcome, names_of(writes), waited_seconds)
+    if loss is Loss.SKIPPED_OUTSIDE_WRITE:
+        return Weakness(harms.SIDE_EFFECT_WRONG, evidence, f"{profile.name} skips {writes[0].name}", grace_seconds)
+    is_only_mail = all(write.is_message and not is_job(write) for write in writes)
+    return Weakness(harms.SIDE_EFFECT_WRONG if is_only_mail else harms.DATA_LOST, evidence, profile.name, grace_seconds)
 
 
-def _has_lost_only_failed_write(comparison: _Comparison) -> bool:
-    missing_keys = [write.key for write in comparison.missing]
-    return missing_keys == [call_key(comparison.failure)] and not comparison.failed_commits
+def _is_accepted(profile: RequestProfile) -> bool:
+    return profile.outcome.status == HTTPStatus.ACCEPTED
 
 
-def _has_written_elsewhere(comparison: _Comparison) -> bool:
-    """Return whether the request has made an unusual write, perhaps to a queue of retries."""
+def _loss_of(comparison: EffectComparison, knowledge: Knowledge) -> tuple[Loss, list[Call]]:
+    """Return how the request has lost writes that it stands for, and those writes. There may be none."""
+    history = comparison.history
     profile = comparison.profile
-    usual_keys = {*usual_counts(profile), *(call.key for call in profile.calls), *profile.occasional_calls}
-    return not usual_keys.issuperset(count_calls(comparison.effects.stored))
-
-
-def _abandoned_work(comparison: _Comparison) -> WorkAbandoned | None:
-    """Return the evidence, unless a write follows the failure. That may record it, or schedule a retry."""
-    history = comparison.history
-    usual_calls = [call for call in comparison.profile.last_calls if call_key(call) == call_key(comparison.failure)]
     # The work may begin just before the client has its response, so the normal run counts too.
-    is_later_call = comparison.failure.started_at > history.responded_at or all(
-        call.started_at > comparison.profile.last_responded_at for call in usual_calls
+    is_later_work = any(call.started_at > history.responded_at for call in history.affected_calls[:1]) or all(
+        call.started_at > profile.last_responded_at for call in profile.last_calls if comparison.has_failed(call)
     )
-    if not comparison.is_accepted or not is_later_call or not history.trial.call or comparison.later_writes:
-        return None
-    return WorkAbandoned(names_of(write.example for write in comparison.missing), comparison.waited_seconds)
+    if _is_accepted(profile) and is_later_work and not comparison.later_writes:
+        return Loss.ABANDONED_WORK, [write.example for write in comparison.missing]
+    if not _lacks_purpose(comparison, knowledge):
+        return Loss.SKIPPED_OUTSIDE_WRITE, _skipped_outside_writes(comparison)[:1]
+    absent = [write.example for write in comparison.absent]
+    if commits := [each for each in comparison.failed_transactions if each.commit and each.is_explicit]:
+        return Loss.ROLLED_BACK if commits[-1].is_aborted else Loss.FAILED_COMMIT, absent
+    return Loss.IGNORED_ERROR, absent
 
 
-def _lost_writes(comparison: _Comparison, knowledge: Knowledge) -> _Evidence | None:
-    """Return the evidence if the missing writes are those that the request stands for, and otherwise None."""
-    history = comparison.history
-    trial = history.trial
-    # A single failed write is judged once it fails for good. Outages and new connections add nothing to that.
-    is_decisive = comparison.failure.kind is CallKind.READ or bool(comparison.failed_commits)
-    if trial.stage is not Stage.LASTING_FAILURE and not (trial.stage is Stage.SINGLE_FAILURE and is_decisive):
-        return None
-    failed = [write for write in comparison.absent if write.key in comparison.failed_keys]
-    is_lost = comparison.absent == comparison.essential
-    # A batch job has many independent writes, none of which is its main one.
-    if not comparison.is_accepted and not comparison.profile.is_batch_job:
-        is_lost = is_lost or _lacks_request_data(comparison) or _has_lost_main_write(comparison, failed, knowledge)
+def _lacks_purpose(comparison: EffectComparison, knowledge: Knowledge) -> bool:
+    """Return whether the absent writes are those that the request stands for."""
+    essential = comparison.essential
+    absent = comparison.absent
+    failed = [write for write in absent if comparison.has_failed(write.example)]
+    if _is_accepted(comparison.profile):
+        return absent == essential and not comparison.later_writes
     # Only status 202 promises the work that follows a response, unless that very write has failed.
-    is_promised = comparison.is_accepted or any(write.seconds_after_response is None for write in comparison.absent)
-    if not is_lost or not (failed or is_promised):
-        return None
-    if comparison.is_accepted and comparison.later_writes:
-        return None
-    if not failed:
-        is_skipped = comparison.failure.kind is CallKind.READ or may_write(comparison.failure)
-        skipped_names = names_of(write.example for write in comparison.absent)
-        return SkippedWritesConfirmed(history.outcome, skipped_names) if is_skipped else None
-    if comparison.failed_commits:
-        return FailedCommitConfirmed(history.outcome, comparison.failed_commits[-1].is_aborted)
-    return FailedWriteConfirmed(history.outcome)
-
-
-def _lacks_request_data(comparison: _Comparison) -> bool:
-    """Return whether a value that only this request has is normally stored, and now is not."""
-    carriers = [write for write in comparison.essential if write.has_request_data]
-    is_stored = any(write.has_request_data and _is_essential(write, comparison) for write in comparison.effects.stored)
-    return bool(carriers) and not is_stored and all(write in comparison.absent for write in carriers)
-
-
-def _is_essential(write: Call, comparison: _Comparison) -> bool:
-    return any(call_key(write) == usual.key for usual in comparison.essential)
-
-
-def _has_lost_main_write(comparison: _Comparison, failed: Sequence[UsualWrite], knowledge: Knowledge) -> bool:
-    """Return whether the first INSERT has failed, or an HTTP call without whose reply the request fails."""
-    trial = comparison.history.trial
-    first_insert = next((write for write in comparison.essential if _is_insert(write.example)), None)
-    ignores_status = trial.has_fault("http_error", "grpc") and any(
-        past.trial.call == trial.call and past.trial.has_fault("reset_peer") and not past.outcome.is_good
-        for past in knowledge.past_trials(trial.request, trial.dependency)
-    )
-    is_before_response = first_insert is not None and first_insert.seconds_after_response is None
-    return (first_insert in failed and is_before_response) or (bool(failed) and ignores_status)
+    if not failed and all(write.seconds_after_response is not None for write in absent):
+        return False
+    if absent == essential or comparison.profile.is_batch_job:  # No write of a batch job is its main one.
+        return absent == essential
+    carriers = [write for write in essential if write.has_request_data]
+    keys_with_data = {call_key(write) for write in comparison.effects.stored if write.has_request_data}
+    is_data_stored = any(write.key in keys_with_data for write in essential)
+    lacks_data = bool(carriers) and not is_data_stored and all(write in absent for write in carriers)
+    first_inserts = [write for write in essential if _is_insert(write.example)][:1]
+    needed = [write for write in first_inserts if write.seconds_after_response is None]
+    outside = (write for write in failed if is_outside_write(write.example))
+    needed += (write for write in outside if knowledge.needs(comparison.profile.name, write.example, "reset_peer"))
+    return lacks_data or any(write in failed for write in needed)
 
 
 def _is_insert(write: Call) -> bool:
@@ -291,87 +191,76 @@ def _is_insert(write: Call) -> bool:
     return is_insert and not write.is_idempotent
 
 
-def _skipped_outside_write(comparison: _Comparison) -> OutsideWriteSkipped | None:
-    """Return the evidence, unless a row that the request has stored shows that the work is still to be done."""
+def _skipped_outside_writes(comparison: EffectComparison) -> list[Call]:
+    """Return the outside writes that were not even tried, unless a row was marked as failed, or not marked as done."""
     history = comparison.history
-    if comparison.profile.is_batch_job or _has_record_of_open_work(comparison):
-        return None
-    attempted_keys = {call_key(call) for call in history.calls}
-    for write in comparison.absent:
-        call = write.example
-        is_outside = call.is_message or (traits_of(call.protocol).is_http and not call.is_idempotent)
-        if is_outside and call.proxy not in history.trial.dependencies and write.key not in attempted_keys:
-            return OutsideWriteSkipped(history.outcome, call.proxy, call.name, comparison.waited_seconds)
-    return None
-
-
-def _has_record_of_open_work(comparison: _Comparison) -> bool:
-    """Return whether a row from before the failure was marked as failed, or was not marked as done, as in an outbox."""
-    earlier_tables = {resource_of(write) for write in comparison.effects.stored if write.id < comparison.failure.id}
     marks = [write for write in comparison.later_writes if write.name.upper().startswith("UPDATE")]
-    marks += (each.example for each in comparison.missing if each.example.name.upper().startswith(("UPDATE", "DELETE")))
-    return not earlier_tables.isdisjoint(map(resource_of, marks))
+    marks += (write.example for write in comparison.missing)
+    if comparison.profile.is_batch_job or comparison.has_mark_among(marks):
+        return []
+    untried = (write.example for write in comparison.absent if write.key not in count_calls(history.calls))
+    return [write for write in untried if is_outside_write(write) and write.proxy not in history.trial.dependencies]
+
+
+def _may_be_shown_later(comparison: EffectComparison, knowledge: Knowledge) -> bool:
+    """Return whether a reading request may show that later work has failed, from a state that no call reveals.
+
+    That is ruled out if the work's state is in the trace: as a job, or in a table that lacks a write.
+    """
+    missing = comparison.missing
+    has_result = all(write.seconds_after_response is not None and not write.example.is_message for write in missing)
+    readers = [other for other in knowledge.working_profiles if not other.writes and not is_health_check(other)]
+    if not readers or not (_is_accepted(comparison.profile) or has_result):
+        return False
+    calls = [*comparison.effects.stored, *(call for reader in readers for call in reader.last_calls)]
+    tables = {resource_of(call) for call in calls if not is_outside_write(call)}
+    return not any(map(is_job, calls)) and tables.isdisjoint(resource_of(write.example) for write in missing)
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
-    request = request_label(finding.site.request)
-    subject = without_backticks(finding.site.request)
+    evidence: EffectMissing = finding.evidence
     name = without_backticks(dependency.name)
-    failure = f"When {finding.site.call or 'a call'} failed at {name}"
-    evidence: _Evidence = finding.evidence
-    match evidence:
-        case FailedCommitConfirmed():
-            return _describe_failed_commit(finding, name, evidence)
-        case FailedWriteConfirmed():
-            return Description(
-                title=f"Swallowed error from {name}: {subject}",
-                text=f"{failure}, {request} still {describe_outcome(evidence.outcome)}.",
-                fix=paragraph(fixes.report_failure(name), "If this write may be lost, accept the finding."),
-                problem=Problem.IGNORED_WRITE_ERROR,
+    title = f"Swallowed error from {name}"
+    result = f"{format_names(evidence.writes)} did not take effect"
+    if evidence.waited_seconds >= 1:  # A shorter wait is no limit for work in the background.
+        result += f" within {format_duration(evidence.waited_seconds)}"
+    problem = None
+    match evidence.loss:
+        case Loss.IGNORED_ERROR:
+            fix = (
+                f"{fixes.report_failure(name)} Use a 5xx status or an exit code other than 0, since the sender of a "
+                "webhook reads nothing else. If this write may be lost, accept the finding."
             )
-        case SkippedWritesConfirmed():
-            return Description(
-                title=f"Swallowed error from {name}: {subject}",
-                text=f"{failure}, {request} did not store {format_names(evidence.writes)}, but still "
-                f"{describe_outcome(evidence.outcome)}.",
-                fix="Let the request fail, with a 5xx status or an exit code other than 0, so that its sender tries "
-                "again. The sender of a webhook reads only the status.",
+            problem = Problem.IGNORED_WRITE_ERROR
+        case Loss.FAILED_COMMIT:
+            title = f"Success without a commit to {name}"
+            result = "the transaction was not committed"
+            fix = "Let the request fail if COMMIT does."
+            problem = Problem.IGNORED_COMMIT_ERROR
+        case Loss.ROLLED_BACK:
+            title = f"Success without a commit to {name}"
+            result = "COMMIT was answered with ROLLBACK"
+            fix = "Any error aborts a PostgreSQL transaction. Let it fail the request, or roll back to a savepoint."
+        case Loss.SKIPPED_OUTSIDE_WRITE:
+            title = f"A failure of {name} loses {without_backticks(evidence.writes[0])}"
+            fix = (
+                "Retry the call that has failed, or store what is to be sent in the request's own transaction, and "
+                "send it from there (an outbox). If it may be lost, accept the finding."
             )
-        case OutsideWriteSkipped():
-            return Description(
-                title=f"A failure of {name} loses {without_backticks(evidence.write)}: {subject}",
-                text=f"{failure}, {request} {describe_outcome(evidence.outcome)}, but {evidence.write} did not reach "
-                f"{evidence.dependency}{_within(evidence.waited_seconds)}.",
-                fix="Retry the call that has failed, or store what is to be sent in the request's own transaction, and "
-                "send it from there (an outbox). If it may be lost, accept the finding.",
+        case Loss.ABANDONED_WORK:
+            title = f"A failure of {name} abandons accepted work"
+            result += ", and no write recorded the failure"
+            fix = (
+                "Retry the failed call or the whole job, or mark the work as failed. If another program resumes it "
+                "later, accept the finding."
             )
-        case WorkAbandoned():
-            return Description(
-                title=f"A failure of {name} abandons accepted work: {subject}",
-                text=f"{request} got 202. {failure} afterwards, {format_names(evidence.writes)} did not follow as "
-                f"usual{_within(evidence.waited_seconds)}, and no write recorded the failure.",
-                fix="Retry the failed call or the whole job, or mark the work as failed. If another program resumes it "
-                "later, accept the finding.",
-            )
-
-
-def _within(seconds: float) -> str:
-    """Return the limit of a wait, if it was long enough to be one for work in the background."""
-    return f" within {format_duration(seconds)}" if seconds >= 1 else ""
-
-
-def _describe_failed_commit(finding: Finding, name: str, evidence: FailedCommitConfirmed) -> Description:
-    request = request_label(finding.site.request)
-    result = "the transaction was not committed"
-    fix = "Let the request fail if COMMIT does."
-    if evidence.is_rolled_back:
-        result = "COMMIT was answered with ROLLBACK"
-        fix = "Any error aborts a PostgreSQL transaction. Let it fail the request, or roll back to a savepoint."
+    site = finding.site
+    failure = f"When {site.call} failed at {name}" if site.call else f"When {name} was unavailable"
     return Description(
-        title=f"Success without a commit to {name}: {without_backticks(finding.site.request)}",
-        text=f"When {finding.site.call} failed, {result}, but {request} {describe_outcome(evidence.outcome)}.",
+        title=f"{title}: {without_backticks(site.request)}",
+        text=f"{failure}, {request_label(site.request)} still {describe_outcome(evidence.outcome)}, but {result}.",
         fix=fix,
-        problem=None if evidence.is_rolled_back else Problem.IGNORED_COMMIT_ERROR,
+        problem=problem,
     )
 
 
@@ -383,6 +272,7 @@ CHECK = Check(
     describe=describe,
     compares_requests=True,
     compares_trials=True,
+    judges_all_trials=True,
 )
 
 

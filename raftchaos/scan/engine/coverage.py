@@ -25,7 +25,7 @@ from raftchaos.scan.results.scan_result import Dependency, Description, Finding,
 
 def fingerprint(check: BaseCheck, trial: AnyTrial, weakness: Weakness) -> str:
     """Return the identifier that all weaknesses with one root cause share."""
-    dependency = None if check.spans_dependencies else trial.site.dependency
+    dependency = None if check.spans_dependencies or weakness.spans_dependencies else trial.site.dependency
     return ":".join(filter(None, (check.base_name, dependency, weakness.cause)))
 
 

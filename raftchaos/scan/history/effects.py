@@ -141,6 +141,7 @@ def _result(transaction: Transaction, history: History) -> _Result:
     if commit in selected and trial.has_fault("lose_reply", "blackhole"):
         return _Result.COMMITTED
     is_behind_reset = any(call.connection == commit.connection and call.id <= commit.id for call in selected)
+    is_behind_reset |= not trial.call and bool(commit.fault_ids)  # An outage begins before the send.
     return _Result.FAILED if trial.has_fault("reset_peer") and is_behind_reset else _Result.UNKNOWN
 
 

@@ -27,6 +27,11 @@ def is_job(call: Call) -> bool:
     return call.is_message and call.protocol is not CallProtocol.SMTP
 
 
+def is_outside_write(call: Call) -> bool:
+    """Return whether a write is a mail, a message, or a call to another service that has a new effect each time."""
+    return call.is_message or (traits_of(call.protocol).is_http and may_write(call) and not call.is_idempotent)
+
+
 def may_manage_queue(call: Call) -> bool:
     """Return whether a call is a script that adds no job. Workers run those on timers, under the same name as all."""
     return is_script(call) and not call.is_message

@@ -66,6 +66,9 @@ class Procedure(Enum):
     """Do the same as `RETRY`, with a fault that invites the service to repeat its transaction by itself."""
 
 
+_SINGLE_SEND_PROCEDURES: Final = frozenset(
+    {Procedure.SEND, Procedure.REPLY_LATE, Procedure.AWAIT_RELAY, Procedure.READ_BACK, Procedure.REFILL}
+)
 _REPEATING_PROCEDURES: Final = frozenset(
     {Procedure.RACE, Procedure.RETRY, Procedure.CRASH, Procedure.REDELIVER, Procedure.COMMIT_LATE, Procedure.CONFLICT}
 )
@@ -101,7 +104,10 @@ class Trial:
     context: tuple[TrialFault, ...] = ()
     """Faults that only make the request reach the call, such as an outage of a cache. The control has them too."""
     only_for: str | None = None
-    """The only check that judges the trial, because others would misread it. An exit or late damage still counts."""
+    """The only check that judges the trial, because others would misread it, apart from those with `judges_all_trials`.
+
+    An exit or late damage still counts.
+    """
 
     @cached_property
     def site(self) -> Site:
@@ -139,6 +145,11 @@ class Trial:
     def sends_once(self) -> bool:
         """Whether the calls in the trial's history are those of a single send to the warm service."""
         return self.procedure in (Procedure.SEND, Procedure.REPLY_LATE) and self.preparation is Preparation.NONE
+
+    @property
+    def traces_one_send(self) -> bool:
+        """Whether the trace in the trial's history is that of a single send. A restart may have preceded it."""
+        return self.procedure in _SINGLE_SEND_PROCEDURES and self.preparation is not Preparation.RECONNECT
 
     @property
     def is_repetition(self) -> bool:

@@ -79,13 +79,14 @@ def read_back(failure: Trial, readers: tuple[str, ...]) -> Trial:
 
 
 def conditional_trials(profile: RequestProfile, key: CallKey, knowledge: Knowledge) -> list[Trial]:
-    """Return the trials at a call that are planned only once the request has survived a simpler one."""
+    """Return the trials at a call that are planned only after a simpler one, or only in some order of calls."""
     statements = [call for call in profile.last_calls if call_key(call) == key]
     if not statements:
         return []
     readers = readers_of(statements[0].proxy, knowledge)
     failures = faults.lasting_failures(profile, profile.all_calls[key])
-    return [late_reply(profile, statements[0]), *(read_back(failure, readers) for failure in failures)]
+    resets = [item for item in faults.resets(profile, profile.all_calls[key]) if isinstance(item, Trial)]
+    return [late_reply(profile, statements[0]), *resets, *(read_back(failure, readers) for failure in failures)]
 
 
 def relay_outages(knowledge: Knowledge) -> Iterator[Trial]:

@@ -205,9 +205,10 @@ class Knowledge:
         calls = self.background_calls.values()
         return [call for call in calls if call.example.proxy == dependency and call.period_seconds != math.inf]
 
-    def needs(self, request: str, call: Call) -> bool:
-        """Return whether a failure of a call has made a request fail, so that the call is not best effort."""
+    def needs(self, request: str, call: Call, fault_type: str | None = None) -> bool:
+        """Return whether a fault at a call, of any type or of one, has made a request fail. It is not best effort."""
         trials = self.past_trials(request, call.proxy)
+        trials = [past for past in trials if fault_type is None or past.trial.has_fault(fault_type)]
         # Even a best-effort call makes its request wait if it gets no reply.
         failures = (past for past in trials if not past.trial.has_fault("blackhole", "latency"))
         return any(

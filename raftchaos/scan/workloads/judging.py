@@ -26,7 +26,8 @@ def judge_request(check: Check, history: History, knowledge: Knowledge) -> Judgm
     has_other_damage |= history.trial.is_repetition and not history.recovery.is_complete
     if history.trial.only_for != check.name and not history.trial.faults and not check.judges_verification:
         return None
-    if history.trial.only_for not in (None, check.name) and not (check.judges_aftermath and has_other_damage):
+    may_judge = check.judges_all_trials or (check.judges_aftermath and has_other_damage)
+    if history.trial.only_for not in (None, check.name) and not may_judge:
         return None
     profile = knowledge.profiles[history.trial.request]
     return check.judge(knowledge.attributed(history), profile, knowledge) if check.applies_to(profile) else None

@@ -443,17 +443,17 @@ class RequestWorkload(Workload[Check, Trial, History]):
             control = await self._runner.run(replace(history.trial, faults=()))
         if await self._probe_damaged_request(history) is not None:
             return False
+        profile = self._knowledge.profiles[history.trial.request]
         if control.trace and not history.trial.context:
-            profile = self._knowledge.profiles[history.trial.request]
-            # The scan's own writes may have changed what a normal run does, as when they have filled a quota.
             self._knowledge.observe(ControlSend(profile.name, control.trace))
-            missing_writes = Effects.of(history).missing(profile) if history.outcome.is_good and history.trace else None
+        if history.trial.traces_one_send and history.outcome.is_good:
+            # The context, or the scan's own writes, may change what a normal run does, as when they fill a quota.
+            missing_writes = Effects.of(history).missing(profile)
             if missing_writes and missing_writes <= Effects.of(control).missing(profile):
                 return False
         # The scan's own writes may have removed a value that was always there during learning.
-        usual_content = self._knowledge.profiles[history.trial.request].content
         is_cold_success = history.trial.preparation is Preparation.RESTART and history.outcome.is_good
-        if is_cold_success and usual_content.missing_from(control.outcome.content):
+        if is_cold_success and profile.content.missing_from(control.outcome.content):
             return False
         return control.outcome.is_good and all(response.outcome.is_good for response in control.bystanders)
 

@@ -11,7 +11,7 @@ from raftchaos.scan.checks.isolation import OtherRequestsBlocked
 from raftchaos.scan.checks.latency_amplification import SequentialCalls
 from raftchaos.scan.checks.recovery import LaterRequestsFailed, NeverRecovered, ServiceExited
 from raftchaos.scan.checks.retry_storm import RapidRetries, RetryAfterIgnored
-from raftchaos.scan.checks.swallowed_error import FailedWriteConfirmed
+from raftchaos.scan.checks.swallowed_error import EffectMissing, Loss
 from raftchaos.scan.checks.timeout import StillWaiting
 from raftchaos.scan.checks.wrong_status import MisleadingStatus
 from raftchaos.scan.engine.coverage import Coverage
@@ -72,7 +72,13 @@ FINDINGS = (
         "recovery", "postgresql", NeverRecovered(20, 10, UNAVAILABLE), cause="never_recovered", call="SELECT carts"
     ),
     finding("recovery", "payments", ServiceExited(1), request=ORDER, call="POST /charges"),
-    finding("swallowed_error", "postgresql", FailedWriteConfirmed(OK), request=ORDER, call="INSERT orders"),
+    finding(
+        "swallowed_error",
+        "postgresql",
+        EffectMissing(Loss.IGNORED_ERROR, OK, ("INSERT orders",)),
+        request=ORDER,
+        call="INSERT orders",
+    ),
     finding("wrong_status", "postgresql", MisleadingStatus(401, 200), call="SELECT users"),
     finding("retry_storm", "redis", RapidRetries(27, 0.05)),
     finding("retry_storm", "payments", RetryAfterIgnored(2, 0.01), call="GET /rates"),

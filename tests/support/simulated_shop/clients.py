@@ -53,13 +53,15 @@ class Connection:
         if self._streams is not None and (self._streams[0].at_eof() or self._streams[0].exception()):
             self.close()
 
-    async def execute(self, statement: str) -> Result:
-        """Run a statement after any earlier one, or raise `CallFailed`."""
+    async def execute(self, statement: str | None) -> Result:
+        """Run a statement after any earlier one, or only connect if there is none. Raise `CallFailed` on any error."""
         try:
             async with self._turn, asyncio.timeout(CALL_TIMEOUT_SECONDS):
                 if self._streams is None:
                     self._streams = await asyncio.open_connection(*parse_address(self._address))
                     await self._exchange(STARTUP_MESSAGE)
+                if statement is None:
+                    return Result(0, None)
                 return await self._exchange(postgresql_message(b"Q", statement.encode() + b"\0"))
         except (OSError, asyncio.IncompleteReadError) as error:
             self.close()

@@ -266,6 +266,27 @@ async def donate(request: Request) -> int:
     return 200
 
 
+@_handler(_twice("charges"))
+async def invoice(request: Request) -> int:
+    """Accept a job that starts over after any error, and so repeats a charge that was acknowledged."""
+
+    async def run_job(database: Connection) -> None:
+        statement = _INSERT_ORDER.replace("?", f"'{request.name}'")
+        for pause in (_BATCH_SECONDS, _RETRY_PAUSE_SECONDS):
+            await asyncio.sleep(pause)
+            try:
+                await request.payments.charge(
+                    request.name, idempotency_key=request.name if request.is_repaired else None
+                )
+            except CallFailed:
+                return
+            if await _try_after(0.0, statement, database):
+                return
+
+    request.run_later(run_job)
+    return 202
+
+
 @_handler(
     "SELECT name FROM notes JOIN responses USING (name) GROUP BY name "
     "HAVING min(status) = 503 AND max(notes.id) > max(responses.id)"
@@ -325,6 +346,17 @@ async def reserve(request: Request) -> int:
     with contextlib.suppress(() if request.is_repaired else CallFailed):
         async with request.database.transaction():
             await request.sql(_INSERT_ORDER)
+    return 200
+
+
+@_handler(f"{_succeeded('subscribe')} EXCEPT SELECT name FROM orders")
+async def subscribe(request: Request) -> int:
+    """Report every error, except that the database is down."""
+    try:
+        await request.database.execute(None)
+    except CallFailed:
+        return 503 if request.is_repaired else 200
+    await request.sql(_INSERT_ORDER)
     return 200
 
 

@@ -14,7 +14,7 @@ import psycopg
 import pytest
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.scan.checks.swallowed_error import WorkAbandoned
+from raftchaos.scan.checks.swallowed_error import Loss
 from raftchaos.scan.inputs.plan import StartProblem
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.results.scan_result import LearnedWrite, ScanResult
@@ -176,7 +176,7 @@ def test_work_after_the_response_belongs_to_its_request(shop: Shop) -> None:
     assert (write.name, write.count, write.follows_response) == ("INSERT newsletters", 3, True)
     (finding,) = result.findings
     assert isinstance(finding.evidence, dict)
-    assert finding.evidence["code"] == WorkAbandoned.__struct_config__.tag
+    assert finding.evidence["loss"] == Loss.ABANDONED_WORK
     assert not shop.scan(*options, repaired=True).findings
 
 

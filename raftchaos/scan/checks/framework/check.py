@@ -52,6 +52,8 @@ class Weakness:
     """The read on which that call has relied, whose line the report shows too."""
     symptom_of: tuple[str, ...] = ()
     """The checks whose finding for the same request and dependency has the same root cause, and absorbs it."""
+    spans_dependencies: bool = False
+    """Whether weaknesses with this cause are one finding, whichever dependency has had the fault."""
 
 
 Plan = Iterable[Trial | Exemption]
@@ -106,6 +108,8 @@ class Check(BaseCheck):
     """Judges every trial whose faults took effect. In a trial of another check, only a `Weakness` counts."""
     plan_background: Callable[[BackgroundCall, Knowledge], Plan] | None = None
     """Is called for every subscription and periodic call of the idle service, if the check applies to those."""
+    judges_all_trials: bool = False
+    """Whether the check also gets the trials that are `only_for` another one, whose faults may forge a reply."""
     needs_service: bool = False
     """Whether the check is about responses, or about later or other requests. A batch job has none of these."""
 

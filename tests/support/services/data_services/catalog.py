@@ -207,6 +207,8 @@ SERVICES = (
     DataService("memoized-failure", "cache", methods=("GET",)),
     DataService("failed-lookup", "fail_open"),
     DataService("pending-record", "effect_without_commit"),
+    DataService("ignored-outage", "swallowed_error", only_check="swallowed_error"),
+    DataService("job-starts-over", "duplicate_write", only_check="duplicate_write"),
     DataService("outbox", None),
     DataService("compensation", None),
     DataService("whole-retry", None),

@@ -23,12 +23,12 @@ from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.trials import Stage, Trial
 from raftchaos.scan.planning import faults
-from tests.support.scan_traces import REJECTED, RESET, bad, call, good, in_sequence, knowledge_of, profile
+from tests.support.scan_traces import REJECTED, RESET, bad, call, good, in_sequence, knowledge_of, loss_of, profile
 
 NO_RESPONSE = Outcome(OutcomeKind.NO_RESPONSE)
 QUERY = call("postgresql", "SELECT carts")
 CART = profile("GET /cart", [QUERY])
-SWALLOWED = swallowed_error.FailedWriteConfirmed(good(201))
+SWALLOWED = swallowed_error.Loss.IGNORED_ERROR
 UNDECIDED = swallowed_error.MAY_BE_BEST_EFFORT
 HEALTH = profile("GET /health", [])
 
@@ -56,7 +56,7 @@ def planned(check, request, knowledge=None):
 def evidence(check, request, trial, outcome=None, seconds=0.01, knowledge=None, **fields):
     history = History(trial, outcome or request.outcome, seconds, took_effect=True, **fields)
     judgment = check.judge(history, request, knowledge or knowledge_of(request))
-    return judgment.evidence if isinstance(judgment, Weakness) else judgment
+    return loss_of(judgment.evidence) if isinstance(judgment, Weakness) else judgment
 
 
 @pytest.mark.parametrize(
@@ -209,9 +209,7 @@ def test_tls_is_named_if_it_hides_the_writes(check):
     ("normal", "observed", "expected"),
     [
         pytest.param([sql("INSERT orders")], [sql("INSERT orders", **RESET)], SWALLOWED, id="only write"),
-        pytest.param(
-            transaction(), transaction(**RESET), swallowed_error.FailedCommitConfirmed(good(201)), id="commit"
-        ),
+        pytest.param(transaction(), transaction(**RESET), swallowed_error.Loss.FAILED_COMMIT, id="commit"),
         pytest.param([call("redis", "HSET")], [call("redis", "HSET", **RESET)], SWALLOWED, id="only store"),
         pytest.param(
             [sql("UPDATE users"), sql("INSERT orders")],
@@ -264,7 +262,7 @@ def test_an_ignored_status_is_swallowed_only_if_the_call_is_not_best_effort(outc
 
 def test_a_request_may_promise_a_write_only_if_it_normally_confirms_it():
     calls = in_sequence([sql("UPDATE users", **RESET)])
-    for usual_status, expected in [(200, None), (202, swallowed_error.FailedWriteConfirmed(good(202)))]:
+    for usual_status, expected in [(200, None), (202, SWALLOWED)]:
         request = profile("POST /orders", [sql("UPDATE users")], usual_status)
         trial = planned(swallowed_error, request)[0]
         assert evidence(swallowed_error, request, trial, good(202), calls=calls) == expected

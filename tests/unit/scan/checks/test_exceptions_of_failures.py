@@ -25,7 +25,7 @@ from raftchaos.scan.history.aftermath import IdleAftermath
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.cases import Gap, NotApplicable
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.model.trials import Procedure, Stage
+from raftchaos.scan.model.trials import Procedure
 from raftchaos.scan.planning import faults
 from raftchaos.scan.workloads.judging import judge_request
 from tests.support.scan_traces import (
@@ -101,17 +101,6 @@ def test_each_call_of_a_request_may_try_to_connect_during_an_outage(call_count: 
     assert isinstance(judged(retry_storm.CHECK, request, history), retry_storm.RapidRetries) is is_storm
 
 
-def test_a_single_failure_leaves_the_loss_of_its_own_write_to_the_lasting_one() -> None:
-    def after_single_failure(*calls: Call) -> object:
-        history = interrupted(request, calls, good())
-        trial = replace(history.trial, stage=Stage.SINGLE_FAILURE)
-        return judged(swallowed_error.CHECK, request, replace(history, trial=trial))
-
-    request = profile("POST /orders", [INSERT, QUERY, call("postgresql", "UPDATE carts")])
-    assert after_single_failure(INSERT, QUERY, reset(call("postgresql", "UPDATE carts"))) is None
-    assert after_single_failure(INSERT, reset(QUERY)) is swallowed_error.MAY_BE_BEST_EFFORT
-
-
 @pytest.mark.parametrize(("other_write", "is_lost"), [("UPDATE drafts", False), ("INSERT audit_log", True)])
 def test_the_data_of_a_request_is_lost_unless_another_essential_write_takes_it(other_write: str, is_lost: bool) -> None:
     quota = call("postgresql", "UPDATE quotas")
@@ -120,7 +109,7 @@ def test_the_data_of_a_request_is_lost_unless_another_essential_write_takes_it(o
     history = interrupted(
         request, [quota, reset(update), call("postgresql", other_write, has_request_data=True)], good()
     )
-    assert isinstance(judged(swallowed_error.CHECK, request, history), swallowed_error.FailedWriteConfirmed) is is_lost
+    assert isinstance(judged(swallowed_error.CHECK, request, history), swallowed_error.EffectMissing) is is_lost
 
 
 def test_a_driver_of_mongodb_may_repeat_a_commit_on_another_connection() -> None:

@@ -12,6 +12,7 @@ from tests.support.scan_traces import (
     good,
     interrupted,
     judged,
+    loss_of,
     profile,
     sql_transaction,
 )
@@ -24,12 +25,12 @@ TO_SAVEPOINT = call("postgresql", "ROLLBACK", kind=CallKind.CONTROL)
 @pytest.mark.parametrize(
     ("rest", "expected"),
     [
-        ([call("postgresql", "COMMIT", **REJECTED)], swallowed_error.FailedCommitConfirmed(good())),
-        ([FAILED_READ, "COMMIT"], swallowed_error.FailedCommitConfirmed(good(), is_rolled_back=True)),
+        ([call("postgresql", "COMMIT", **REJECTED)], swallowed_error.Loss.FAILED_COMMIT),
+        ([FAILED_READ, "COMMIT"], swallowed_error.Loss.ROLLED_BACK),
         (["SAVEPOINT", FAILED_READ, TO_SAVEPOINT, "COMMIT"], None),
         ([call("postgresql", "COMMIT", **REJECTED), "BEGIN", "INSERT orders", "COMMIT"], None),
     ],
 )
 def test_a_success_needs_a_commit(rest, expected):
     history = interrupted(ORDER, sql_transaction("INSERT orders", *rest), good(), fault="postgresql_error")
-    assert judged(swallowed_error.CHECK, ORDER, history) == expected
+    assert loss_of(judged(swallowed_error.CHECK, ORDER, history)) == expected

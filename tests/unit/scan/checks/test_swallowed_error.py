@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from raftchaos.scan.checks.swallowed_error import CHECK, FailedWriteConfirmed
+from raftchaos.scan.checks.swallowed_error import CHECK, EffectMissing
 from raftchaos.scan.model.cases import NotTested
 from raftchaos.scan.model.content import Content, StableContent
 from tests.support.repeated_requests import write
@@ -21,8 +21,8 @@ SAVED_LATER = '{"saved": true, "time": "10:01"}'
     [
         ('{"saved": false, "time": "10:00"}', SAVED, NotTested),
         ('{"message": "try again"}', SAVED, NotTested),
-        (SAVED, SAVED, FailedWriteConfirmed),
-        (SAVED_LATER, SAVED_LATER, FailedWriteConfirmed),
+        (SAVED, SAVED, EffectMissing),
+        (SAVED_LATER, SAVED_LATER, EffectMissing),
     ],
 )
 def test_a_body_may_report_the_failure(during, after, expected):
@@ -39,8 +39,8 @@ def test_a_body_may_report_the_failure(during, after, expected):
     [
         (["last_login"], NotTested),
         (["lastSeenAt", "updatedAt"], NotTested),
-        (["last_name"], FailedWriteConfirmed),
-        (["last_login", "password"], FailedWriteConfirmed),
+        (["last_name"], EffectMissing),
+        (["last_login", "password"], EffectMissing),
     ],
 )
 def test_the_time_of_the_last_use_is_best_effort(columns, expected):

@@ -66,6 +66,8 @@ async def test_a_weakness_does_damage_and_is_found_until_it_is_repaired(
         ("export", "unsafe_retry:POST /export:unfinished:crash"),
         pytest.param("webhook", "redelivery:POST /webhook", marks=pytest.mark.simulation),
         ("reward", "transaction_conflict:POST /reward"),
+        pytest.param("invoice", "duplicate_write:payments:POST /charges:resent", marks=pytest.mark.simulation),
+        pytest.param("subscribe", "swallowed_error:database:POST /subscribe", marks=pytest.mark.simulation),
         pytest.param("hurry", "leak:database:transaction", marks=pytest.mark.simulation),
     ],
 )

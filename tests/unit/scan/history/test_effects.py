@@ -86,12 +86,12 @@ def test_a_service_that_batches_the_work_of_several_sends_owes_it_only_once(
 @pytest.mark.parametrize(
     ("name", "outcome", "expected"),
     [
-        ("POST /sync", good(), swallowed_error.SkippedWritesConfirmed),
+        ("POST /sync", good(), swallowed_error.EffectMissing),
         ("POST /sync", bad(), type(None)),
         ("POST /sync", good(204), NotTested),
         ("POST /sync", ERROR_PAGE, NotTested),
         ("POST /sync", ERROR_PAGE.with_client_failure(ClientFailure.AT_ONCE), type(None)),
-        ("sync.php", EXITED, swallowed_error.SkippedWritesConfirmed),
+        ("sync.php", EXITED, swallowed_error.EffectMissing),
     ],
 )
 def test_a_failed_read_must_not_skip_all_writes_unnoticed(name, outcome, expected):
@@ -167,10 +167,10 @@ def test_a_heartbeat_is_no_part_of_a_failed_transaction():
 def test_a_write_that_changes_no_row_is_missing():
     request = profile("POST /sync", [LOOKUP, sql("UPDATE users", rows_changed=1)])
     history = interrupted(request, [FAILED_LOOKUP, sql("UPDATE users", rows_changed=0)], good())
-    assert isinstance(judged(swallowed_error.CHECK, request, history), swallowed_error.SkippedWritesConfirmed)
+    assert isinstance(judged(swallowed_error.CHECK, request, history), swallowed_error.EffectMissing)
 
 
-@pytest.mark.parametrize(("has_data", "expected"), [(True, swallowed_error.FailedWriteConfirmed), (False, NotTested)])
+@pytest.mark.parametrize(("has_data", "expected"), [(True, swallowed_error.EffectMissing), (False, NotTested)])
 def test_a_write_is_the_purpose_of_a_request_if_no_other_has_its_data(has_data, expected):
     request = profile("POST /profile", [sql("UPDATE quotas"), sql("UPDATE users", has_request_data=has_data)])
     history = interrupted(request, [sql("UPDATE quotas"), sql("UPDATE users", **RESET)], good())
@@ -180,7 +180,7 @@ def test_a_write_is_the_purpose_of_a_request_if_no_other_has_its_data(has_data, 
 @pytest.mark.parametrize(
     ("observed", "expected"),
     [
-        pytest.param([sql("SELECT hooks", **RESET)], swallowed_error.OutsideWriteSkipped, id="another call"),
+        pytest.param([sql("SELECT hooks", **RESET)], swallowed_error.EffectMissing, id="another call"),
         pytest.param([sql("SELECT hooks"), call("payments", "POST /mails", **RESET)], NotTested, id="optional mail"),
         pytest.param([sql("SELECT hooks", **RESET), sql("INSERT retries")], NotTested, id="recorded"),
         pytest.param([sql("SELECT hooks", **RESET), sql("SELECT hooks"), MAIL], type(None), id="retried"),
@@ -202,7 +202,7 @@ def test_an_outside_write_that_waits_in_an_outbox_is_not_lost(mark):
 @pytest.mark.parametrize(
     ("status", "after_failure", "expected"),
     [
-        (202, [], swallowed_error.WorkAbandoned),
+        (202, [], swallowed_error.EffectMissing),
         (202, [sql("UPDATE jobs")], NotTested),
         (202, [sql("SELECT users"), sql("INSERT exports"), sql("UPDATE jobs")], type(None)),
         (200, [], NotTested),

@@ -118,6 +118,25 @@ const SERVICES = {
     return { write: () => (REPAIRED ? order(pool) : transaction(order)) };
   },
 
+  "ignored-outage": () => ({
+    async write() {
+      const client = await (REPAIRED ? pool.connect() : pool.connect().catch(log));
+      await client?.query("INSERT INTO purchases VALUES ($1, 'paid')", [randomUUID()]).finally(() => client.release(true));
+    },
+  }),
+
+  "job-starts-over": () => ({
+    write() {
+      const id = randomUUID();
+      async function job() {
+        await sleep(BACKOFF_MS);
+        await post("/charges", REPAIRED ? id : randomUUID());
+        await pool.query("INSERT INTO purchases VALUES ($1, 'paid') ON CONFLICT DO NOTHING", [id]);
+      }
+      job().catch(job).catch(log);
+    },
+  }),
+
   outbox() {
     async function relay() {
       for (const { id } of (await pool.query("SELECT id FROM outbox")).rows) {

@@ -1,0 +1,150 @@
+"""The comparison that follows every trial with a single send: which usual writes are missing, and which are repeated.
+
+It reads the trace, and not the kind of fault. So a reset, an error reply, an outage, the first send after a start and a
+forced cache miss are judged alike. For the trials that send a request twice, see `anomalies`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol, ValueKind
+from raftchaos.scan.history.effects import Effects, count_calls
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.writes import is_job, is_outside_write, resource_of
+from raftchaos.scan.model.profiles import SETUP_KINDS, RequestProfile, UsualWrite, call_key
+
+
+class Repetition(NamedTuple):
+    """A write that has taken effect more often than in any normal send."""
+
+    write: Call
+    times_sent: int
+    is_acknowledged: bool
+    """Whether the service knew that the first attempt had succeeded. Otherwise it has not got that reply."""
+    is_certain: bool
+    """Whether it was the same write. One with other content may also report the failure, or reverse the first."""
+
+
+class EffectComparison:
+    """The effect of one send under faults, beside the usual effect of its request and the `essential` part of that."""
+
+    def __init__(self, history: History, profile: RequestProfile, essential: Sequence[UsualWrite] = ()) -> None:
+        self.history = history
+        self.profile = profile
+        self.essential = essential
+        self.effects = Effects.of(history)
+        self.shortfall = self.effects.missing(profile)
+        self.missing = [write for write in essential if write.key in self.shortfall]
+        self.absent = [write for write in essential if self.shortfall[write.key] >= write.count]
+        """The essential writes that are missing altogether, and not only in part."""
+        self.later_writes = list(filter(self._follows_failure, self.effects.stored))
+        self.failed_transactions = [each for each in self.effects.failed if any(call.fault_ids for call in each.calls)]
+        lost_writes = (write for each in self.failed_transactions if each.commit for write in each.attempted_writes)
+        self._failed_calls = [*history.affected_calls, *lost_writes]
+
+    def _follows_failure(self, call: Call) -> bool:
+        """Return whether a call follows the first failed one. An outage may have closed only idle connections."""
+        return all(call.id > failure.id for failure in self.history.affected_calls[:1])
+
+    @property
+    def is_meaningful(self) -> bool:
+        """Whether the trace is that of one send, from which the usual effect can be expected.
+
+        After a forged reply, such as a miss, a service may rightly do less, unless that has only come from a cache.
+        """
+        trial = self.history.trial
+        further_calls = [call for call in self.history.calls if not self.profile.distinct_call(call)]
+        reads_source = any(call.kind is CallKind.READ and call.proxy != trial.dependency for call in further_calls)
+        is_real = not trial.only_for or trial.context or (reads_source and any(map(self._is_refill, further_calls)))
+        return trial.traces_one_send and self.history.has_all_calls and bool(is_real)
+
+    def _is_refill(self, call: Call) -> bool:
+        is_set = call.protocol is CallProtocol.REDIS and call.kind is CallKind.WRITE and not call.is_message
+        return is_set and self.history.trial.only_for is not None
+
+    def has_failed(self, usual: Call) -> bool:
+        """Return whether a usual call has met the fault: itself, by its COMMIT, or for lack of a connection."""
+        trial = self.history.trial
+        is_cut_off = not trial.call or any(call.kind in SETUP_KINDS for call in self._failed_calls)
+        return usual.proxy == trial.dependency if is_cut_off else call_key(usual) in map(call_key, self._failed_calls)
+
+    def has_reaction_among(self, writes: Sequence[Call]) -> bool:
+        """Return whether one of some writes follows the failure, and is neither usual nor a retry, as a refund."""
+        surplus = count_calls(writes) - count_calls(self.profile.last_calls)
+        earlier_digests = {write.digest for write in writes if not self._follows_failure(write)}
+        return any(
+            call_key(write) in surplus and write.digest not in earlier_digests and not self._is_refill(write)
+            for write in writes
+            if write.proxy != self.history.trial.dependency or not self.profile.distinct_call(write)
+        )
+
+    def has_mark_among(self, calls: Sequence[Call]) -> bool:
+        """Return whether one of some calls updates or deletes in a table that the request has written before."""
+        records = (write for write in self.effects.stored if not (_is_mark(write) and self._follows_failure(write)))
+        return not set(map(resource_of, records)).isdisjoint(map(resource_of, filter(_is_mark, calls)))
+
+    def repetitions(self) -> Iterator[Repetition]:
+        """Yield the outside writes, and the writes without a reply, that were made again after a failure."""
+        unconfirmed = [write for each in self.effects.committed if each.calls[-1].fault_ids for write in each.writes]
+        stored = self.effects.stored
+        for write in stored:
+            normal = self.profile.distinct_call(write)
+            if normal is None or not (write in unconfirmed or is_outside_write(write)):
+                continue
+            others = [other for other in stored if other is not write and _adds_to(write, other)]
+            repeat = next((attempt for attempt in self._further_attempts(write) if attempt in others), None)
+            # A repetition may have new content, such as a fresh ID. It then shows only in the number of writes.
+            identical_count = 1 + sum(other.digest == write.digest for other in others)
+            surplus = max(identical_count - normal.max_repetitions, 1 + len(others) - normal.max_count)
+            if repeat is None or surplus <= 0:
+                continue
+            if write in unconfirmed:
+                yield Repetition(write, 1 + surplus, is_acknowledged=False, is_certain=True)
+            elif not is_job(write) or repeat.started_at < self.history.responded_at:  # A worker queues its retries.
+                is_alike = repeat.destinations == write.destinations and self._starts_over(repeat)
+                is_certain = repeat.digest == write.digest or is_alike
+                yield Repetition(write, 1 + surplus, is_acknowledged=True, is_certain=is_certain)
+
+    def _further_attempts(self, write: Call) -> list[Call]:
+        """Return the calls after a later failure that have the content of a write or, without any, the next namesake.
+
+        Other calls of that name do other work, such as claiming the next job once the first is found to be taken.
+        """
+        failure_ids = [call.id for call in self.history.affected_calls if call.id >= write.id]
+        namesakes = [
+            call
+            for call in self.history.calls
+            if call_key(call) == call_key(write) and any(call.id > failure_id for failure_id in failure_ids)
+            if call.outcome in (CallOutcome.ANSWERED, CallOutcome.ERROR) and not call.fault_ids
+        ]
+        if identical := [call for call in namesakes if call.digest == write.digest]:
+            return [] if write.is_idempotent else identical
+        return namesakes[:1]
+
+    def _starts_over(self, repeat: Call) -> bool:
+        """Return whether the failed call has followed a repeated write again, which a handler of errors does not do."""
+        # Calls of one name may have any purpose if they go to a single endpoint, as in JSON-RPC.
+        failed = [call for call in self._failed_calls if call.is_message or call_key(call) != call_key(repeat)]
+        purposes = {_purpose_of(call) for call in failed if call.kind in (CallKind.READ, CallKind.WRITE)}
+        return any(call.id > repeat.id and _purpose_of(call) in purposes for call in self.history.calls)
+
+
+def _is_mark(call: Call) -> bool:
+    return call.name.upper().startswith(("UPDATE", "DELETE"))
+
+
+def _adds_to(write: Call, other: Call) -> bool:
+    """Return whether two writes have the same kind of effect, which no idempotency key merges."""
+    has_same_key = bool(write.idempotency_key_digest) and other.idempotency_key_digest == write.idempotency_key_digest
+    # The script that adds a job has the same name as those of a worker.
+    return call_key(other) == call_key(write) and other.is_message == write.is_message and not has_same_key
+
+
+def _purpose_of(call: Call) -> tuple[object, ...]:
+    """Return the name of a call and, for a write to a database, its row and its values other than times."""
+    if call.change is None:
+        return call_key(call)
+    values = (each for each in call.change.assignments if each.kind is not ValueKind.TIME)
+    return (*call_key(call), call.change.row_digest, *values)
