@@ -48,8 +48,10 @@ $(INSTALLED): setup.cfg pyproject.toml requirements.lock | $(BIN)/python
 $(READY): setup.cfg pyproject.toml requirements.lock | $(BIN)/python
 	$(INSTALL) --upgrade pip setuptools wheel
 	$(INSTALL) --compile --editable '.[dev,docs]'
-	@# An editable installation is not compiled, so each pytest worker would compile it again at the same time.
+	@# Neither an editable installation nor the tests are compiled, so all pytest workers would do that at the same time.
 	$(BIN)/python -m compileall -q -j 0 -x node_modules raftchaos cli
+	@# Only pytest can compile the tests. A module that it cannot import is reported when its tests run.
+	$(PYTEST) --collect-only tests/unit tests/simulation tests/verdicts tests/system > /dev/null || true
 	@touch $(INSTALLED) $@
 
 demo: $(INSTALLED)

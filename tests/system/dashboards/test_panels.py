@@ -18,7 +18,7 @@ from tests.system.dashboards.answers import answer_of
 from tests.system.dashboards.facts import FACTS, PAST_FORECASTS
 from tests.system.dashboards.scraped_scenario import ScrapedScenario, scraped_scenario
 
-pytestmark = [pytest.mark.timing, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.release, pytest.mark.timing, pytest.mark.timeout(600)]
 """The first test runs the scenario, which takes one to two minutes. Its analysts need the machine to themselves."""
 
 IN_KUBERNETES = f"{kubernetes.NAME}.json"
