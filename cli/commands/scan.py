@@ -387,7 +387,7 @@ def command(**values: Any) -> int:
     With --enqueue, COMMAND is the worker of a job queue. The scan keeps it busy, disturbs its connections, kills it,
     and counts the jobs that are not done or are done twice.
 
-    The exit code is 0 without new findings, 1 with new findings, and 4 if the scan could not tell.
+    The exit code is 0 without new findings, 1 with new findings, 2 for wrong usage, and 4 if the scan could not tell.
 
     \b
     Examples:

@@ -3,7 +3,7 @@
 Clients act on such a status. They discard a valid token after 401, and cache a 404, whereas they retry after 503.
 
 Not a finding: the statuses 5xx, 408, 424 and 429. Neither is any status after a lost reply, when "it exists already" is
-true.
+true, or beside other requests, which may conflict.
 """
 
 from __future__ import annotations

@@ -76,9 +76,10 @@ def refuse_test_runner(command: Sequence[str]) -> None:
     if (runner := find_test_runner(command)) is not None:
         raise UsageError(
             f"found the test runner `{runner}`, expected the command of a service, a worker or a batch job",
-            hint="if the tests send HTTP requests to your service, make them a flow: "
-            "`raftchaos scan --flow 'TEST COMMAND' -- SERVICE COMMAND`; otherwise scan its API: "
-            "`raftchaos scan --openapi http://localhost:8000/openapi.json -- SERVICE COMMAND`. "
+            hint="if the tests send HTTP requests to your service, make them a flow:\n"
+            "  raftchaos scan --flow 'TEST COMMAND' -- SERVICE COMMAND\n"
+            "Otherwise, scan its API:\n"
+            "  raftchaos scan --openapi http://localhost:8000/openapi.json -- SERVICE COMMAND\n"
             "If the command is a batch job after all, start it from a script",
         )
 
